@@ -19,8 +19,7 @@ pub struct EngineConfig {
     pub eviction: Eviction,
     /// How long an operation waits for a primary, for enough replicas or for the end of a handover.
     pub op_timeout_us: u64,
-    /// Replaces `op_timeout_us` on a node that has lost the quorum, because its client may be able to reach another
-    /// node.
+    /// Replaces `op_timeout_us` on a node that has lost the quorum. Failing early lets the client try another node.
     pub minority_timeout_us: u64,
     /// Maximum bytes of unacknowledged records of one partition; beyond it, writes wait.
     pub tail_bytes_max: usize,
@@ -32,8 +31,8 @@ pub struct EngineConfig {
     pub resend_us: u64,
     /// A follower that lacks records for this long is reported to the controller.
     pub lag_us_max: u64,
-    /// A follower is reported to the controller as lagging if its link to this node has been down for this long,
-    /// while this node's link to the controller is up.
+    /// A primary reports a follower as lagging once the link between them has been down for this long. This only
+    /// applies while the primary has a link to the controller.
     pub unlinked_us_max: u64,
     /// Bytes of one snapshot chunk.
     pub chunk_bytes: usize,
@@ -47,7 +46,7 @@ pub struct EngineConfig {
     pub handover_us_max: u64,
     /// How often a primary compares the digest of its data with the digests of its followers.
     pub digest_period_us: u64,
-    /// Maximum number of parked and forwarded operations; further ones are refused.
+    /// Maximum number of operations that are parked (queued until they can run) or forwarded; further ones are refused.
     pub waiting_max: usize,
     /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
@@ -58,7 +57,8 @@ pub struct EngineConfig {
     pub journal_frame_bytes_max: usize,
     /// If a member with a data directory has been down for this long, its replicas are rebuilt on other nodes.
     pub rebuild_after_us: u64,
-    /// Keeps the cluster at its current level, so that nodes can still be rolled back to earlier builds.
+    /// Keeps the cluster at its current level (its set of protocol features), so that nodes can still be rolled back to
+    /// earlier builds.
     pub holds_level: bool,
     /// The level is raised once all members have supported the next level for this long. Until then, a node can be
     /// restarted with the earlier build.
@@ -74,7 +74,7 @@ pub struct EngineConfig {
 }
 
 impl EngineConfig {
-    /// Maximum bytes of records in one message: one part of an operation, and the record that filled it.
+    /// Maximum bytes of records in one message. The last operation in a message may take it past `group_bytes_max`.
     pub fn records_bytes_max(&self) -> usize {
         self.group_bytes_max + record::OPERATION_RECORDS_BYTES_MAX
     }

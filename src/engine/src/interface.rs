@@ -1,7 +1,8 @@
 //! The engine of one node: it takes all events as inputs, and returns all actions for the driver as [`Output`].
 //!
-//! The engine passes each input to the [`Node`] or to the [lane](crate::lane) that holds the affected partition, and
-//! carries values between the node and the lanes. Most of its methods are in `interface/`, with one topic per file.
+//! The engine passes each input to the [`Node`] or to the [lane](crate::lane) (a group of partitions) that holds the
+//! affected partition, and carries values between the node and the lanes. Most of its methods are in `interface/`, with
+//! one topic per file.
 //!
 //! Work that involves both the node and the lanes keeps its state in the engine's other parts: `TableInstaller`,
 //! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages` and `Databases`. Each part has private fields, and
@@ -69,9 +70,9 @@ pub enum Output {
     Datagram(NodeId, SocketAddr, Bytes),
     /// Pass the reply of a pending operation to its client.
     Complete(RequestId, ReplyBytes),
-    /// Deliver a published message to the subscribed connection with this number.
+    /// Deliver a published message to the subscribed connection with this id.
     Deliver(u64, Arc<Delivery>),
-    /// A member was unreachable, so the subscribed connection with this number may have missed messages up to now.
+    /// A member was unreachable, so the subscribed connection with this id may have missed messages up to now.
     MayHaveMissed(u64),
     /// Propose an entry to the Raft log (only while leading).
     Propose(TableEntry),
@@ -83,9 +84,10 @@ pub enum Output {
     Voters(Vec<VoterId>),
     /// Start a Raft log with this node as the only voter, from this partition table; drop any earlier log.
     Form(Box<Table>),
-    /// Take part in Raft under this voter id, and only in the Raft group of this incarnation (0 means no group yet).
-    /// Leave any other group permanently. The Raft log in the data directory is resumed if it has this voter id, and is
-    /// emptied otherwise. A node with a data directory takes no part in Raft before the first `JoinLog`.
+    /// Take part in Raft under this voter id, and only in the Raft group of this incarnation of the cluster (0 means no
+    /// group yet). Leave any other group permanently. The Raft log in the data directory is resumed if it has this
+    /// voter id, and is emptied otherwise. A node with a data directory takes no part in Raft before the first
+    /// `JoinLog`.
     JoinLog(VoterId, Incarnation),
     /// The partition table changed.
     TableChanged,
@@ -93,8 +95,8 @@ pub enum Output {
     Left,
     /// The given node uses a copy of this node's data directory. This process must exit.
     Twin(NodeId),
-    /// This node continued alone with a data directory that a peer has now found to be stale. This process must exit,
-    /// and the next process joins as a new node.
+    /// This node continued the cluster alone, and a peer has now found that its data directory lacks earlier writes.
+    /// This process must exit, and the next process joins as a new node.
     Stale,
     /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
     /// process can join.
@@ -113,7 +115,7 @@ pub struct Engine {
     schedule: TickSchedule,
     /// The replay and the compaction of the journal.
     journal_state: JournalState,
-    /// The seals that wait for a lease to expire.
+    /// Promises of a new epoch that can't be reported to the controller until a lease has expired.
     seals: PendingSeals,
     /// The partitions that this node cannot serve, and for how long.
     outages: Outages,
@@ -280,7 +282,8 @@ impl Engine {
         let before = self.node.view.table.clone();
         let incarnation = table.incarnation;
         self.install(table.clone());
-        // A leader that enters an incarnation has just started its controller with this table.
+        // Skip this if the incarnation (the cluster's identity) has changed, because `install` has then started the
+        // controller with this table.
         if self.node.voting.is_leader()
             && [before.incarnation, self.node.view.table.incarnation] == [incarnation; 2]
         {
@@ -332,7 +335,7 @@ impl Engine {
         }
     }
 
-    /// Parks an operation of a local client that can't run now.
+    /// Queues an operation of a local client that can't run now, or refuses it if it may not wait.
     #[inline(never)]
     fn park(
         &mut self,
@@ -416,8 +419,8 @@ impl Engine {
     }
 
     /// Reads and sends one snapshot chunk if one is due, and returns whether it did. No other method sends chunks,
-    /// because a single input can open the window for hundreds of chunks, and client requests would have to wait for
-    /// all of them.
+    /// because a single input can allow hundreds of chunks to be sent, and client requests would have to wait for all
+    /// of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
         self.node.view.set_now(now);
         let was_due = self.has_chunk_due(now) && self.lanes().lanes_mut().iter_mut().any(Lane::send_chunk);

@@ -1,6 +1,7 @@
 //! The node: membership, the partition table, the controller, links, leases, routes and publish/subscribe.
 //!
-//! Partitions are in [lanes](crate::lane). The node exchanges values with the lanes through the [`Engine`].
+//! The partitions are not part of the node. They are held in groups called [lanes](crate::lane). The node exchanges
+//! values with the lanes through the [`Engine`].
 //!
 //! A [`Node`] consists of parts. Each part owns its state, and its methods receive the other parts that they need as
 //! arguments, so a signature shows what a method can read and change. The methods of `Node` itself coordinate steps
@@ -99,7 +100,7 @@ pub struct Node {
     pub(crate) addresses: Addresses,
     /// The cluster's time.
     pub(crate) clock: ClockSync,
-    /// Forwarded and parked operations.
+    /// Operations that were forwarded to other nodes, or are queued until they can run.
     pub(crate) router: Router,
     /// Subscriptions, and publications in flight.
     pub(crate) pubsub: PubSub,
@@ -111,7 +112,7 @@ pub struct Node {
     pub(crate) controller: Controller,
     /// Changes of settings that this node has requested and that are not committed yet.
     pub(crate) requests: ControllerRequests,
-    /// Raises the cluster's level.
+    /// Raises the cluster's level (its set of protocol features).
     upgrade: LevelUpgrade,
     /// Finds or forms a cluster.
     pub(crate) joining: Joining,
@@ -119,7 +120,7 @@ pub struct Node {
     pub(crate) directories: Directories,
     /// Returns to the cluster after a restart with a data directory.
     pub(crate) recovery: Recovery,
-    /// Starts a new incarnation after the quorum is lost.
+    /// Continues the cluster with a new Raft log after the quorum is lost.
     pub(crate) takeover: Takeover,
     /// Leaves the cluster permanently.
     pub(crate) departure: Departure,

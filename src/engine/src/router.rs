@@ -4,8 +4,8 @@
 //! through one other member. A node that is not the primary answers "stale" with the version of its partition table,
 //! unless it was asked to relay the operation. A relay never asks another node to relay, so there are no loops.
 //!
-//! If a link is lost, the outcome is unknown for operations that were sent over it and may have written. Exactly-once
-//! writes and all other operations are retried.
+//! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are retried. Other writes
+//! fail with an unknown outcome.
 
 mod relays;
 
@@ -44,7 +44,8 @@ impl Forwarded {
     }
 }
 
-/// The operations that are in flight, parked or held.
+/// The operations that are in flight to another node, parked until their partition can run them, or held until a link
+/// has room for their replies.
 #[derive(Debug, Default)]
 pub struct Router {
     /// The relays for primaries to which this node has no link.

@@ -45,7 +45,8 @@ pub struct Stats {
     pub snapshot_bytes_received: u64,
     /// Digest comparisons in which a follower matched its primary.
     pub digests_equal: u64,
-    /// Digests that differed at equal sequence, which indicates a bug.
+    /// Digest comparisons in which a follower differed from its primary at the same sequence number. This indicates a
+    /// bug.
     pub digest_mismatches: u64,
     /// Frames that did not decode.
     pub frames_broken: u64,
@@ -53,10 +54,10 @@ pub struct Stats {
     pub invariant_alarms: u64,
     /// Invalid messages of other nodes, by reason.
     pub refused: Refused,
-    /// Writes that were executed here, acknowledged or not, and were dropped because this node joined a later
-    /// incarnation that did not have them.
+    /// Writes that were executed here, acknowledged or not, and were dropped because the cluster had continued without
+    /// this node and did not have them.
     pub divergent: u64,
-    /// Partitions recovered from an eligible replica on this node.
+    /// Offline partitions that were recovered from a former in-sync replica on this node.
     pub recovered: u64,
 }
 
@@ -66,7 +67,7 @@ pub struct Stats {
 pub struct Refused {
     /// Bodies that don't decode or fail their checksum.
     pub malformed: u64,
-    /// Messages from another incarnation of the cluster.
+    /// Messages that carry another incarnation (cluster identity).
     pub incarnation: u64,
     /// Messages for an epoch that has ended, or that this node doesn't know.
     pub epoch: u64,

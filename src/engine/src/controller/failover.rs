@@ -1,8 +1,9 @@
 //! Failover: the surviving in-sync replicas of a dead primary promise the next epoch and report their last record.
 //! The replica with the longest log becomes primary.
 //!
-//! The partitions to seal follow from the partition table alone: the primary is `Down`, and an in-sync replica is
-//! live. A new Raft leader repeats the orders, because promising an epoch twice is harmless.
+//! Such a promise is called a seal: the replica accepts no more records of the old epoch. The partitions to seal follow
+//! from the partition table alone: the primary is `Down`, and an in-sync replica is live. A new Raft leader repeats the
+//! orders, because promising an epoch twice is harmless.
 
 use super::draft::Draft;
 use super::goal::Goal;

@@ -1,4 +1,5 @@
-//! The goal: the owners that each partition should have, as computed by `placement` for the current members.
+//! The goal: the nodes that should hold each partition (its owners), as computed by `placement` for the current
+//! members.
 
 use super::draft::Draft;
 use crate::controller::placement::{Candidate, candidates, desired};
@@ -19,7 +20,8 @@ impl Goal {
     /// Recomputes the owners if the members or the replica count in `table` have changed.
     ///
     /// `returned` maps ended processes to the nodes that now have their directories. A node that has returned with an
-    /// eligible replica counts as a holder of that partition.
+    /// eligible replica (one that has left the in-sync set, but may still be complete) counts as a holder of that
+    /// partition.
     pub(super) fn update(&mut self, table: &Table, returned: &BTreeMap<NodeId, NodeId>) {
         let candidates = candidates(table);
         let replicas = table.settings.replicas;
@@ -84,8 +86,8 @@ impl Goal {
     }
 }
 
-/// The nodes that hold a partition, the primary first. If an eligible replica has returned, it counts instead of the
-/// learners that stand in for it.
+/// The nodes that hold a partition, the primary first. If a node has returned with an eligible replica, that node is
+/// listed instead of the learners that received writes in its absence.
 fn holders(assignment: &Assignment, returned: &BTreeMap<NodeId, NodeId>) -> Vec<NodeId> {
     if assignment.epoch == Epoch(0) {
         return Vec::new();

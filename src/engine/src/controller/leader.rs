@@ -51,7 +51,7 @@ pub(super) struct LeaderState {
     /// owners have answered a message sent after that time. A node that has just died still counts as live, so an
     /// earlier removal could leave the partition with a single replica.
     surplus_us: BTreeMap<PartitionId, u64>,
-    /// Since when the cluster [has shrunk](Table::has_shrunk).
+    /// Since when the cluster has had fewer than three members because members left on purpose ([`Table::has_shrunk`]).
     shrunk_us: Option<u64>,
     /// The status of each member, and since when this leader has seen it.
     since_us: BTreeMap<NodeId, (MemberStatus, u64)>,
@@ -62,7 +62,8 @@ pub(super) struct LeaderState {
     proposed_until_us: Option<u64>,
     /// The next timeout that may change a decision or an order.
     alarm_us: Option<u64>,
-    /// Whether the partition table or the goal has changed since the orders were last derived from them.
+    /// Whether the partition table or the goal (the desired placement) has changed since the orders were last derived
+    /// from them.
     orders_stale: bool,
     /// The cached status, which is computed on demand from the table and the goal.
     status: OnceCell<ControllerStatus>,
@@ -295,8 +296,8 @@ impl LeaderState {
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
-        // An earlier leader may have removed the member that held an eligible replica. Only a data directory can bring
-        // that replica back.
+        // An earlier leader may have removed a member whose replica left the in-sync set but may still be complete.
+        // Without data directories, that replica can never return.
         let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_directories();
         self.recovery.accept_permanent_losses(now, &self.table, |node| {
             observed.is_given_up(now, node) || is_removed(node)
@@ -336,7 +337,7 @@ impl LeaderState {
         attach(config, &self.goal, &self.pauses, observed.returns(), awaits_return, may_move, &mut draft);
         self.retire(now, config, observed, &mut draft);
         // A rolling restart also reduces the cluster to two members for a moment, so wait `forget_down_ms` before
-        // marking the cluster as small.
+        // recording that the cluster has shrunk.
         self.shrunk_us = draft.table.has_shrunk().then(|| self.shrunk_us.unwrap_or(now.mono_us));
         if self.shrunk_us.is_some_and(|since_us| now.mono_us >= since_us + config.forget_down_ms * 1_000) {
             draft.push(TableChange::Shrunk);
@@ -406,7 +407,7 @@ impl LeaderState {
                 let live = |node: &NodeId| draft.table.is_live(*node);
                 let isr: Vec<NodeId> = assignment.isr.iter().copied().filter(live).collect();
                 let epoch = assignment.epoch;
-                // The log continues unchanged: a replica that is left out has a prefix of it.
+                // The log continues unchanged: a replica that is left out of `isr` has a prefix of the primary's log.
                 let last = Sequence::MAX;
                 draft.push(TableChange::Failover { partition, epoch, primary: node, isr, last });
             }
@@ -428,8 +429,8 @@ impl LeaderState {
     fn retire(&self, now: Now, config: &ControllerConfig, observed: &Observed, draft: &mut Draft) {
         let up = draft.table.members.values();
         let up = up.filter(|member| member.status == MemberStatus::Up).count();
-        // While only two of three voters are up, don't forget the third. It would look as if it had left gracefully,
-        // and the cluster would shrink to one voter (see `voters`).
+        // While only two of three voters are up, don't forget the third. That voter would appear to have left
+        // gracefully, and the cluster would shrink to one voter (see `voters`).
         let may_forget = up >= 3 || !draft.table.ever_three;
         let forget_us = config.forget_down_ms * 1_000;
         let expired = |node: NodeId| {
@@ -438,10 +439,11 @@ impl LeaderState {
                 || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
             let is_eligible =
                 |held: &Arc<Assignment>| held.eligible.iter().any(|eligible| eligible.node == node);
-            // Forget a member early if its data is lost and the next process at its address is a member.
+            // Forget a member early if its data is lost and a new process at the same address has joined the cluster.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
-            // A voter with a directory stays until another member votes in its place, so that the voters don't shrink.
+            // A voter with a data directory stays a member until another member replaces it as a voter, so that the
+            // number of voters doesn't drop.
             let still_votes = self.table.has_store(node) && observed.voters().contains(&node);
             let is_replaced = observed.is_lost(now, node)
                 && !still_votes

@@ -1,4 +1,7 @@
 //! The controller's messages: reports from members, and orders to them.
+//!
+//! "From level 3 on" marks the messages that require cluster level 3. A level is a numbered set of protocol features
+//! that all members support.
 
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::notifications::Classes;
@@ -16,7 +19,7 @@ pub enum Report {
         epoch: Epoch,
         /// The learner.
         learner: NodeId,
-        /// The table version that added the learner. It identifies this attachment, in case the learner has since
+        /// The table version that added the learner. It lets the controller ignore the report if the learner has since
         /// been removed and added again.
         since: TableVersion,
     },
@@ -76,7 +79,7 @@ pub enum Report {
 }
 
 impl Report {
-    /// The first level that has this report.
+    /// The lowest cluster level at which this report may be sent.
     pub fn since(&self) -> Level {
         match self {
             Report::SetReplicas(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
@@ -94,8 +97,8 @@ pub struct Held {
     pub epoch: Epoch,
     /// If the member has a complete replica: the last epoch in which the replica was used, and its last sequence.
     pub replica: Option<(Epoch, Sequence)>,
-    /// True if the replica is a learner's that became complete in the epoch that has just ended, before the table could
-    /// record that.
+    /// True if the member was a learner and completed its replica in the epoch that has just ended. The partition table
+    /// does not list that replica as in sync.
     pub current: bool,
     /// The records that the member has received as a learner.
     pub taken: Taken,
@@ -104,7 +107,7 @@ pub struct Held {
 /// The records that a learner has received since the table lists it as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Taken {
-    /// The learner never attached, so no write waited for it.
+    /// The learner never attached (started to receive the primary's writes), so no write waited for it.
     Nothing,
     /// All records after `after` up to `last`.
     Records {
@@ -139,7 +142,8 @@ pub enum Order {
         to: NodeId,
     },
     /// Like [`Order::Seal`], but for offline partitions, and answered with [`Report::Held`]. The order goes to the
-    /// eligible replicas and learners, or to all live members once the loss is accepted.
+    /// learners and to the eligible replicas (those that have left the in-sync set, but may still be complete). Once
+    /// data loss is accepted, the order goes to all live members.
     SealEligible {
         /// The dead primary.
         deposed: NodeId,

@@ -45,11 +45,11 @@ use std::sync::Arc;
 pub struct ControllerConfig {
     /// The node this controller runs on.
     pub me: NodeId,
-    /// No replica is moved for balance to a node that is receiving this many replicas, or from a primary that is
-    /// sending this many. Missing replicas are rebuilt regardless.
+    /// Limits the moves that only improve balance. Such a move doesn't start if its target is already receiving this
+    /// many replicas, or if its primary is already sending this many. Missing replicas are rebuilt regardless.
     pub migrations_per_node_max: usize,
-    /// Rate limit for balancing: in each `moves_every_ms`, one replica move and one handover may start per this many
-    /// partitions.
+    /// Rate limit for balancing. The number of partitions divided by this value is the number of replica moves, and of
+    /// handovers, that may start in each `moves_every_ms`.
     pub moves_share: usize,
     /// See `moves_share`.
     pub moves_every_ms: u64,
@@ -68,8 +68,8 @@ pub struct ControllerConfig {
     pub propose_timeout_ms: u64,
     /// A handover is abandoned if it has not completed within this time, so that other handovers can start.
     pub handover_timeout_ms: u64,
-    /// A replica that was removed for lagging is not attached to its partition again for this long, or for a fifth of
-    /// this time if no other node can hold the replica.
+    /// How long a node whose replica was removed for lagging must wait before it becomes a learner of that partition
+    /// again. If no other node can hold the replica, the wait is a fifth of this time.
     pub lagging_pause_ms: u64,
     /// A member is declared down after this time if there is no link to it and gossip has reported nothing about
     /// it.
@@ -189,8 +189,8 @@ impl Controller {
         }
     }
 
-    /// Sets whether a new node may still join to take over when all members are leaving. While that is expected, the
-    /// leaving members are not removed.
+    /// Sets whether a new node may still join and take over the data when all members are leaving. While that is
+    /// expected, the leaving members are not removed.
     pub fn expect_successors(&mut self, expects: bool) {
         if std::mem::replace(&mut self.observed.expects_successors, expects)
             && !expects
@@ -200,8 +200,8 @@ impl Controller {
         }
     }
 
-    /// Sets the level to raise the cluster to, and the members that support it. The level is not raised while the table
-    /// lists any other member.
+    /// Sets the level (the set of protocol features) to raise the cluster to, and the members that support it. The
+    /// level is only raised if that set includes every member in the table.
     pub fn raise_level(&mut self, raise: Option<(Level, BTreeSet<NodeId>)>) {
         if raise != self.observed.raise {
             self.observed.raise = raise;
@@ -276,14 +276,15 @@ impl Controller {
         self.observed.keeps_data(node);
     }
 
-    /// Records the voter id of a node's data directory. From level 4 on, the leader adds the id to the table.
+    /// Records the voter id of a node's data directory. From cluster level 4 on, the leader adds the id to the table.
     pub fn keeps_store(&mut self, now: Now, node: NodeId, voter: VoterId) {
         if self.observed.stores.insert(node, voter) != Some(voter) {
             self.observe(now, node);
         }
     }
 
-    /// Sets the Raft voters for the table to record; `None` while they change.
+    /// Sets the Raft voters that the partition table should record. Pass `None` while a change of voters is in
+    /// progress.
     pub fn settle_voters(&mut self, voters: Option<Vec<VoterId>>) {
         if voters != self.observed.settled_voters {
             self.observed.settled_voters = voters;
@@ -306,8 +307,8 @@ impl Controller {
         }
     }
 
-    /// Records that `node` has returned with the data directory of the ended `processes`. `is_whole` is true if the
-    /// directory has everything that they wrote.
+    /// Records that `node` was started with the data directory that `processes` used before they ended. `is_whole` is
+    /// true if the directory has everything that those processes wrote.
     pub fn returned(&mut self, now: Now, node: NodeId, processes: &[NodeId], is_whole: bool) {
         if self.observed.returned(node, processes, is_whole)
             && let Some(leading) = &mut self.leading

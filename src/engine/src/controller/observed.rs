@@ -101,8 +101,8 @@ impl Observed {
     /// Records that `node` has returned with the data directory of the ended `processes`. Returns whether the
     /// controller should reconsider.
     pub(super) fn returned(&mut self, node: NodeId, processes: &[NodeId], is_whole: bool) -> bool {
-        // Drop the claims of earlier processes that had returned with this directory, and any claims that `node` has
-        // withdrawn.
+        // `returned` maps each ended process to the node that claims its directory. Drop the claims made by any of
+        // `processes`, which have now ended too, and the claims that `node` no longer makes.
         let before = self.returned.len();
         self.returned.retain(|process, other| match *other == node {
             true => processes.contains(process),
@@ -139,8 +139,8 @@ impl Observed {
         self.replaced_us.contains_key(&node) && !self.links_us.contains_key(&node)
     }
 
-    /// Whether a member's data is gone along with its process: another process has had its address for long enough to
-    /// announce the member's directory, and no node has done so.
+    /// Whether a member's data is gone along with its process. That is assumed once another process has had the
+    /// member's address for `DIRECTORY_ANNOUNCED_WITHIN_US`, and no node has announced the member's data directory.
     pub(super) fn is_lost(&self, now: Now, node: NodeId) -> bool {
         let is_late = |&since_us: &u64| now.mono_us >= since_us.saturating_add(DIRECTORY_ANNOUNCED_WITHIN_US);
         self.is_replaced(node)
@@ -180,8 +180,8 @@ impl Observed {
         &self.voters
     }
 
-    /// Drops the observations of nodes that are not `wanted`. Gossip's "alive", links, and the records of returned
-    /// directories are kept.
+    /// Drops the observations of nodes that are not `wanted`. Links, returned directories, and gossip's reports that a
+    /// node is alive are kept for all nodes.
     pub(super) fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
         self.gossip.retain(|&node, alive| *alive || wanted(node));
         self.answered_us.retain(|&node, _| wanted(node));

@@ -1,5 +1,5 @@
-//! Rate-limits the moves that only serve balance. No client waits for them, and they compete with clients for
-//! resources.
+//! Rate-limits the moves of replicas and primaries that only improve balance. No client waits for these moves, and they
+//! compete with clients for resources.
 
 use super::ControllerConfig;
 use ringdove_core::table::Table;

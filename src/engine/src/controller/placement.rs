@@ -162,8 +162,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// How many partitions `node` already has in common with the owners of a partition, except
-    /// `without`, relative to its weight.
+    /// The number of partitions that `node` has in common with each owner of `partition`, summed and divided by the
+    /// weight of `node`. The owner `without` is not counted.
     fn crowding(&self, partition: usize, node: Node, without: Option<Node>) -> u64 {
         if self.pairs.is_empty() {
             return 0;
@@ -198,7 +198,7 @@ impl<'a> Layout<'a> {
         self.held[node].len() as u64 * PAIR_PARTS / u64::from(self.nodes[node].weight)
     }
 
-    /// Starts with the previous owners. If there are more than wanted, the replica on the fullest node is dropped.
+    /// Starts with the previous owners. If a partition has too many, it loses the replicas on the fullest nodes.
     fn keep(&mut self, previous: &[Vec<NodeId>]) {
         let index: BTreeMap<NodeId, Node> =
             self.nodes.iter().enumerate().map(|(index, member)| (member.node, index)).collect();
@@ -303,8 +303,8 @@ impl<'a> Layout<'a> {
         let mut primaries = vec![0usize; self.nodes.len()];
         let partitions = self.sets.len() as u64;
         let total_weight: u64 = self.nodes.iter().map(|member| u64::from(member.weight)).sum();
-        // The first owner counts as the primary. A node with too many primaries prefers to give up replicas of which it
-        // is the primary.
+        // The first node in a partition's list of owners counts as its primary. A node with too many primaries prefers
+        // to give up replicas of which it is the primary.
         for set in &self.sets {
             if let Some(&first) = set.first() {
                 primaries[first] += 1;
@@ -320,8 +320,8 @@ impl<'a> Layout<'a> {
                     Some((partition, to)) => {
                         start = partition;
                         if self.sets[partition].first() == Some(&node) {
-                            // The count may already be zero, if the node only became the first owner when another
-                            // node's replica was moved.
+                            // The count may already be zero, because primaries were counted before any moves. An
+                            // earlier move may have put `node` at the front of this partition's list.
                             *primaries = primaries.saturating_sub(1);
                         }
                         self.remove(partition, node);
@@ -441,7 +441,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Moves one primary off `node`, through other owners if necessary. Returns whether that was possible.
+    /// Gives `node` one primary fewer, by making another owner the primary of one of its partitions. If that owner is
+    /// at its quota, it passes another partition on in the same way. Returns whether this succeeded.
     fn pass_on(&mut self, node: Node, led: &mut [BTreeSet<usize>], quota: &[usize]) -> bool {
         let mut from: Vec<Option<(Node, usize)>> = vec![None; self.nodes.len()];
         let mut queue = VecDeque::from([node]);

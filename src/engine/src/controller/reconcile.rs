@@ -1,5 +1,6 @@
-//! Moves the partition table towards the goal, one step at a time: adds learners for missing replicas, and removes dead
-//! and surplus replicas and departed members. Primaries are moved by `handover.rs`.
+//! Moves the partition table towards the goal (the desired owners of each partition), one step at a time: adds learners
+//! for missing replicas, and removes dead and surplus replicas and departed members. Primaries are moved by
+//! `handover.rs`.
 
 use super::ControllerConfig;
 use super::draft::Draft;
@@ -25,9 +26,10 @@ pub(super) fn assign(goal: &Goal, draft: &mut Draft) {
     }
 }
 
-/// Removes `Down` members from the ack sets of partitions whose primary is live.
+/// Removes `Down` members from the in-sync replicas and learners of partitions whose primary is live.
 ///
-/// Down learners are removed even without a live primary, unless an eligible replica may need their records.
+/// Down learners are removed even without a live primary, except from an offline partition with an eligible replica.
+/// Such a replica has left the in-sync set, and may need the learners' records to become complete.
 ///
 /// An in-sync replica stays for now if `should_delay` says that its primary may be dead as well. When two members
 /// vanish together, the one that is declared down first may be the one that comes back.
@@ -51,7 +53,7 @@ pub(super) fn prune(should_delay: impl Fn(NodeId, NodeId) -> bool, draft: &mut D
     }
 }
 
-/// The number of live members in the partition's ack set.
+/// The number of live members among the partition's in-sync replicas and learners.
 fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.ack_set().filter(|&node| table.is_live(node)).count()
 }
@@ -62,8 +64,8 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
 }
 
 /// Adds learners, starting with the partitions that have the fewest in-sync replicas. Missing replicas are all added at
-/// once; moves for balance are rate-limited. If `awaits_return` is set because members are expected back with their
-/// data, an under-replicated partition only gets learners if it lacks replicas for writes.
+/// once; moves for balance are rate-limited. `awaits_return` means that down members are expected back with their data.
+/// An under-replicated partition then only gets learners if it has too few replicas to accept writes.
 #[allow(clippy::too_many_arguments)]
 pub(super) fn attach(
     config: &ControllerConfig,
@@ -97,7 +99,7 @@ pub(super) fn attach(
             .filter(|&&node| !assignment.holds(node) && !pauses.is_paused(partition, node));
         for (index, &node) in absent.enumerate() {
             // A node that has returned with its replica is added back without the rate limit, because the current
-            // learners are only its stand-ins.
+            // learners were only added to receive writes in its absence.
             let is_back =
                 assignment.eligible.iter().any(|eligible| returned.get(&eligible.node) == Some(&node));
             missing.push((live + index >= wanted && !is_back, complete, partition, node));
@@ -137,8 +139,8 @@ pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> 
             nodes.iter().copied().filter(|node| !owners.contains(node)).collect()
         };
         let replicas = if reached { surplus(&assignment.isr) } else { Vec::new() };
-        // Keep the learners while there are eligible replicas, which are useless without the writes that the learners
-        // have received.
+        // Keep the learners while there are eligible replicas (former in-sync replicas). Recovering from such a replica
+        // needs the later writes, which the learners have received.
         let spare = match assignment.eligible.is_empty() {
             true => live_replicas(&draft.table, assignment).saturating_sub(wanted),
             false => 0,

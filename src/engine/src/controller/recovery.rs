@@ -1,6 +1,7 @@
-//! Recovers offline partitions, which have no live in-sync replica. Such a partition continues from an eligible
-//! replica if that provably loses nothing, from the data directory of an in-sync replica that has restarted, or
-//! from the best remaining replica if the loss was accepted.
+//! Recovers offline partitions, which have no live in-sync replica. Such a partition can continue from the data
+//! directory of an in-sync replica that has restarted. It can also continue from an *eligible* replica (a former
+//! in-sync replica), if that provably loses nothing. Once data loss is accepted, it continues from the best remaining
+//! replica.
 //!
 //! **Why an eligible replica loses nothing.** Let X be a replica that was removed from the in-sync set
 //! (`Assignment::eligible`) while P continued as primary. X has every write that was acknowledged before its
@@ -91,7 +92,7 @@ impl RecoveryRound {
         }
     }
 
-    /// The members that must be asked, because they may hold data of the partition.
+    /// The members that may hold data of the partition, and must be asked to report what they hold.
     fn concerned(&self, table: &Table, assignment: &Assignment, observed: &Observed) -> Vec<NodeId> {
         if self.accepted {
             return table.members.keys().copied().filter(|&node| table.is_live(node)).collect();
@@ -173,7 +174,8 @@ impl RecoveryRound {
         }
         // A replica that may lack its last writes only counts after a delay, because a better one may still return.
         let counts = |node| !observed.is_shortened(node) || has_lasted(config.shortened_return_ms);
-        // Every listed learner must have promised or ended. Otherwise the old primary might continue with that learner.
+        // Every listed learner must have promised the next epoch, or its process must have ended. Otherwise the old
+        // primary might still get writes acknowledged by that learner.
         let taken_by = |&learner: &NodeId| match holder(table, observed, learner) {
             // A learner that has not restarted has its records in memory, so the state of its directory doesn't
             // matter.
@@ -198,7 +200,7 @@ impl RecoveryRound {
             Taken::Nothing | Taken::Lost => None,
         };
         let reach = taken.iter().filter_map(|(_, taken)| records(taken)).map(|(_, last)| last).max();
-        // A learner whose replica was already complete is a candidate by itself.
+        // A learner whose replica was already complete can also become the primary.
         let became_complete = taken.iter().filter_map(|&(node, _)| {
             let held = self.answers.get(&node).filter(|held| held.current)?;
             held.replica.map(|(_, last)| (last, node, None))
@@ -207,7 +209,8 @@ impl RecoveryRound {
             let node = holder(table, observed, eligible.node).filter(|&node| counts(node))?;
             let (epoch, last) = self.answers.get(&node)?.replica?;
             // A primary that returns with its data directory commits its whole log at once, including final records
-            // that the absent replicas may never have received. Recovery must therefore reach `shared_until`.
+            // that the absent replicas may never have received. The recovered log must therefore extend at least to
+            // `shared_until`.
             let has_store = node != eligible.node || table.has_store(node);
             let needed = Some(eligible.shared_until).filter(|&until| has_store && until != Sequence::MAX);
             (epoch >= assignment.origin).then_some((last.min(eligible.shared_until), node, needed))
@@ -297,7 +300,7 @@ impl OfflineRecovery {
         self.resender.restart();
     }
 
-    /// Updates the requests from the partition table and sends the orders that are due.
+    /// Starts and ends recoveries according to `table`, and sends the orders that are due.
     pub(super) fn follow(
         &mut self,
         now: Now,
@@ -400,7 +403,7 @@ impl OfflineRecovery {
         }
     }
 
-    /// Records that `to` has applied the delta of the learner `from`.
+    /// Records that `to` has applied the writes that the learner `from` has sent to it.
     pub(super) fn merged(&mut self, to: NodeId, from: NodeId, partition: PartitionId, epoch: Epoch) {
         if let Some(asked) = self.asked.get_mut(&partition)
             && epoch == asked.epoch.next()
@@ -465,8 +468,8 @@ impl OfflineRecovery {
                 || assignment.learners.contains(&primary);
             let change = match accepted || is_listed || draft.table.level < Level(3) {
                 true => TableChange::Recover { partition, epoch, primary, accepted: accepted || !is_listed },
-                // The table lists the node's earlier process instead of the node, so a lossless `Recover` would be
-                // skipped.
+                // The node has restarted, and the partition still lists its old node id. A lossless `Recover` for the
+                // new id would not apply.
                 false => TableChange::Return { partition, epoch, isr: vec![primary] },
             };
             if draft.push(change) {

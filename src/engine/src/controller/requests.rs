@@ -194,7 +194,8 @@ impl Requests {
         }
         for (&partition, &(epoch, to)) in &self.ready {
             if stopping.contains(&to) || !draft.push(TableChange::Handover { partition, epoch, to }) {
-                // The primary has queued its writes and waits for a new epoch.
+                // The handover can't proceed. Cancel it, because the primary queues its writes until a new epoch
+                // begins.
                 draft.push(TableChange::CancelHandover { partition, epoch });
             }
         }
@@ -253,7 +254,7 @@ fn differs(known: &Member, member: &Member) -> bool {
     *known != Member { status: known.status, ..member.clone() }
 }
 
-/// Replicas that were removed for lagging and are not attached again for a while.
+/// Replicas that were removed for lagging and are not added back as learners for a while.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
     until_us: BTreeMap<(PartitionId, NodeId), u64>,

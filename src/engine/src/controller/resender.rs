@@ -1,4 +1,4 @@
-//! Resends `Seal` and `SealEligible` orders to each member until it has answered.
+//! Resends the orders to promise a new epoch (`Seal` and `SealEligible`) to each member until it has answered.
 
 use super::message::Order;
 use super::{ControllerConfig, ControllerOutput};
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// The unanswered orders, keyed by recipient and deposed primary. Each lists partitions with the epoch to promise.
 pub(super) type Unanswered = BTreeMap<(NodeId, NodeId), Vec<(PartitionId, Epoch)>>;
 
-/// When each member was last asked about each dead primary.
+/// When each member was last sent an order for the partitions of each dead primary.
 #[derive(Debug, Default)]
 pub(super) struct Resender {
     sent_us: BTreeMap<(NodeId, NodeId), u64>,

@@ -43,7 +43,7 @@ impl Swaps {
         Some((by, swap, table.places.partitions_of(swap.databases, table.settings.partitions)))
     }
 
-    /// Asks the primaries of the next two databases for their promises.
+    /// Orders the primaries of the two databases in the next swap to promise the next epoch.
     pub(super) fn follow(
         &mut self,
         now: Now,

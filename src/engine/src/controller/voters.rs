@@ -49,7 +49,8 @@ pub fn voters(
     let mut zones: BTreeSet<&str> =
         chosen.iter().filter_map(|node| zone_of(table.members.get(node)?)).collect();
     while chosen.len() < target {
-        // Prefer members with a directory, then zones without a voter, then witnesses, which exist to vote.
+        // Prefer members with a directory, then zones without a voter, then witnesses (members of weight 0), which
+        // exist only to vote.
         let next = table
             .members
             .values()
@@ -76,15 +77,15 @@ pub fn voters(
         }
     }
     if chosen.len().is_multiple_of(2) {
-        // Two voters are worse than one: the loss of either stops both.
+        // Keep the number of voters odd. Two voters are worse than one, because the loss of either stops Raft.
         chosen.pop();
     }
     let answering = chosen.iter().filter(|&&node| able(node)).count();
     if answering * 2 > chosen.len() { chosen } else { current.to_vec() }
 }
 
-/// A message for operators if fewer members vote, according to `table`, than should. `None` if the voters are complete,
-/// or if no member has a data directory.
+/// Returns a message for operators if `table` lists too few live voters. Returns `None` if there are enough, or if no
+/// member has a data directory.
 pub fn pending_voters(table: &Table) -> Option<String> {
     if table.stores.of.is_empty() {
         return None;
@@ -93,7 +94,7 @@ pub fn pending_voters(table: &Table) -> Option<String> {
     let voters = &table.stores.voters;
     let voting = voters.iter().filter(|&&voter| table.member_of(voter).is_some_and(is_up)).count();
     let up = table.members.values().filter(|member| is_up(member)).count();
-    // An even number of members leaves one without a vote, unless it stands in for a voter that is down.
+    // With an even number of members, one member doesn't vote, except to replace a voter that is down.
     let wanted = quorum_size(up).max(voters.len()).min(up);
     (voting < wanted)
         .then(|| format!("only {voting} of the {wanted} members that should vote are voters so far"))
@@ -111,13 +112,14 @@ fn zone_of(member: &Member) -> Option<&str> {
     member.zone.as_deref()
 }
 
-/// Whether `me`, cut off from the voters, may start a new incarnation of the cluster on its own. `alive` is true for a
-/// node that gossip considers alive or that is linked. `may_return` is true for a member with a data directory.
+/// Whether `me`, cut off from the voters, may continue the cluster on its own, as a new incarnation with a new Raft
+/// log. `alive` is true for a node that gossip considers alive or that is linked. `may_return` is true for a member
+/// with a data directory.
 ///
 /// With [`Survival::Auto`], this applies to clusters that have never had three members. Two nodes can't both survive
 /// the loss of either and rule out a split, so the survivor is allowed to continue. It must be in sync for every
-/// partition, because data that only the other node holds is given up. The exception is a cluster with one replica per
-/// partition, if the other node's data has ended with its process anyway.
+/// partition, because data that only the other node holds is given up. That is not required if each partition has a
+/// single replica and the other node has no data directory, because that node's data is lost anyway.
 ///
 /// With [`Survival::Takeover`], the rule also applies to a once larger cluster that is down to two live members. If
 /// several members are lost at once, the others continue together: see `Node::tick_availability`.

@@ -1,5 +1,6 @@
 //! Tracks which partitions this node cannot serve, and for how long. Once an outage has lasted longer than the
-//! operation timeout, operations on the partition are refused at once instead of being parked.
+//! operation timeout, operations on the partition are refused at once instead of being parked (queued until they can
+//! run).
 
 use super::Engine;
 use crate::lane::NodeView;

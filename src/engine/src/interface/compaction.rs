@@ -1,5 +1,5 @@
-//! The engine's part in managing disk space. It reports the remaining compaction work, from which the driver budgets
-//! the disk, and it restricts writes when the disk of this node or of a replica is full.
+//! The engine's part in managing disk space. It reports the remaining compaction work, from which the driver works out
+//! how much disk space compaction needs, and it restricts writes when the disk of this node or of a replica is full.
 
 use super::Engine;
 use crate::journal::compaction::Turn;

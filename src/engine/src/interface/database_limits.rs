@@ -20,7 +20,7 @@ pub(crate) struct PrimaryDatabase {
     pub together: Option<(PartitionId, u64)>,
 }
 
-/// The databases that this node leads.
+/// The reported sizes and the size warnings of the databases that this node is the primary of.
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
     /// The sizes last reported to the other nodes.
@@ -43,8 +43,8 @@ impl Databases {
         is_due
     }
 
-    /// Records the sizes of the databases that this node leads, and reports them to its peers. Writes are refused for a
-    /// database that no spare node has room for.
+    /// Records the sizes of the databases that this node is the primary of, and reports them to its peers. Writes are
+    /// refused for a database that no spare node has room for.
     pub(crate) fn update(&mut self, view: &mut SharedView, peers: &mut Peers, mut led: Vec<PrimaryDatabase>) {
         let mut outgrown = SmallVec::new();
         for PrimaryDatabase { map, load, together } in &mut led {
@@ -70,7 +70,7 @@ impl Databases {
         self.reported = loads;
     }
 
-    /// The sizes of the databases that this node leads, as last reported to its peers.
+    /// The sizes of the databases that this node is the primary of, as last reported to its peers.
     pub(crate) fn reported(&self) -> &[DatabaseLoad] {
         &self.reported
     }

@@ -116,7 +116,8 @@ impl Engine {
         expiring
     }
 
-    /// The sizes of the databases that this node is the primary of. For database 0, only this node's share is counted.
+    /// The sizes of the databases that this node is the primary of. For database 0, only the partitions that this node
+    /// is the primary of are counted.
     pub fn own_databases(&self) -> &[DatabaseLoad] {
         self.databases.reported()
     }

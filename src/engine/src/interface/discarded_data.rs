@@ -3,8 +3,8 @@
 use super::Engine;
 use ringdove_core::ids::Incarnation;
 
-/// A notice that this node discards its data, because another incarnation of the cluster replaces its own. It is
-/// possible that no other node has this data.
+/// A notice that this node discards its data, because it joins another incarnation: a different cluster, or one that
+/// other members have continued without it. It is possible that no other node has this data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiscardedData {
     /// The incarnation in which the data was written.

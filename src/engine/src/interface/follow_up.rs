@@ -1,5 +1,5 @@
 //! The follow-up work after an input: collecting the output of the lanes and the controller, and retrying parked
-//! operations.
+//! operations (those that could not run earlier).
 
 use super::Engine;
 use crate::controller::ControllerOutput;

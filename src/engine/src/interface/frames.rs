@@ -12,8 +12,8 @@ use ringdove_core::time::Now;
 pub(super) const AHEAD_MAX: usize = 64;
 
 impl Engine {
-    /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation, are counted and
-    /// dropped.
+    /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation (cluster identity),
+    /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         self.node.view.set_now(now);
         let Some((incarnation, mut rest)) = message::open(frame) else {
@@ -23,8 +23,8 @@ impl Engine {
         self.node.peers.heard(from, now.mono_us);
         self.node.peers.stated(from, now.mono_us, incarnation);
         self.node.membership.link_live(from, now.mono_us);
-        // If the sender's data directory is stale, its history has forked from this node's. Only the messages in which
-        // the sender describes itself are handled then.
+        // If the sender's data directory is stale (set back to an older state), its history has forked from the local
+        // node's. Only the messages in which the sender describes itself are handled then.
         let is_refused = incarnation.0 != 0 && self.node.directories.refuses(from);
         let foreign = incarnation != self.node.view.table.incarnation;
         let mut batch: Option<(message::Batch, Vec<(PartitionId, AppendError)>)> = None;

@@ -1,4 +1,4 @@
-//! Passes a new partition table to the lanes, each of which may receive it at a different time.
+//! Passes a new partition table to the lanes (groups of partitions), each of which may receive it at a different time.
 
 use crate::lane::Lanes;
 use ringdove_core::table::Table;

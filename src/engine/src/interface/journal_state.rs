@@ -12,7 +12,8 @@ pub(super) struct JournalState {
     /// into the partitions.
     replay: Option<Box<Replay>>,
     compaction: Compaction,
-    /// Describes data that this node has discarded, until the driver fetches it in order to set the journal aside.
+    /// Describes data that this node has discarded, until the driver takes the notice and preserves the old journal for
+    /// an operator.
     discarded_data: Option<DiscardedData>,
     /// Replicas that were received from other nodes and written to the journal, but are not synced yet. Each item has
     /// the journal position before the last write, the partition, and the snapshot attempt that built the replica.

@@ -200,7 +200,8 @@ impl Engine {
         }
         self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.schedule_notifications());
         for (id, refusal) in ack.refused {
-            // The partition's first mark is enough: if it belongs to the current attempt, so do all later marks.
+            // A mark describes one `Records` message of the batch. The partition's first mark is enough: if it belongs
+            // to the current attempt to build the follower's replica, so do all later marks.
             let mark = marks.iter().find(|mark| mark.partition == id);
             match (self.enter(id), mark) {
                 (Some((partition, lane)), Some(mark)) => partition.refused(lane, from, mark.attempt, refusal),

@@ -14,7 +14,7 @@ use ringdove_store::PreparedBlock;
 /// milliseconds.
 const TIME_MS_MIN: u64 = 100;
 
-/// The first lane's journal buffer, which also takes the items that concern the whole node.
+/// The journal buffer of the first lane (group of partitions), which also takes the items that concern the whole node.
 pub(super) fn node_journal(lanes: &mut Lanes) -> Option<&mut Buffer> {
     lanes.lanes_mut().first_mut()?.state.journal.as_deref_mut()
 }
@@ -22,8 +22,8 @@ pub(super) fn node_journal(lanes: &mut Lanes) -> Option<&mut Buffer> {
 impl Engine {
     // ---- At the start ----
 
-    /// Prepares to replay the journal of a data directory. Clients are told to wait at least until
-    /// [`Engine::resume`], and until the replicas are restored if the journal belongs to a cluster.
+    /// Prepares to replay the journal of a data directory. Clients are told to wait at least until [`Engine::resume`].
+    /// If the journal shows that this node belongs to a cluster, they wait until the replicas are restored.
     pub fn begin_replay(&mut self) {
         self.journal_state.begin_replay()
     }
@@ -110,8 +110,8 @@ impl Engine {
         self.journal_time(now, 0);
     }
 
-    /// Journals the incarnation that this node has allowed another node to start, unless this node already knows that
-    /// incarnation or a later one.
+    /// Journals this node's consent to another node starting a new incarnation of the cluster. Does nothing if the
+    /// local node has already reached that incarnation or a later one.
     pub(super) fn journal_promise(&mut self) {
         let (incarnation, present) =
             (self.node.directories.promised(), self.node.recovery.former_incarnation(&self.node.view));
@@ -146,7 +146,8 @@ impl Engine {
         self.journal_time(now, 0);
     }
 
-    /// The cluster level recorded in the journal, or else the level at which this node would form a cluster.
+    /// The cluster level (the set of protocol features) recorded in the journal, or else the level at which this node
+    /// would form a cluster.
     pub fn journaled_level(&self) -> Level {
         let table = self.journal_state.replay().and_then(|replay| replay.table.as_ref());
         table.map_or_else(|| self.node.first_level(), |table| table.level)
@@ -220,7 +221,7 @@ impl Engine {
         self.journal_state.replay().map_or(0, |replay| replay.keys())
     }
 
-    /// True while the journal is being read, or while its data waits for the rest of the cluster.
+    /// True while the journal is being read, and afterwards until this node has rejoined its cluster.
     pub fn is_loading(&self) -> bool {
         self.journal_state.replay().is_some()
     }

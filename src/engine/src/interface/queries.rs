@@ -28,7 +28,8 @@ impl Engine {
     pub fn member(&self) -> &Member {
         self.node.process.member()
     }
-    /// The current partition table of this node. Its incarnation is 0 until the node is part of a cluster.
+    /// The current partition table of this node. Its incarnation (the cluster's identity) is 0 until the node is part
+    /// of a cluster.
     pub fn table(&self) -> &Arc<Table> {
         &self.node.view.table
     }
@@ -131,7 +132,7 @@ impl Engine {
         led.filter_map(|partition| partition.replica.as_ref())
     }
 
-    /// The number of operations that are forwarded, parked or held.
+    /// The number of operations that wait for another node's reply, for their partition, or for room on a link.
     pub fn waiting(&self) -> usize {
         self.node.router.len()
     }
@@ -149,7 +150,7 @@ impl Engine {
         self.node.addresses.maintains(peer)
     }
     /// Whether to accept a link with a node of this incarnation. Nodes of two established clusters don't link with each
-    /// other. The exception is a member that was away when an operator accepted its loss.
+    /// other. The exception is a member that an operator gave up with `accept-loss` while it was unreachable.
     pub fn accepts_link(&self, theirs: Incarnation) -> bool {
         self.node.accepts_link(theirs)
     }
@@ -173,9 +174,9 @@ impl Engine {
     pub fn has_cluster_time(&self) -> bool {
         self.node.clock.has_cluster_time()
     }
-    /// The reason why a node whose build supports levels up to `level_max` cannot be in this cluster, if there is one.
-    /// `incarnation` is that node's incarnation. Returns `None` if this node would still abandon its own cluster for
-    /// that incarnation.
+    /// Returns the reason why a peer's build is too old for this cluster, if it is. `level_max` is the newest level
+    /// (set of protocol features) that the peer supports, and `incarnation` identifies the peer's cluster. Returns
+    /// `None` if the local node may still abandon its own cluster for the peer's.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         self.node.outdated(level_max, incarnation)
     }
@@ -227,8 +228,9 @@ impl Engine {
             && table.partitions.iter().all(|assignment| assignment.epoch.0 > 0)
     }
 
-    /// Whether learners are rebuilding missing replicas of a partition that is being served. Stand-ins for a member
-    /// that is expected back with its data directory don't count, because their snapshots are deferred for a long time.
+    /// Whether learners are rebuilding missing replicas of a partition that is being served. Learners that only receive
+    /// new writes until an absent member returns with its data directory don't count, because their snapshots are
+    /// deferred for a long time.
     pub fn restores_replicas(&self) -> bool {
         self.table().restoring().any(|held| !self.awaits_member(held))
     }

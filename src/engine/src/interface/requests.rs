@@ -44,8 +44,9 @@ impl Engine {
         self.node.clock.observe(&mut self.node.view, &mut self.node.peers, reading)
     }
 
-    /// Records the contents of `peer`'s hello: the newest level that it supports, and its cluster's time (0 if it has
-    /// none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent messages of the first level.
+    /// Records the contents of `peer`'s hello: the newest level (set of protocol features) that it supports, and its
+    /// cluster's time (0 if it has none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent
+    /// messages of the first level.
     pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
         self.node.clock.handle_hello(&mut self.node.peers, now, peer, level, incarnation, wall_ms);
     }
@@ -70,7 +71,7 @@ impl Engine {
         }
     }
 
-    /// Sets whether this node keeps the cluster at its level.
+    /// Sets whether this node prevents the cluster from moving to a higher protocol level.
     pub fn hold_level(&mut self, holds: bool) {
         self.node.hold_level(holds);
     }
@@ -115,8 +116,8 @@ impl Engine {
         self.node.requests.is_agreed_everywhere(&self.node.view, &mut self.node.peers)
     }
 
-    /// Requests a swap of two databases, and returns the number of the request. The swap is complete when the partition
-    /// table records that number for this node.
+    /// Requests a swap of two databases, and returns the request's sequence number. The swap is complete when the
+    /// partition table records that number for this node.
     ///
     /// # Errors
     /// See [`SwapError`].
@@ -144,10 +145,11 @@ impl Engine {
     }
 
     /// Forms a cluster that consists of this node. The cluster starts to serve once `needed` nodes, including this one,
-    /// have answered in it. Until then, this node abandons the cluster for any other cluster that it meets.
+    /// have joined it and answered. Until then, this node abandons the cluster for any other cluster that it meets.
     ///
-    /// A cluster that needs only one node serves at once. It still remains provisional for a minute, unless another
-    /// node joins. This lets a node that is restarted with the options of its first start return to its old cluster.
+    /// A cluster that needs only one node serves at once. The node may still abandon it during the first minute, unless
+    /// another node joins. This lets a node that is restarted with the options of its first start return to its old
+    /// cluster.
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.node.form(now, incarnation, settings, needed);
     }
@@ -204,8 +206,9 @@ impl Engine {
     ///
     /// *Partitions:* each partition without a complete replica continues from its best outdated replica, or empty.
     ///
-    /// *Members:* this node and the nodes that it reaches continue with all their data as a new incarnation, without a
-    /// quorum. If the other members are still running, there are two separate clusters from then on.
+    /// *Members:* this node and the nodes that it reaches continue with all their data and a new Raft log (a new
+    /// incarnation), without a quorum of the old voters. If the other members are still running, there are two separate
+    /// clusters from then on.
     ///
     /// # Errors
     /// [`AcceptLossError`]: nothing has changed.

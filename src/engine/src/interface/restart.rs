@@ -1,5 +1,6 @@
-//! Resumes a node from its data directory after the journal has been replayed. Also journals the notes about this
-//! node's directory and those of its peers, by which a stale directory is recognized.
+//! Resumes a node from its data directory after the journal has been replayed. Also journals *notes*, which record the
+//! state of this node's directory and how far the journals of its peers reach. The notes later reveal a stale
+//! directory: one that was set back to an older state.
 
 use super::Engine;
 use super::persistence::node_journal;
@@ -33,11 +34,11 @@ fn is_intact(log: &StoredLog, replay: &Replay, table: &Table, is_moved: bool) ->
         // A backup of a running node copies the files one at a time, so the Raft log of a moved directory may be older
         // than its journal.
         Some(own) => own.voter == log.voter && (log.writes >= own.log_writes || is_moved),
-        // Below level 4, a voter id is that of the last process.
+        // Below cluster level 4, the voter id is the node id of the last process that used the directory.
         None => table.members.contains_key(&log.voter.first_process()),
     };
-    // A node that was killed while it started a later incarnation has left the old Raft group, but has no table of the
-    // new group. Such a log is unusable.
+    // A node that was killed while it started a later incarnation (a continuation of the cluster with a new Raft group)
+    // has left the old Raft group, but has no table of the new group. Such a log is unusable.
     is_own && (log.incarnation <= table.incarnation || log.table.is_some())
 }
 
@@ -81,8 +82,8 @@ impl Engine {
         let lists_own = |table: &Table| processes.iter().any(|node| table.members.contains_key(node));
         let Some(mut table) = replay.table.take().filter(lists_own) else {
             self.journal_state.discard_replay();
-            // Keep the ids of earlier processes, because a cluster may have admitted one of them without that process
-            // learning of it.
+            // Keep the node ids of the processes that used this directory before, because a cluster may have admitted
+            // one of them without that process learning of it.
             self.journal_processes([node]);
             self.node.start_without_cluster(
                 if condition == Condition::Copied { Vec::new() } else { processes },
@@ -111,7 +112,7 @@ impl Engine {
         }
         // If the node ran alone, the copied directory is the only data that it can use. However, other nodes may have
         // joined the original after it was copied. The copy therefore continues as a separate cluster, so that those
-        // nodes don't mistake it for a later incarnation of their own.
+        // nodes don't mistake it for a continuation of their own cluster.
         let is_alone = !is_stale
             && !self.node.joining.has_seeds()
             && table.members.keys().all(|member| processes.contains(member));
@@ -184,10 +185,11 @@ impl Engine {
         }
     }
 
-    /// Handles a message from another node about its data directory, or about this node's directory.
+    /// Handles a peer's message about the peer's data directory, or about the local node's.
     pub(super) fn handle_directory_message(&mut self, from: NodeId, message: DirectoryMessage) {
         match message {
-            // The notes needed for the check are in the journal, which is still being read. The sender will ask again.
+            // The check needs the sender's earlier progress reports. They are in the journal, which is still being
+            // read. The sender will ask again.
             DirectoryMessage::Opened(_) if self.is_reading() => {}
             DirectoryMessage::Opened(store) => self.node.check_store(from, *store),
             DirectoryMessage::Checked { is_stale } => {
@@ -208,8 +210,8 @@ impl Engine {
                 self.node.joining.add_reverse_seed(&self.node.view, &self.node.directories, from)
             }
             DirectoryMessage::Reached(progress) => {
-                // Write the note now only if other items are waiting to be written. Otherwise it waits for the next
-                // tick, because a separate write would delay replies.
+                // Journal the peer's progress now only if other items are waiting to be written. Otherwise it waits for
+                // the next tick, because a separate write would delay replies.
                 if self.node.directories.record_progress(from, progress) && self.unwritten_bytes() > 0 {
                     self.journal_notes();
                 }
@@ -235,7 +237,7 @@ impl Engine {
         }
     }
 
-    /// Appends the notes about other directories that have changed.
+    /// Journals the progress that peers have reported since the last call.
     pub(super) fn journal_notes(&mut self) {
         self.with_marks(Marks::write_notes);
     }

@@ -96,7 +96,8 @@ impl Engine {
         }
     }
 
-    /// Runs operations that were held back, as far as there is room for their replies on the link.
+    /// Runs the operations of other nodes that were held back because the link had no room for their replies, as far as
+    /// there is room now.
     pub(super) fn run_held(&mut self) {
         for node in self.node.router.held_nodes() {
             loop {
@@ -151,7 +152,8 @@ impl Engine {
             (Executed::Done | Executed::Failed(_), _) => {
                 self.node.answer(reply_to, ForwardOutcome::Done, &out);
             }
-            // Collect now, because replies that are held back count against the link's room for further replies.
+            // Collect the lanes' output now, so that the size of the pending reply counts against the link's capacity
+            // before the next operation runs.
             (Executed::Waiting(_), ReplyTo::Node(..)) => self.collect(),
             _ => {}
         }

@@ -13,7 +13,7 @@ use ringdove_core::mutants::Mutant;
 struct PendingSeal {
     controller: NodeId,
     deposed: NodeId,
-    /// Whether the controller wants reports about eligible replicas.
+    /// True for an offline partition (`Order::SealEligible`), whose seal is answered with `Report::Held`.
     recovery: bool,
     partitions: Vec<(PartitionId, Epoch)>,
     ready_us: u64,
@@ -38,7 +38,7 @@ impl PendingSeals {
         self.pending.extract_if(.., |pending| pending.ready_us <= now_us).collect()
     }
 
-    /// Drops all seals, because their incarnation has ended.
+    /// Drops all seals, because this node leaves the incarnation of the cluster in which they were ordered.
     pub(super) fn clear(&mut self) {
         self.pending.clear();
     }

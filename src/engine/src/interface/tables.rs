@@ -1,4 +1,7 @@
 //! Installs partition tables, and switches from one cluster or incarnation to another.
+//!
+//! An incarnation is the identity of a cluster. It changes when survivors continue the cluster without a majority. A
+//! table is installed in each lane (group of partitions) before the node itself uses it.
 
 use super::Engine;
 use crate::message::TableStep;
@@ -127,8 +130,9 @@ impl Engine {
                 "other nodes have continued the cluster without this one",
             );
             let mut divergent = 0;
-            // After several takeovers, only the last survivor is known. The first survivor may have started with fewer
-            // records than the last one had acknowledged to this node.
+            // A takeover is a survivor continuing the cluster alone. If the local node has missed several takeovers,
+            // the table names only the last survivor. That survivor's acknowledgements don't show which writes were
+            // kept, because the first survivor may have had fewer records.
             let survivor = table.carried_by.filter(|_| !table.incarnation.skips_from(former));
             for lane in self.lanes().lanes_mut() {
                 lane.each(|partition, state| {

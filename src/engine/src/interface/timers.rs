@@ -42,7 +42,8 @@ impl Engine {
         self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
         self.tick_membership(now);
         if !self.is_installing() {
-            // A new incarnation starts from the node's current table, so no lane may have a later one.
+            // These steps may start a new incarnation of the cluster from the node's current table, so no lane (group
+            // of partitions) may have a later table.
             if !self.node.tick_takeover(now) && !self.node.tick_reunion(now) {
                 self.node.tick_survival(now);
             }
@@ -101,13 +102,13 @@ impl Engine {
         self.node.update_load(&all, used, &stats);
     }
 
-    /// Evicts this node's share of entries if `node`, which uses `bytes` of `bytes_max`, is nearly full. `node` may be
-    /// this node.
+    /// Evicts entries to free memory on `node` if it is nearly full. `node` uses `bytes` of `bytes_max`, and may be the
+    /// local node.
     ///
-    /// The full node has to free some fraction of its memory. This node evicts the same fraction of the partitions that
-    /// it is the primary of and that have a replica on `node`. The other primaries receive the same figures and do the
-    /// same. If only the full node evicted entries, it would evict its own keys in favour of its replicas of other
-    /// primaries' keys, until none of its own were left.
+    /// The full node has to free some fraction of its memory. The local node evicts the same fraction of the data in
+    /// the partitions that it is the primary of and that have a replica on `node`. The other primaries receive the same
+    /// figures and do the same. If only the full node evicted entries, it would evict its own keys in favour of its
+    /// replicas of other primaries' keys, until none of its own were left.
     pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
         let me = self.node.view.me;
         if node == me {

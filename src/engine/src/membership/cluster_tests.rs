@@ -85,7 +85,8 @@ impl Network {
         }
     }
 
-    /// All nodes join through the first, the only one that knows the incarnation.
+    /// All nodes join through the first node, which is the only one that knows the cluster's identity (its
+    /// incarnation).
     fn formed(count: usize, seed: u64, loss: f64) -> Network {
         let mut network = Network::new(count, seed, loss);
         network.nodes[0].set_incarnation(now(0), CLUSTER);
@@ -290,7 +291,7 @@ fn a_paused_node_takes_nobody_down_with_it_and_comes_back() {
     }
 }
 
-/// Regression: a node that renewed its identity stopped probing until the next datagram arrived.
+/// A node that has renewed its gossip identity must keep probing, even if no further datagram arrives.
 #[test]
 fn a_node_that_was_declared_down_still_detects_the_death_of_its_peer() {
     for seed in 0..10 {

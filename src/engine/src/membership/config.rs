@@ -30,7 +30,7 @@ pub struct MembershipConfig {
     pub announce_down_fanout: usize,
     /// How often a node that has no live member to talk to announces itself again to its seeds.
     pub join_period_ms: u64,
-    /// =>
+    /// The interval at which this node exchanges its whole member list with a random member.
     pub push_pull_period_ms: u64,
     /// How long a member that is down is still included in state exchanges. This must be well below
     /// `remove_down_after_ms`, or nodes would keep reminding each other of dead members forever.
@@ -50,7 +50,7 @@ pub struct MembershipConfig {
     /// declared down.
     pub link_live_ms: u64,
     /// Maximum members known at once, including those that are down. At the limit, those that have been down for
-    /// longest are forgotten first; if none is down, datagrams that name more members are refused.
+    /// longest are forgotten first; if no member is down, datagrams that name more members are refused.
     pub members_max: usize,
 }
 

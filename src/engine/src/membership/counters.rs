@@ -10,7 +10,7 @@ pub struct MembershipCounters {
     /// Datagrams refused because they are malformed or too large, or make a false claim about their sender or this
     /// node.
     pub refused_malformed: u64,
-    /// Datagrams refused because they belong to another incarnation of the cluster.
+    /// Datagrams refused because they carry another incarnation (cluster identity).
     pub refused_incarnation: u64,
     /// Datagrams refused because they would grow the list of known members beyond `members_max`.
     pub refused_full: u64,
@@ -32,7 +32,7 @@ pub struct MembershipCounters {
     pub postponed_deaf: u64,
     /// Times a suspicion was postponed because this node's link to the suspect is live.
     pub postponed_link: u64,
-    /// Times this node found itself declared down and joined again with a new generation.
+    /// Times this node found itself declared down and joined again under a new gossip identity.
     pub renewals: u64,
     /// Errors returned by foca. Stays 0 unless there is a bug or a hostile member.
     pub protocol_errors: u64,

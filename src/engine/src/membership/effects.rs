@@ -15,7 +15,7 @@ pub(super) enum Effect {
     Schedule(Timer<GossipId>, Duration),
     /// This node now has (true) or no longer has (false) a live member to talk to.
     Connected(bool),
-    /// This node was declared down and took the next generation.
+    /// This node was declared down, and has renewed its gossip identity in order to rejoin.
     Renewed,
 }
 
@@ -45,7 +45,8 @@ impl foca::Runtime<GossipId> for Effects {
                 self.queued.push(Effect::Connected(false));
             }
             Notification::Rejoin(_) => self.queued.push(Effect::Renewed),
-            // The roster detects these changes by comparing states, so that the reported changes are always consistent.
+            // `Roster` detects these changes by comparing foca's member list with its own copy, so that the reported
+            // changes are always consistent.
             Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(_, _) => {}
         }
     }

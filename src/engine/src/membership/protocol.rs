@@ -61,7 +61,8 @@ enum Due {
     },
 }
 
-/// The cluster's incarnation as far as this node knows it, and how the node learned it.
+/// The cluster's incarnation (its identity, not SWIM's incarnation number) as far as this node knows it, and how the
+/// node learned it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KnownIncarnation {
     /// The incarnation isn't known yet. Sent as 0.
@@ -292,8 +293,8 @@ impl Membership {
     }
 
     /// Moves this node to another cluster, or to no cluster if `incarnation` is 0. The node forgets the members of its
-    /// old cluster. It also takes the next generation, because some of those members may be in the new cluster too, and
-    /// may have declared this node down.
+    /// old cluster. It also increments the generation of its gossip identity, because some of those members may be in
+    /// the new cluster too, and may have declared this node down.
     pub fn change_cluster(&mut self, now: Now, incarnation: Incarnation) {
         let belonged =
             matches!(self.incarnation, KnownIncarnation::Confirmed(before) if before != incarnation);
@@ -341,9 +342,9 @@ impl Membership {
         self.counters
     }
 
-    /// Whether a datagram of this incarnation is accepted. A node that doesn't know its own
-    /// incarnation adopts that of the first datagram addressed to it. A member accepts datagrams of
-    /// its own incarnation, and 0 from nodes that announce themselves.
+    /// Whether a datagram of this incarnation is accepted. A node that doesn't know its own incarnation adopts that of
+    /// the first datagram addressed to it. A member accepts datagrams of its own incarnation, and announcements with
+    /// incarnation 0, which come from joining nodes.
     fn admit_incarnation(&mut self, theirs: Incarnation, announce: bool, to_me: bool) -> bool {
         let unknown = Incarnation(0);
         if self.incarnation == KnownIncarnation::Unknown && theirs != unknown && to_me {
@@ -395,9 +396,8 @@ impl Membership {
         self.heard_us = self.heard_us.max(now.mono_us);
     }
 
-    /// True if no other member is alive in this node's view, but `source`, which this node itself declared down, has
-    /// just sent a datagram. In that case this node was the one that was cut off, and its view of the other members is
-    /// invalid.
+    /// True if the local node knows no live member, and has itself declared `source` down. A datagram from `source`
+    /// then shows that the local node was the one cut off, so its view of the other members is invalid.
     fn wrongly_alone(&self, source: GossipId) -> bool {
         self.roster.active().next().is_none()
             && self
@@ -406,8 +406,8 @@ impl Membership {
                 .is_some_and(|entry| entry.declared_by_us && entry.id.generation >= source.generation)
     }
 
-    /// Forgets all members and takes the next generation, because the other members will have declared the current
-    /// generation down.
+    /// Forgets all members and increments the generation of this node's gossip identity, because the other members will
+    /// have declared the current generation down.
     fn start_over(&mut self, now: Now) {
         let Some(identity) = self.identity().renew() else {
             return;
@@ -489,8 +489,8 @@ impl Membership {
         }
     }
 
-    /// If this node has no live member to talk to, announces it to some seeds and known members. If there are none,
-    /// announces it to members that are down. Always schedules the next round.
+    /// If this node has no live member to talk to, it announces itself to some seeds and known members. If there are
+    /// none, it announces itself to members that are down. Always schedules the next round.
     fn announce_if_alone(&mut self, now: Now) {
         let mut after_ms = self.config.join_period_ms;
         if !self.connected {
@@ -565,8 +565,8 @@ impl Membership {
         self.timers.retain(|due| !matches!(due, Due::Foca(Timer::ChangeSuspectToDown { .. })));
     }
 
-    /// Schedules a timer for foca. Probe and suspicion timers are lengthened while this node's local health is poor
-    ///. Further timers for a suspicion that is already open are ignored.
+    /// Schedules a timer for foca. Probe and suspicion timers are lengthened while this node's local health is poor.
+    /// Further timers for a suspicion that is already open are ignored.
     fn schedule(&mut self, now: Now, timer: Timer<GossipId>, after: Duration) {
         let mut after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         match &timer {

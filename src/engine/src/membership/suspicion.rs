@@ -48,7 +48,7 @@ pub(super) enum Verdict {
 }
 
 impl Suspicion {
-    /// Whether the member is still suspect, with the generation and incarnation of this suspicion.
+    /// Whether the member is still suspect, with the generation and SWIM incarnation number of this suspicion.
     pub(super) fn still_holds(&self, suspect: Option<&Entry>) -> bool {
         suspect.is_some_and(|entry| {
             entry.state == State::Suspect

@@ -45,11 +45,11 @@ pub(super) enum Body<'a> {
         /// The membership updates that are piggybacked on the message.
         updates: Vec<Member<GossipId>>,
     },
-    /// A part of the sender's whole state.
+    /// A part of the sender's member list.
     Exchange {
         /// The sender.
         from: GossipId,
-        /// True if the sender wants this node's state in return.
+        /// True if the sender wants the receiver's member list in return.
         answer_wanted: bool,
         /// The members.
         members: Vec<Member<GossipId>>,

@@ -62,7 +62,7 @@ pub enum BootstrapStep {
 pub enum Reason {
     /// A seed refuses this node.
     Refused,
-    /// A seed is in a cluster, which has to let this node in.
+    /// A seed is in a cluster, which has yet to admit the local node.
     Admission,
     /// More nodes have to answer before one of them may form a cluster.
     Nodes {
@@ -80,7 +80,8 @@ pub enum Reason {
     Election,
     /// The data directory belongs to a different cluster than the seeds do.
     OtherCluster,
-    /// The data directory's cluster may have continued without this node.
+    /// The cluster recorded in the data directory may have continued without this node, so the node waits for the other
+    /// members.
     Members {
         /// Members that have not returned.
         missing: usize,

@@ -63,8 +63,8 @@ impl ClockSync {
         self.time.resume(now, incarnation, ahead_ms, latest_ms);
     }
 
-    /// Adopts the time that members of `incarnation` have reported. Returns false if no member has reported it
-    /// recently.
+    /// Adopts the time that members of the cluster `incarnation` have reported. Returns false if no member has reported
+    /// it recently.
     pub(crate) fn try_join(&mut self, now: Now, incarnation: Incarnation) -> bool {
         self.time.join(now, incarnation)
     }
@@ -154,7 +154,7 @@ impl ClockSync {
     ) -> bool {
         let now = view.now;
         if !self.time.join(now, incarnation) {
-            // Without a link to the sender, neither its level nor its time is known.
+            // Without a link to the sender, neither its protocol level nor its time is known.
             let Some(from) = from.filter(|&from| peers.linked(from)) else { return false };
             if peers.level(from) >= Level::TIME {
                 self.request_time(view, peers, from);
@@ -216,7 +216,8 @@ impl Node {
         if self.is_survived_by(table) || self.view.config.mutation.is(Mutant::KeepOwnTime) {
             return true;
         }
-        // Other members have started a new incarnation, perhaps with the time from a data directory.
+        // Other members have continued the cluster as a new incarnation. They may have restarted its time from the
+        // value in a data directory, so adopt the time again.
         let is_renewed = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
             && mine.requires_majority()

@@ -32,8 +32,8 @@ const SINGLE_NODE_US: u64 = 60_000_000;
 /// limited because there may be no leader.
 const ANNOUNCE_US: u64 = 3_000_000;
 
-/// The maximum age of the key counts that members report. When all members are leaving, the leader assumes for this
-/// long that the cluster has keys.
+/// The maximum age of the key counts that members report. When all members are leaving, a count of zero may be
+/// outdated, so the leader assumes for this long that the cluster has keys.
 const KEY_COUNT_AGE_US: u64 = 1_000_000;
 
 /// How far a node has come in leaving its cluster.
@@ -109,8 +109,8 @@ impl Departure {
         }
         if is_leader {
             let expects = match table.successors().next() {
-                // The controller must expect successors before the last member is marked as leaving, because one Raft
-                // entry may mark all members at once.
+                // The controller must expect a new node to take over the data before the last member is marked as
+                // leaving, because one Raft entry may mark all members at once.
                 Some(_) => {
                     self.no_successor_since_us = None;
                     table.members.len() > 1
@@ -182,7 +182,7 @@ impl Departure {
         expects && now.mono_us < *self.wait_until_us.get_or_insert(now.mono_us + SUCCESSOR_WAIT_US)
     }
 
-    /// Whether a leaving node that reaches no successor keeps waiting to hand over its data. An absent member may
+    /// Whether a leaving node keeps waiting, although no reachable member can take over its data. An absent member may
     /// return or be replaced. `--drain-timeout` limits the wait.
     fn waits_for_successors(
         &mut self,

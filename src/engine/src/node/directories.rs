@@ -1,9 +1,10 @@
 //! What nodes tell each other about their data directories.
 //!
-//! On each new link, a node lists the earlier processes that have used its directory ([`Returned`]). From level 4 on,
-//! it also announces the directory's voter id and how far its journal reached at startup ([`Store`]). The peer compares
-//! that with the progress that it has recorded for the directory, and answers whether the directory is stale (see
-//! [`marks`](crate::journal::marks)).
+//! Each process has its own node id. On each new link, a node lists its *earlier processes*: the ids of the processes
+//! that used its directory before it ([`Returned`]). From protocol level 4 on, it also announces the directory's voter
+//! id and how far its journal reached at startup ([`Store`]). The peer compares that with the progress that it has
+//! recorded for the directory, and answers whether the directory is *stale*, which means set back to an older state
+//! (see [`marks`](crate::journal::marks)).
 
 use super::addresses::Addresses;
 use super::availability::linked_peers;
@@ -23,17 +24,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// How often the directory is announced again while this node is returning or a partition is offline.
+/// How often the directory is announced again while this node is rejoining its cluster after a restart, or while a
+/// partition is offline.
 const ANNOUNCE_AGAIN_US: u64 = 2_000_000;
 /// How often an announcement is repeated until it is answered.
 const ASK_AGAIN_US: u64 = 300_000;
-/// The maximum number of earlier processes of a data directory that are remembered.
+/// The maximum number of node ids that are remembered for the processes that used a data directory before.
 pub const PROCESSES_MAX: usize = 256;
 
-/// What a node announces about its data directory, at every level.
+/// What a node announces about its data directory, at every protocol level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Returned {
-    /// The incarnation of the cluster in the directory when the process started.
+    /// The incarnation (cluster identity) that was recorded in the directory when the process started.
     pub incarnation: Incarnation,
     /// The version of the partition table in the directory when the process started.
     pub version: TableVersion,
@@ -50,7 +52,8 @@ pub struct Returned {
 }
 
 impl Returned {
-    /// True if the directory belongs to a cluster but is a copy or stale, so that it can't stand for any member.
+    /// True if the directory belongs to a cluster but is a copy or stale, so that its node doesn't count as a member
+    /// that has returned.
     pub fn is_void(&self) -> bool {
         self.incarnation.0 != 0 && self.processes.is_empty()
     }
@@ -67,7 +70,7 @@ pub struct Store {
     pub standing: Standing,
     /// The level of the newest partition table that the node has, in its journal or Raft log.
     pub level: Level,
-    /// Whether the directory's Raft log made it the only voter when the process started.
+    /// Whether the directory's Raft log listed this node as the only voter when the process started.
     pub is_sole_voter: bool,
     /// Whether the node was started with `--data-moved`.
     pub is_moved: bool,
@@ -110,7 +113,8 @@ pub(crate) struct Directories {
     /// The journal progress of the directories, by which stale ones are detected.
     marks: Marks,
     own: Option<(Returned, Store)>,
-    /// The earlier processes of this node's directory, after it has turned out to be stale.
+    /// The processes that used this node's directory before. Set when the directory turns out to be stale, and these
+    /// ids are no longer announced.
     disowned: Vec<NodeId>,
     others: BTreeMap<NodeId, PeerDirectory>,
     /// When this node last told all peers about its directory.
@@ -134,8 +138,9 @@ pub(super) struct PeerDirectory {
 }
 
 impl PeerDirectory {
-    /// Whether this node ignores the directory's vote and its claims to earlier processes, because it is stale. A stale
-    /// directory that other members have already accepted is part of the cluster's history, and is not refused.
+    /// Whether the peer's directory is refused as stale. The local node then ignores the peer's vote, and its claim to
+    /// have the data of earlier processes. A stale directory that other members have already accepted is part of the
+    /// cluster's history, and is not refused.
     pub fn is_refused(&self) -> bool {
         self.is_stale && self.store.is_some_and(|store| store.entry != Entry::Confirmed)
     }
@@ -163,7 +168,8 @@ impl Directories {
         self.others.get(&node).is_some_and(PeerDirectory::is_refused)
     }
 
-    /// The highest of `incarnation` and the incarnations of the same lineage that this node or its peers have promised.
+    /// The latest incarnation of the same cluster that this node or a peer has allowed some node to start, or
+    /// `incarnation` itself if that is later.
     pub(super) fn latest_promised(&self, incarnation: Incarnation) -> Incarnation {
         let own = self.own.iter().map(|(own, _)| own);
         let all = own.chain(self.others.values().map(|other| &other.returned));
@@ -176,8 +182,8 @@ impl Directories {
         self.own.as_ref().map_or(Incarnation(0), |(own, _)| own.promised)
     }
 
-    /// Promises to let another node begin `incarnation`. Returns false if this node has already promised a later one,
-    /// or has no directory.
+    /// Promises to let another node begin `incarnation`. Returns false if the local node has already promised a later
+    /// incarnation, or has no directory.
     pub(super) fn promise(&mut self, incarnation: Incarnation) -> bool {
         let Some((own, _)) = &mut self.own else { return false };
         let is_later = incarnation >= own.promised || !incarnation.same_lineage(own.promised);
@@ -251,7 +257,8 @@ impl Directories {
         }
     }
 
-    /// Whether a linked node has checked this node's directory, or runs a build that doesn't check.
+    /// Whether `node` is linked and has checked the local directory for staleness. A build that has no such check
+    /// counts as having done it.
     pub(super) fn is_checked_by(&self, peers: &Peers, node: NodeId) -> bool {
         peers.linked(node)
             && peers.builds.has_reported(node)
@@ -328,7 +335,8 @@ impl Directories {
         Some(is_stale)
     }
 
-    /// Records the journal progress that a peer reports. Returns whether there is a new note to write to the journal.
+    /// Records the journal progress that a peer reports. Returns true if the report was accepted, and has to be written
+    /// to the local journal.
     pub(crate) fn record_progress(&mut self, from: NodeId, progress: Progress) -> bool {
         let other = self.of(from).filter(|other| !other.is_refused());
         let Some(store) = other.and_then(|other| other.store) else { return false };
@@ -374,7 +382,7 @@ impl Directories {
         linked.filter_map(|(node, peer)| Some((node, peer.stated.filter(|stated| stated.0 != 0)?)))
     }
 
-    /// The linked nodes that are in the cluster of this lineage.
+    /// The linked nodes that are in the same cluster as `incarnation`, including its earlier and later incarnations.
     pub(super) fn linked_in(&self, peers: &Peers, incarnation: Incarnation) -> Vec<NodeId> {
         let is_in = |(node, stated): (NodeId, Incarnation)| stated.same_lineage(incarnation).then_some(node);
         self.linked_members(peers).filter_map(is_in).collect()
@@ -421,7 +429,7 @@ impl Directories {
 
     /// Whether a member has a data directory with which it may return, or has already returned.
     pub(crate) fn may_return(&self, peers: &Peers, node: NodeId) -> bool {
-        // A directory may name a process that this node has never met.
+        // A peer's directory may have been used by a process that the local node has never met.
         peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
             || self.processes().contains(&node)
             || self.others.values().any(|other| other.returned.processes.contains(&node))
@@ -463,8 +471,9 @@ impl Directories {
     }
 }
 
-/// Decides what became of the directories of the nodes that previously had the address of `from`. Those directories
-/// count as lost, unless `from` has moved there from another address. `own` is the announcement of `from`.
+/// Decides what became of the directories of the nodes that previously had the address of `from`. If `from` has moved
+/// there from another address, those directories may return elsewhere. Otherwise they count as lost. `own` is the
+/// announcement of `from`.
 fn handle_address_reuse(
     view: &NodeView,
     peers: &mut Peers,
@@ -503,7 +512,7 @@ pub(super) fn displace(
 }
 
 impl Node {
-    /// Until when other nodes may read on leases from an earlier process of this node.
+    /// The time until which primaries may still serve reads under leases that this node granted before its restart.
     pub(crate) fn earlier_leases_end_us(&self) -> u64 {
         match self.directories.processes() {
             [] => 0,
@@ -523,7 +532,8 @@ impl Node {
         if self.voting.reported().leader == Some(store.voter) {
             self.follow_leader(self.view.now);
         }
-        // A node that is about to take over must not let its peer resume the old incarnation.
+        // Don't answer while the local node is starting a new incarnation of the cluster, because the answer would let
+        // the peer resume the old one.
         if !self.takeover.is_starting(self.view.now) {
             self.peers.send_control(from, &Message::Store(DirectoryMessage::Checked { is_stale }));
         }

@@ -12,7 +12,8 @@ use ringdove_core::table::Table;
 const CHANNEL: &[u8] = b"cluster.events";
 
 impl Node {
-    /// Publishes the changes from `before` to `table`, unless the two tables belong to different incarnations.
+    /// Publishes the changes from `before` to `table`, unless the two tables belong to different incarnations (cluster
+    /// identities).
     pub(crate) fn publish_cluster_events(&mut self, before: &Table, table: &Table) {
         // Pattern subscribers don't receive these events, because they expect only messages from applications.
         let listeners = self.pubsub.registry().listeners(Kind::Channel, CHANNEL);

@@ -1,8 +1,12 @@
-//! Decides which cluster a node without one asks to join, and when the node forms a cluster itself.
+//! Decides what a node does while it is in no cluster: which cluster it asks to join, and when it forms a cluster
+//! itself.
 //!
 //! Such a node has no partition table. Only members send tables, so that the table of a dead cluster doesn't survive
 //! among nodes that were never part of it. A join request is binding: the node asks no other cluster until the request
 //! is answered or has timed out. A node that a cluster lists is therefore really in that cluster.
+//!
+//! A cluster is identified by its *incarnation*, where 0 means no cluster. The node that forms a cluster is its
+//! *founder*.
 
 use super::addresses::Addresses;
 use super::directories::{Directories, DirectoryMessage};
@@ -79,8 +83,8 @@ pub(crate) struct Joining {
     /// The seed addresses; `None` if the seeds name no other node. With seeds, this node only joins a cluster that
     /// contains one of them.
     seeds: Option<BTreeSet<SocketAddr>>,
-    /// The nodes that count as seeds: those that answered at a seed address, and returned nodes whose seeds name this
-    /// node.
+    /// The nodes that count as seeds: those that answered at a seed address, and those that have restarted with a data
+    /// directory and have the local node as a seed.
     seed_nodes: BTreeSet<NodeId>,
     /// The cluster that this node has asked to join, and the time until which this node asks no other cluster.
     asked: Option<(Incarnation, u64)>,
@@ -97,7 +101,7 @@ pub(crate) struct Joining {
     /// The last cluster that this node left, and until when it won't ask to rejoin. The cluster's members may not know
     /// yet that it has been abandoned.
     recently_left: Option<(Incarnation, u64)>,
-    /// The last cluster that this node formed and abandoned: its Raft log may still deliver its table.
+    /// The last cluster that this node formed and abandoned: Raft may still deliver that cluster's partition table.
     abandoned: Option<Incarnation>,
     /// When this node last asked to join; 0 if it may ask at once.
     last_join_us: u64,
@@ -219,8 +223,9 @@ impl Joining {
                 DialResult::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
             }
         }
-        // Only count linked nodes beyond the seeds if this node is meant to run alone or knows how many nodes to
-        // expect. A name that resolves only to this node may resolve to others a moment later.
+        // Linked nodes that are not seeds only count if the local node is meant to run alone, or knows how many nodes
+        // to expect. Otherwise, wait for the seeds: a DNS name that resolves only to the local node may resolve to
+        // others a moment later.
         if seeds.alone || seeds.expected.is_some() {
             let linked = peers.iter().filter(|(_, peer)| peer.linked);
             let met: Vec<(SocketAddr, NodeId)> =
@@ -248,8 +253,8 @@ impl Joining {
         outlook
     }
 
-    /// Records that `node`, which has returned with its data directory, has this node as a seed. The operator intends
-    /// both nodes for the same cluster, so `node` counts as a seed of this node too.
+    /// Records that `node`, which has returned with its data directory, has the local node as a seed. The operator
+    /// intends both nodes for the same cluster, so `node` counts as a seed of the local node too.
     pub(crate) fn add_reverse_seed(&mut self, view: &NodeView, directories: &Directories, node: NodeId) {
         if view.table.incarnation.0 == 0 && directories.has_cluster_data(node) {
             self.seed_nodes.insert(node);
@@ -284,7 +289,8 @@ impl Joining {
         let me = view.me;
         let founded = self.has_founded(table.incarnation) || recovery.is_entering();
         let asked = self.asked.is_some_and(|(asked, _)| asked.same_lineage(table.incarnation));
-        // A node that has no seeds, and has neither formed nor asked a cluster, accepts the cluster in its Raft log.
+        // A node that has no seeds, and has neither formed a cluster nor asked to join one, accepts the cluster in its
+        // Raft log.
         let Joining { seeds, founded: own, asked: other, abandoned, .. } = self;
         let is_first = seeds.is_none() && own.is_none() && other.is_none() && abandoned.is_none();
         table.members.contains_key(&me)
@@ -293,7 +299,7 @@ impl Joining {
     }
 
     /// Whether this node may join the cluster of `incarnation`: one of its seeds is in that cluster, or the seeds name
-    /// no other node. A returning node may only join the cluster of its directory.
+    /// no other node. A node that has restarted with a cluster's data may only rejoin that cluster.
     fn may_join(&self, peers: &Peers, recovery: &Recovery, incarnation: Incarnation) -> bool {
         if recovery.is_returning() {
             return recovery.may_return_to(incarnation);
@@ -312,8 +318,8 @@ impl Joining {
             .is_some_and(|(recently_left, until_us)| recently_left == incarnation && now_us < until_us)
     }
 
-    /// Chooses the cluster to ask next. Prefers a different cluster than `last`, and then the one with the most linked
-    /// nodes.
+    /// Chooses the cluster to send the next join request to. Prefers a different cluster than `last`, and then the one
+    /// with the most linked nodes.
     fn choose_cluster(
         &self,
         view: &NodeView,
@@ -374,8 +380,8 @@ impl Joining {
         Some(asked.0)
     }
 
-    /// Whether to delay asking the cluster `chosen`, because it has a single node while other linked nodes are in a
-    /// different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
+    /// Whether to delay the join request to the cluster `chosen`, because it has a single node while other linked nodes
+    /// are in a different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
     fn should_delay_request(
         &mut self,
         peers: &Peers,
@@ -454,8 +460,8 @@ impl Joining {
     }
 
     /// Whether this node may switch to the cluster `other`, whose table `from` has sent. A node that joined a cluster
-    /// which is still forming stays until the founder has switched, because the founder relies on it. A member of this
-    /// cluster can't pass on another cluster's table unless it has itself switched.
+    /// which is still forming stays until the founder has switched, because the founder relies on it. If `from` is a
+    /// member of the current cluster, its table only counts once `from` has itself left that cluster.
     pub(crate) fn may_switch_to(
         &self,
         view: &NodeView,
@@ -606,7 +612,8 @@ impl Joining {
 fn answer_of(peers: &Peers, directories: &Directories, node: NodeId) -> Answer {
     match peers.get(node).and_then(|peer| peer.stated) {
         None => Answer::Silent,
-        // The node is about to restart its cluster, which this node can then join.
+        // The peer is about to restart its cluster from its data directory, and the local node can then join that
+        // cluster.
         Some(Incarnation(0)) if directories.has_cluster_data(node) => Answer::InCluster,
         // The node may have a data directory that it hasn't announced yet.
         Some(Incarnation(0)) if !peers.builds.has_reported(node) => Answer::Silent,

@@ -76,7 +76,8 @@ impl Node {
         Ok(lost)
     }
 
-    /// Begins a new incarnation with the members that answer; returns the number of members that are given up.
+    /// Continues the cluster with the members that answer, as a new incarnation with a new Raft log. Returns the number
+    /// of members that are given up.
     ///
     /// # Errors
     /// It is too early, or another member must decide.
@@ -113,7 +114,7 @@ impl Node {
         // Go by recent answers, because the link to a dead node stays up for a while.
         let answers = |node| self.answers(node);
         if self.voting.raft_voters().have_majority(answers) {
-            // The voters that answer elect a leader.
+            // A majority of the voters answers, so Raft can still elect a leader.
             return Err(AcceptLossError::TooEarly);
         }
         let (reachable, mut gone): (Vec<NodeId>, Vec<NodeId>) =

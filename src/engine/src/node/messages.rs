@@ -16,8 +16,8 @@ impl Node {
         }
     }
 
-    /// Forgets that `from` is the Raft leader if `from` itself is in an earlier term and doesn't claim to lead. The
-    /// earlier information was wrong.
+    /// Forgets that `from` is the Raft leader if its own message contradicts that, by reporting an earlier term and not
+    /// naming `from` as the leader.
     pub(crate) fn correct_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if peers.leader == Some(from) && leader != Some(from) && term < peers.term {

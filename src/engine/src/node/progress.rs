@@ -1,6 +1,6 @@
-//! Exchanges journal [marks](crate::journal::marks) between running nodes. This node reports how far its
-//! journal reaches, and keeps a note of each peer's latest report. The notes later reveal a directory that was set
-//! back.
+//! Exchanges journal positions ([marks](crate::journal::marks)) between running nodes. This node reports how far its
+//! journal reaches, and keeps a note of each peer's latest report. The notes later reveal a data directory that was set
+//! back to an older state, for example from a backup.
 
 use super::directories::{DirectoryMessage, Store};
 use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
@@ -26,15 +26,15 @@ pub struct Marks {
     notes: BTreeMap<VoterId, PeerNote>,
     /// The notes that are not in the journal yet.
     unwritten: BTreeSet<VoterId>,
-    /// The notes that were loaded from a moved directory. They can't prove another moved directory stale, because the
-    /// directories of a restored cluster were copied at different moments.
+    /// The notes that were loaded from a directory opened with `--data-moved`. They can't prove another moved directory
+    /// stale, because the directories of a restored cluster were copied at different moments.
     moved: BTreeSet<VoterId>,
 }
 
 /// What the journal records about this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Journaling {
-    /// Nothing, because the cluster's level has no notes.
+    /// Nothing, because notes are only journaled from cluster level 4 on.
     #[default]
     Off,
     /// The process is waiting for its cluster, or for a peer to check the directory.
@@ -77,7 +77,8 @@ impl Marks {
         before != (*own, self.journaling)
     }
 
-    /// Marks this node's directory as stale, as a peer has found. It stays so until the directory has a new voter id.
+    /// Records that a peer has found the local data directory stale. The directory stays stale until it has a new voter
+    /// id.
     pub fn found_stale(&mut self) {
         self.own.iter_mut().for_each(|own| own.is_stale = true);
     }
@@ -160,8 +161,8 @@ impl Marks {
         self.unwritten.insert(voter);
     }
 
-    /// Whether the directory that `node` announces lacks anything that an earlier process of that directory had
-    /// reported to this node. `earlier` lists those processes.
+    /// Whether the directory that `node` announces lacks journal progress that was reported to the local node before.
+    /// `earlier` lists the processes that used the directory before `node`.
     pub(super) fn finds_stale(&self, node: NodeId, earlier: &[NodeId], store: &Store) -> bool {
         self.notes.values().any(|note| {
             (note.voter == store.voter || earlier.contains(&note.process))

@@ -187,8 +187,8 @@ impl Node {
         let mut has_capacity = pubsub.publications() + router.len() < view.config.waiting_max;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.linked) {
             let is_responsive = now.mono_us < peer.heard_us + SILENCE_US;
-            // A joining node has subscribers as soon as it has a partition table, which may be before the
-            // table here lists it.
+            // Only wait for members, but send to all linked nodes. A joining node can have subscribers before the local
+            // partition table lists it.
             if is_responsive && view.table.members.contains_key(&node) {
                 awaited.push(node);
             }

@@ -26,7 +26,7 @@ pub(crate) struct WorkQueues {
     outputs: VecDeque<Output>,
     /// Replies for local clients.
     completions: VecDeque<(RequestId, ReplyBytes)>,
-    /// Partitions whose parked operations may run now.
+    /// Partitions whose parked (queued) operations may run now.
     runnable: BTreeSet<PartitionId>,
     /// Operations to run again: the node that they were sent to has not answered, or is no longer primary.
     to_retry: VecDeque<Parked>,

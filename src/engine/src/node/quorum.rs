@@ -27,7 +27,7 @@ impl Quorum {
         self.leaderless_since_us = (!has_leader).then(|| self.leaderless_since_us.unwrap_or(now.mono_us));
     }
 
-    /// Gives a new incarnation the full time to elect its leader.
+    /// Restarts the wait for a leader, so that a new Raft group has the full time for its first election.
     pub(crate) fn reset(&mut self) {
         self.leaderless_since_us = None;
     }

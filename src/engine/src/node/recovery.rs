@@ -1,9 +1,9 @@
 //! The state machine of a node that has started with a data directory and is not in its cluster yet.
 //!
 //! The invariant: *a node only acts on a partition table that is at least as new as every table under which a write was
-//! acknowledged.* From level 4 on, Raft guarantees this. Voters sync their votes and logs, so any majority of them has
-//! every committed table, and a restart is an ordinary election. This module only decides when the directory may take
-//! part:
+//! acknowledged.* From cluster level 4 on (a level is a set of protocol features), Raft guarantees this. Voters sync
+//! their votes and logs, so any majority of them has every committed table, and a restart is an ordinary election. This
+//! module only decides when the node may use the Raft log in its directory:
 //!
 //! | phase | the node | it ends when |
 //! |---|---|---|
@@ -19,6 +19,9 @@
 //! Raft doesn't know about takeovers, in which the survivor of a two-node cluster starts a new incarnation on its own.
 //! A cluster's only voter therefore doesn't resume its log until every member that its table lists as live has
 //! answered.
+//!
+//! An *incarnation* is the identity of a cluster, which changes whenever the cluster continues with a new Raft log. A
+//! peer's *notes* record how far this node's journal had reached. A directory that reaches less far is *stale*.
 
 mod entry;
 mod reunion;
@@ -47,7 +50,8 @@ use std::sync::Arc;
 const ANSWER_WAIT_US: u64 = 2_000_000;
 /// How long to wait for the other members if a running member has answered.
 const OTHERS_US: u64 = 200_000;
-/// A node whose address has changed waits this long to hear from its earlier process, which may still be running.
+/// A node whose address has changed waits this long to hear from the process that last used its data directory. If that
+/// process is still running, the directory is a clone.
 const CLONE_WAIT_US: u64 = 1_000_000;
 /// If this process is paused for longer than this, it restarts its wait for other members.
 const PAUSE_US: u64 = 1_000_000;
@@ -97,7 +101,7 @@ impl Restart {
             || self.has_lasted(now, ANSWER_WAIT_US)
     }
 
-    /// Whether the directory's Raft log may take part in its incarnation again.
+    /// Whether this node may rejoin its Raft group with the log in its data directory.
     fn may_resume_log(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
         let stored = &self.stored;
         let may_lead_alone = || roll.missing.is_empty() && self.has_asked_all(cx, now, roll);
@@ -119,12 +123,14 @@ impl Restart {
         reported.leader == Some(cx.voting.voter()) && reported.incarnation == self.stored.table.incarnation
     }
 
-    /// Whether a linked node is in the incarnation of the directory, or in a later one.
+    /// Whether a linked node is in the incarnation recorded in the local data directory, or in a later incarnation of
+    /// that cluster.
     fn is_cluster_running(&self, cx: Context<'_>) -> bool {
         cx.directories.linked_members(cx.peers).any(|(_, stated)| self.stored.is_in(stated))
     }
 
-    /// Whether a linked node is in a later incarnation than the directory, or has returned with a directory of one.
+    /// Whether a linked node has a later incarnation of the cluster than the local data directory. That node may be
+    /// running in the incarnation, or have it in its own directory.
     fn has_found_later(&self, cx: Context<'_>) -> bool {
         let running = cx.directories.linked_members(cx.peers).map(|(_, stated)| stated);
         let returned = cx.directories.returned_peers(cx.peers).map(|(_, returned)| returned.incarnation);
@@ -233,7 +239,7 @@ impl Recovery {
         self.restart.as_ref().is_none_or(|restart| restart.phase != Phase::Checking)
     }
 
-    /// Whether the node has proposed the entry that admits it.
+    /// Whether the node has proposed the Raft entry that makes it a member.
     pub(crate) fn is_entering(&self) -> bool {
         matches!(self.restart, Some(Restart { phase: Phase::Entering { .. }, .. }))
     }
@@ -307,7 +313,8 @@ impl Node {
         }
         let Some(latest) = self.recovery.observe(&self.peers, &self.directories, now) else { return };
         for &Member { node, quic, .. } in latest.members.values() {
-            // Dial this directory's earlier processes too: if one answers, this directory is a clone.
+            // Also dial the processes that used this data directory before. If one of them answers, this directory is a
+            // clone.
             if quic != self.process.member().quic {
                 self.addresses.maintain(&self.view, &mut self.queues, node, quic);
             }
@@ -381,12 +388,13 @@ impl Node {
                 );
                 true
             }
-            // This node is already part of the cluster, so the peer sets its own data aside.
+            // The local node is already part of the cluster, so the peer has to adopt the cluster's data instead.
             Entry::Confirmed => false,
         }
     }
 
-    /// Gives up the voter id and the earlier processes of a stale directory, so that the node joins as a new member.
+    /// Stops using the voter id of a stale directory, and stops claiming the data of the processes that used it before.
+    /// The node then joins as a new member.
     fn give_up_identity(&mut self) {
         let (former, voter) = (self.voting.voter(), self.view.me.as_voter());
         self.voting.set_voter(voter);

@@ -41,7 +41,8 @@ impl Node {
         let Some(&Assignment { primary, .. }) = assignment else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
-        // If the table names this node as primary, a lane with a newer table has already given the partition up.
+        // The node's table may still name the local node as primary, although the partition has already received a
+        // newer table and stepped down.
         let is_here = primary == self.view.me;
         if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.view.table.is_live(primary) {
             return Executed::NotNow(Unavailable::NoPrimary);
@@ -87,7 +88,7 @@ impl Node {
         router.relays.choose(primary, now_us, others.filter(|&node| is_linked(node)))
     }
 
-    /// Relays an operation to its primary, for a node without a link to it. Returns the reason if
+    /// Relays an operation to its primary, on behalf of a node that has no link to that primary. Returns the reason if
     /// that isn't possible.
     pub(crate) fn relay(
         &mut self,
@@ -134,8 +135,8 @@ impl Node {
         }
     }
 
-    /// Handles the question of `from` whether the client of a forwarded operation is still waiting. A relay passes the
-    /// question on to the client's node.
+    /// Handles a `Wake` message, in which `from` asks whether the client of a forwarded operation is still waiting. A
+    /// relay passes the question on to the client's node.
     pub(crate) fn wake(&mut self, from: NodeId, id: u64) {
         let Some(forwarded) = self.router.awaited(from, id) else { return };
         let partition = forwarded.op.encoded().partition();
@@ -146,7 +147,8 @@ impl Node {
         }
     }
 
-    /// Passes a `Claim` from `from` on to the primary, if this node relayed the operation.
+    /// Passes a `Claim` (the confirmation that a blocked client is still waiting) from `from` on to the primary, if the
+    /// local node relayed the operation.
     pub(crate) fn relay_claim(&mut self, from: NodeId, id: u64) {
         if let Some((id, forwarded)) = self.router.forwarded_for(ReplyTo::Node(from, id)) {
             let partition = forwarded.op.encoded().partition();

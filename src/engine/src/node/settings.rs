@@ -33,7 +33,7 @@ pub(crate) struct ControllerRequests {
     pending_replicas: Option<CopyCounts>,
     /// This node's pending request to swap two databases.
     pending_swap: Option<Swap>,
-    /// The number of this node's latest swap request.
+    /// The sequence number of this node's latest swap request.
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     pending_notifications: Option<Classes>,
@@ -68,8 +68,8 @@ impl ControllerRequests {
         ClusterSettings { replicas, min_copies, ..settings }
     }
 
-    /// Requests new replica counts. Returns false if the cluster is below level 3, or there is no leader with a
-    /// majority.
+    /// Requests new replica counts. Returns false if the cluster is below protocol level 3, or there is no leader with
+    /// a majority.
     pub(crate) fn set_replicas(
         &mut self,
         view: &NodeView,
@@ -85,7 +85,7 @@ impl ControllerRequests {
         can
     }
 
-    /// Asks for two databases to be swapped, one pair at a time. Returns the number of the request.
+    /// Asks for two databases to be swapped, one pair at a time. Returns the request's sequence number.
     pub(crate) fn swap(
         &mut self,
         queues: &mut WorkQueues,
@@ -162,8 +162,8 @@ impl ControllerRequests {
         self.pending_replicas = self.pending_replicas.filter(|_| view.sees_majority());
         if let Some(replicas) = self.pending_replicas {
             queues.report(Report::SetReplicas(replicas));
-            // If the table already has these counts, one report is enough. It is needed to override an earlier
-            // request.
+            // If the table already has these counts, don't repeat the report. It is still sent once, to override any
+            // earlier request that the controller has pending.
             self.pending_replicas = Some(replicas).filter(|wanted| *wanted != table.settings.copies());
         }
         self.pending_notifications = self.pending_notifications.filter(|_| view.sees_majority());

@@ -1,5 +1,8 @@
 //! Installs partition tables on this node: validates newer tables, switches incarnations, and sends tables to other
 //! members.
+//!
+//! An incarnation is the identity of a cluster. It changes in a takeover, when survivors continue the cluster without a
+//! majority.
 
 use super::{Node, Output};
 use crate::membership::GossipId;
@@ -8,7 +11,7 @@ use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use std::sync::Arc;
 
-/// The maximum plausible lead of another member's table version. No node misses this many entries.
+/// How far another member's table version may plausibly be ahead of the local one. No node misses this many entries.
 const VERSIONS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Checks that a table of a later incarnation can result from a takeover of this cluster.
@@ -61,8 +64,8 @@ impl Node {
             && table.partitions.iter().zip(&mine.partitions).any(counts)
     }
 
-    /// Whether to accept a link with a node of this incarnation. Settled clusters have no links with each other,
-    /// except with a member that was away when an operator accepted its loss.
+    /// Whether to accept a link with a node of this incarnation. Nodes of two established clusters don't link with each
+    /// other. The exception is a member that an operator gave up with `accept-loss` while it was unreachable.
     pub fn accepts_link(&self, theirs: Incarnation) -> bool {
         let mine = self.joining.settled_incarnation(&self.view);
         let carried = self.view.table.carried_by;
@@ -75,9 +78,9 @@ impl Node {
 
     /// Returns the table to send to a peer that is at `incarnation` and `version`, if the peer needs one.
     ///
-    /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are provisional, the
-    /// one with the lower incarnation is abandoned. Only members send tables, and nodes that return with a member's
-    /// directory.
+    /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are new enough to be
+    /// abandoned, the one with the lower incarnation is abandoned. Tables are only sent by members, and by nodes that
+    /// have restarted with a member's data directory.
     pub(crate) fn newer_table_than(
         &self,
         incarnation: Incarnation,
@@ -111,8 +114,9 @@ impl Node {
         mine.incarnation.0 != 0 && version.0 > mine.version.0.saturating_add(VERSIONS_AHEAD_MAX)
     }
 
-    /// Sends the current table to all members that are not down, as a delta from `before` if a delta can express all
-    /// changes. Members that were just removed get it too, because a leaving node waits for that table before it stops.
+    /// Sends the current table to all members that are not down. Only the changes since `before` are sent if a
+    /// `TableStep` can express them. Members that were just removed get the table too, because a leaving node waits for
+    /// that table before it stops.
     pub(crate) fn push_table(&mut self, before: Option<&Table>, table: &Table) {
         let me = self.view.me;
         let step = before.and_then(|before| TableStep::between(before, table));
@@ -169,8 +173,8 @@ impl Node {
         is_acceptable && (self.is_foreign(table.incarnation) || table.supersedes(&self.view.table))
     }
 
-    /// Applies the delta `step` to a clone of the current table. Requests the whole table instead if earlier deltas are
-    /// missing.
+    /// Applies the changes in `step` to a clone of the current table. Requests the whole table instead if earlier
+    /// changes are missing.
     pub(crate) fn apply_table_step(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
         let mine = &self.view.table;
         if step.version <= mine.version {
@@ -276,7 +280,8 @@ impl Node {
         }
         self.queues.emit(Output::TableChanged);
         self.directories.marks_mut().retain_notes(|voter| table.member_of(voter).is_some());
-        // Announce the level, from which returning nodes learn whether voters resume their Raft logs.
+        // Announce the cluster's protocol level, from which restarted nodes learn whether voters resume their Raft
+        // logs.
         self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
             store.level = table.level
         });

@@ -1,5 +1,5 @@
-//! Decides when the survivors of a lost quorum may continue without an operator. Normally, the missing members must be
-//! proven dead.
+//! Decides when the survivors of a lost quorum may continue without an operator, as a new *incarnation* of the cluster
+//! with a new Raft log. Normally, the missing members must be proven dead.
 //!
 //! Another process that answers at a member's address is the proof that the member's own process has ended, and its
 //! memory with it. Silence proves nothing: the member may be paused or cut off.
@@ -14,9 +14,9 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
 
-/// If a member answered within this time before its replacement started, that member can't have continued without this
-/// node. It would first have had to detect the dead link, and to have this node's replicas removed from the in-sync
-/// sets.
+/// A member can't have continued without the local node if a new process took its address within this time of its last
+/// answer. The member would first have had to detect the dead link, and to have the local node's replicas removed from
+/// the in-sync sets.
 const IN_SYNC_US: u64 = 1_500_000;
 
 /// The two waits of a node that starts a new incarnation: for the lost voter's lease, and for the new Raft log.
@@ -81,7 +81,7 @@ impl Node {
             self.takeover.cancel_wait();
             return false;
         }
-        // A voter that has returned with its Raft log is elected again.
+        // A voter that has restarted with its Raft log counts as alive, because it can be elected again.
         let resumes = |node: NodeId| {
             let store = self.directories.holder_of(&self.peers, node).and_then(|(_, other)| other.store);
             store.is_some_and(|store| store.level >= Level::DURABLE && store.voter == table.voter_of(node))
@@ -106,15 +106,16 @@ impl Node {
         true
     }
 
-    /// Whether this node is a member of a cluster without a working leader, and needs proof about the other members to
-    /// continue. With [`Survival::Takeover`], no proof is needed: see [`Node::tick_availability`].
+    /// Whether this node is a member of a cluster without a working leader, and needs proof that the missing members
+    /// are dead before it continues without them. With [`Survival::Takeover`], no proof is needed: see
+    /// [`Node::tick_availability`].
     pub(super) fn lacks_leader(&self) -> bool {
         let table = &self.view.table;
         table.settings.survival != Survival::Takeover
             && table.members.contains_key(&self.view.me)
             && !self.departure.is_requested()
             && !self.quorum.can_decide(&self.view)
-            // The survivor of two may just have taken over.
+            // The survivor of a two-node cluster may have just started a takeover.
             && !self.takeover.blocks_table(&self.view, table)
     }
 
@@ -168,7 +169,8 @@ impl Node {
             let since_us = self.peers.answered_us(node).max(self.joining.entered_us());
             began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
         };
-        // If fewer members are absent than a write needs replicas, they can't have acknowledged any write on their own.
+        // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged
+        // any write on their own.
         let away = table.members.values().filter(|member| member.weight > 0 && !self.answers(member.node));
         let could_write = away.count() >= table.replicas_needed();
         if holds && could_write && !self.addresses.replaced().iter().all(was_in_sync) {

@@ -11,8 +11,8 @@ use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
 impl Node {
-    /// Schedules a retry of the parked operations whose primary is reachable. The primary may have refused them only
-    /// because it lacked the newest partition table.
+    /// Schedules a retry of the parked (queued) operations whose primary is reachable. The primary may have refused
+    /// them only because it lacked the newest partition table.
     pub(crate) fn tick_parked(&mut self) {
         for id in self.router.parked_partitions() {
             let Some(assignment) = self.view.table.assignment(id) else { continue };

@@ -1,5 +1,5 @@
-//! Raises the cluster's [level](ringdove_core::level) once all members support the next one, and reports what prevents
-//! that.
+//! Raises the cluster's [level](ringdove_core::level) (a numbered set of protocol features) once all members support
+//! the next level, and reports what prevents that.
 
 use super::Node;
 use crate::controller::Controller;
@@ -50,7 +50,7 @@ impl LevelUpgrade {
     }
 }
 
-/// Tells `node` this program's version, and whether this node holds the cluster's level.
+/// Tells `node` this program's version, and whether the local node prevents the level from being raised.
 pub(crate) fn send_build(view: &NodeView, peers: &mut Peers, node: NodeId) {
     let holds_level = view.config.holds_level;
     peers.send_control(node, &Message::Build { version: VERSION, holds_level });
@@ -66,9 +66,9 @@ impl Node {
         }
     }
 
-    /// The reason why a node whose build supports levels up to `level_max` can't be in this cluster, if there is one.
-    /// `incarnation` is the other node's. There is no obstacle if this node may still abandon its own cluster for the
-    /// other node's.
+    /// Returns the reason why a peer's build is too old for this cluster, if it is. `level_max` is the newest level
+    /// that the peer supports, and `incarnation` identifies the peer's cluster. Returns `None` if the local node may
+    /// still abandon its own cluster for the peer's.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         let mine = &self.view.table;
         let may_switch = incarnation.0 != 0 && self.joining.is_provisional(&self.view);
@@ -127,8 +127,8 @@ impl Node {
     pub(crate) fn tick_level(&mut self, now: Now) {
         let table = &self.view.table;
         let next = table.level.next();
-        // Raise the level without delay if a node has already resumed its Raft log, because it found an earlier
-        // leader's entry for level 4 there.
+        // A restarted node resumes its Raft log if that log has an earlier leader's entry for level 4. If a node has
+        // done so, raise the level without delay.
         let is_overdue = self.voting.is_leader()
             && table.level < Level::DURABLE
             && self.directories.is_durable(&self.view, &self.peers, table)

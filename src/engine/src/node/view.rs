@@ -1,4 +1,5 @@
-//! The node's own [`NodeView`], from which the copies in the lanes are updated.
+//! The node's own [`NodeView`]: the time, the configuration and the partition table. Each lane (group of partitions)
+//! has a copy, which is updated from this one.
 
 use crate::config::EngineConfig;
 use crate::lane::NodeView;
@@ -113,7 +114,8 @@ impl SharedView {
     pub(crate) fn update_full_peers(&mut self, peers: &Peers) {
         let view = &mut self.view;
         let is_full = |bytes: u64, bytes_max: u64| {
-            // Writes that were in flight when the node reached its bound may take it a little beyond.
+            // Allow a margin, because writes that were in flight when the peer reached its memory limit may take it
+            // slightly past that limit.
             bytes_max > 0 && bytes > view.bytes_writable(bytes_max) + bytes_max / 32
         };
         let full = peers.iter().filter(|(_, peer)| is_full(peer.load.bytes, peer.load.bytes_max));

@@ -1,5 +1,8 @@
 //! Connects this node to Raft: keeps its voter id, maps voter ids to processes, follows changes of leader, and chooses
 //! the voters while this node leads.
+//!
+//! Each incarnation of a cluster has its own Raft group. A new incarnation begins when survivors continue the cluster
+//! without a majority.
 
 use super::availability::linked_peers;
 use super::directories::Directories;
@@ -35,7 +38,7 @@ pub(crate) struct Voting {
     voters: Voters,
     /// The voter set that this leader last requested, and when.
     ordered: (Vec<VoterId>, u64),
-    /// The first table version in which this leader saw `ever_three` set.
+    /// The first table version in which this leader saw that the cluster has reached three members (`ever_three`).
     three_since: Option<TableVersion>,
     /// Since when each voter has not answered this leader.
     absent_us: BTreeMap<VoterId, u64>,
@@ -151,9 +154,9 @@ impl Voting {
         controller.set_voters(now, self.voters.all());
     }
 
-    /// Whether a member may still believe that the cluster has two nodes, and so might take over. Until that is ruled
-    /// out, no voters are added: a sole voter waits for all members after a restart, but a majority of three voters
-    /// would not.
+    /// Whether a member may still believe that the cluster has two nodes, and so might continue alone when it loses
+    /// contact. Until that is ruled out, no voters are added: a sole voter waits for all members after a restart, but a
+    /// majority of three voters would not.
     fn may_be_taken_over(&mut self, view: &NodeView, peers: &Peers) -> bool {
         let table = &view.table;
         if !table.ever_three || table.stores.of.is_empty() {
@@ -171,8 +174,8 @@ fn member_of_voter(view: &NodeView, voter: VoterId) -> NodeId {
 }
 
 impl Node {
-    /// Makes this node's Raft log take part in `incarnation`, which is at `level`, and in no other. Below level 4, the
-    /// node votes under its process id, because the other members only know it by that.
+    /// Joins the Raft group of `incarnation`, whose protocol level is `level`, and leaves any other group. Below level
+    /// 4, the node uses its node id as its voter id, because the other members know no other id for it.
     pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
         if level < Level::DURABLE && incarnation.0 != 0 {
             self.voting.set_voter(self.view.me.as_voter());
@@ -252,7 +255,7 @@ impl Node {
         let alive = |node: NodeId| {
             let peers = &self.peers;
             let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
-            // The table must know a member's directory before the member votes.
+            // A member with a data directory may only become a voter once the table records that directory's voter id.
             let announced = self.directories.of(node).and_then(|other| other.store);
             let is_recorded = table.level < Level::DURABLE
                 || announced.is_none_or(|store| table.stores.of.get(&node) == Some(&store.voter));

@@ -1,4 +1,5 @@
-//! Computes shares by weight, and rounds them to whole replicas.
+//! Divides a number of replicas among nodes or zones in proportion to their weights, and rounds these shares to whole
+//! replicas.
 
 /// Shares are counted in millionths of a replica.
 const PARTS: u128 = 1_000_000;

@@ -33,8 +33,7 @@ fn moved_primaries(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> usize {
     before.iter().zip(after).filter(|(before, after)| before[0] != after[0]).count()
 }
 
-/// Asserts that each partition has enough distinct owners, that each node's share is within one of its exact share,
-/// and that placement is idempotent.
+/// Asserts that each partition has enough distinct owners, and that placement is idempotent.
 fn check(members: &[Candidate], replicas: usize, placed: &[Vec<NodeId>]) {
     let owners = members.iter().filter(|member| member.weight > 0).count();
     for set in placed {
@@ -161,7 +160,8 @@ fn the_load_of_a_dead_node_is_spread_evenly() {
         let left = &members[1..];
         let after = desired(left, PARTITIONS, 2, &before);
         check_even(left, 2, &after);
-        // Primaries that survive stay where they are, give or take the shares' rounding.
+        // Surviving primaries keep their partitions, except for a few that move because each node's number of primaries
+        // is rounded.
         let needless = before
             .iter()
             .zip(&after)
@@ -236,8 +236,9 @@ fn a_thousand_nodes() {
     assert!(moved_replicas(&before, &after) <= 2 * held_replicas(&before, members[0].node) + 8);
 }
 
-/// Regression: moving a replica can make another node the first owner of its partition. First owners are only counted
-/// at the start, so that node's count underflowed when it gave up replicas itself.
+/// Balancing treats the first node in a partition's list of owners as its primary, and counts each node's primaries
+/// once, before any moves. A move can put another node at the front of a list. That node's count must not underflow
+/// when it then gives up the partition.
 #[test]
 fn a_node_that_became_first_by_others_moves_can_give_replicas_up() {
     for seed in 0..20 {

@@ -63,9 +63,9 @@ pub(super) struct Cluster {
     pub(super) orders: Vec<(NodeId, Order)>,
     /// Percentage of proposals that get lost.
     pub(super) lost_proposals: u64,
-    /// Percentage of handovers that are withdrawn.
+    /// Percentage of handovers that the primary cancels.
     pub(super) withdrawn: u64,
-    /// Whether primaries fill their learners.
+    /// Whether primaries report their learners as complete.
     pub(super) filling: bool,
     /// True if the test may legitimately lose replicas, because a node is mute or lagging.
     pub(super) forgiving: bool,
@@ -342,8 +342,8 @@ impl Cluster {
         }
     }
 
-    /// Every primary takes a write. It is acknowledged if the whole ack set has it and no member of
-    /// the set has promised a later epoch; else only some members have it.
+    /// Every primary executes one write. The write is acknowledged if all in-sync replicas and learners accept it. A
+    /// replica that doesn't answer, or has promised a later epoch, rejects the write.
     fn write(&mut self) {
         for (partition, assignment) in self.table.partition_ids().zip(&self.table.partitions) {
             if assignment.epoch == Epoch(0) || !self.works(assignment.primary) {
@@ -424,7 +424,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the table is at its goal.
+    /// Whether the table has reached the desired placement, and shows all joins, deaths and leaves.
     pub(super) fn is_converged(&self) -> bool {
         let status = self.controller.status();
         let leavers = self.table.members.values().any(|member| member.status == MemberStatus::Leaving);

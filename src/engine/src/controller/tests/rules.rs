@@ -126,7 +126,7 @@ fn a_failover_takes_two_entries_and_one_seal_per_survivor() {
         .collect();
     assert_eq!(seals.len(), 3, "{seals:?}");
     assert_eq!(seals.into_iter().collect::<BTreeSet<_>>(), ids([1, 2, 4]));
-    // Every partition has its full ack set again although nothing was filled yet.
+    // Every partition has two replicas again, counting learners, although no learner is complete yet.
     assert!(cluster.table.partitions.iter().all(|a| a.ack_set().count() == 2));
     cluster.filling = true;
     cluster.converge();
@@ -195,7 +195,8 @@ fn a_partition_without_replicas_is_dead_until_its_holder_returns() {
 #[test]
 fn a_returning_backup_of_a_dead_primary_is_sealed_and_promoted() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
-    // Both others vanish. The one that died is noticed last; the other one comes back first.
+    // The leader loses contact with both other members. Node 2 has died, but is declared down last. Node 3 is only cut
+    // off, and comes back.
     cluster.node(2).alive = false;
     for id in [3, 2] {
         cluster.controller.link(cluster.now, NodeId(id), false);
@@ -254,7 +255,7 @@ fn handovers_wait_for_the_replicas_and_are_few_at_a_time() {
     let orders = cluster.orders.len();
     cluster.join(member(3));
     for id in 1..=3 {
-        // Orders are sent, but no primary drains.
+        // No member answers orders or completes a replica for now.
         cluster.node(id).mute = true;
     }
     cluster.filling = false;
@@ -327,8 +328,8 @@ fn a_leaver_hands_over_before_replicas_move() {
     assert_eq!(cluster.status(3), None);
 }
 
-/// Regression: the Raft log ended when the leader left, before the other member, which was briefly cut off, had
-/// received the last entries.
+/// A leaving leader must stay a member until another node leads. Otherwise the Raft log could end before the other
+/// member has received the last entries.
 #[test]
 fn a_leaving_leader_is_removed_by_the_next_leader() {
     let mut cluster = Cluster::formed(settings(16, 2), 2);
@@ -425,7 +426,7 @@ fn maps_are_defined_once_and_redefined() {
     cluster.report(1, define("a", 3));
     cluster.report(1, define("", 3));
     cluster.run(100);
-    // From a node that doesn't know the map yet, and only wants it to exist.
+    // A definition without defaults, as sent by a node that doesn't know the map yet, must not reset the defaults.
     cluster.report(1, define("a", 0));
     cluster.run(100);
     let a = cluster.table.map_id("a").unwrap();
@@ -442,7 +443,8 @@ fn the_dead_are_forgotten_once_nothing_names_them() {
     cluster.now = cluster.now.plus_us(cluster.config.forget_down_ms * 1_000);
     cluster.run(100);
     assert_eq!(cluster.status(2), None);
-    // With fewer than three members left, the third stays listed: voters must not shrink by a death.
+    // With only two live members left, the dead member stays listed, because a death must not reduce the number of
+    // voters.
     cluster.kill(3);
     cluster.converge();
     cluster.now = cluster.now.plus_us(cluster.config.forget_down_ms * 1_000);

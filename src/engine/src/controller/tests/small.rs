@@ -1,4 +1,4 @@
-//! Voters, and the small-cluster rule.
+//! Tests the choice of Raft voters, and when the survivor of a two-node cluster may continue alone.
 
 use super::cluster::{member, settings};
 use crate::controller::{may_take_over, voters};
@@ -50,8 +50,8 @@ fn five_voters_shrink_to_three_live_ones() {
     assert_eq!(chosen(&table, &[1, 2, 3, 4, 5], &[4, 5]), [1, 2, 3]);
 }
 
-/// Regression: a leader that had noticed two deaths which the table didn't show yet, and had briefly lost contact with
-/// the other members, chose a voter set with a dead majority. Nothing could be committed after that.
+/// A leader may notice deaths before the table shows them, and briefly lose contact with the live members too. It must
+/// not choose a voter set with a dead majority then, because nothing could be committed afterwards.
 #[test]
 fn voters_of_which_most_are_dead_are_never_chosen() {
     let mut table = table(5);
@@ -126,8 +126,8 @@ fn a_member_that_lacks_replicas_or_is_down_does_not_take_over() {
     assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
-/// Regression: having the lowest id was once enough to take over. One member of a healthy cluster did so, and all
-/// others lost their data.
+/// Having the lowest id must not be enough to take over. If a member of a healthy cluster took over, all other members
+/// would lose their data.
 #[test]
 fn availability_first_takes_nothing_over_from_members_that_live() {
     for (members, lives) in [(2, true), (4, true), (4, false)] {
@@ -142,8 +142,8 @@ fn availability_first_takes_nothing_over_from_members_that_live() {
     assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
-/// Regression: a member that restarted before it was declared down stayed listed as in sync, although it held nothing,
-/// and was asked for its data.
+/// After a takeover, only the survivor is in sync. The other member may have restarted without its data before it was
+/// declared down.
 #[test]
 fn a_takeover_counts_on_nobody_else() {
     let before = assigned(2, Survival::Auto);

@@ -1,5 +1,6 @@
-//! The last steps of recovery: a returned node that was elected admits itself, and a node that enters a cluster checks
-//! whether it must set its data aside.
+//! The last steps of recovery. A restarted node that was elected Raft leader adds itself to the members. A node that
+//! enters a cluster checks whether the cluster may lack some of its writes, in which case its old journal is preserved
+//! for an operator.
 
 use super::roll_call::RollCall;
 use super::{Phase, Restart};
@@ -29,10 +30,11 @@ impl Node {
             return None;
         }
         self.view.set_now(self.clock.cluster_now(now));
-        // Raise the level again, because the original entry may only have been in another voter's log.
+        // Propose cluster level 4 again, because the entry that first raised the level may only have been in another
+        // voter's log.
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
-        // Mark all absent members down in one entry. While a dead primary counted as live, its in-sync replicas would
-        // be removed one by one.
+        // Mark all absent members down in one entry. Otherwise a dead primary could still count as live, and the
+        // controller would remove its absent followers from the in-sync set.
         let gone = table
             .live_members()
             .map(|member| member.node)
@@ -80,7 +82,8 @@ impl Node {
             let cause = "the cluster has continued with a directory that was set back, and may lack writes that this node has";
             return Some((stored.table.incarnation, cause));
         }
-        // The founder of the new incarnation had every acknowledged write if it was in sync wherever this node was.
+        // The founder is the node that started the new incarnation of the cluster. It had all acknowledged writes of
+        // the local node if it was in sync for every partition that the local node was in sync for.
         let lacks_founder = |held: &Arc<Assignment>| {
             held.isr.iter().any(|node| self.directories.processes().contains(node))
                 && !table.carried_by.is_some_and(|founder| held.isr.contains(&founder))

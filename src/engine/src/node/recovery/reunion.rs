@@ -1,9 +1,10 @@
-//! Starts a new incarnation after a restart, in cases where Raft can't continue the old one.
+//! Continues a cluster with a new Raft log (as a new *incarnation*) after a restart, in cases where the old log can't
+//! be used.
 //!
-//! This happens below level 4, where no node uses its Raft log after a restart, and in a cluster of one or two nodes
-//! whose only voter has lost its log. The rule is conservative: *every member that the newest partition table lists as
-//! live must be present*, either still running or returned with its directory. Then none of them can have acted on a
-//! newer table. Nothing is inferred about absent members; only an operator can give them up.
+//! This happens below protocol level 4, where no node uses its Raft log after a restart, and in a cluster of one or two
+//! nodes whose only voter has lost its log. The rule is conservative: *every member that the newest partition table
+//! lists as live must be present*, either still running or returned with its directory. Then none of them can have
+//! acted on a newer table. Nothing is inferred about absent members; only an operator can give them up.
 //!
 //! The node that starts the incarnation is its *founder*. A member that kept running is preferred, since it has its
 //! replicas in memory. Otherwise the node with the newest table is the founder. The founder first asks the returned
@@ -36,7 +37,7 @@ const FOUNDER_WAIT_US: u64 = 5_000_000;
 /// How long forming the next incarnation may take before the node goes back to waiting.
 const FORMING_US: u64 = 5_000_000;
 
-/// The consents between a founder and the nodes that have returned.
+/// The consents to a new incarnation that this node has collected as its founder, or has given to another founder.
 #[derive(Debug, Default)]
 pub(super) struct Reunion {
     /// The incarnation that this node would begin.
@@ -81,7 +82,7 @@ impl Recovery {
     }
 
     /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
-    /// asks them, and returns `None`.
+    /// asks them for consent, and returns `None`.
     fn collect_consents(
         &mut self,
         view: &NodeView,
@@ -153,15 +154,15 @@ impl Restart {
         !has_voter && (lacks_log || !roll.lost.is_empty())
     }
 
-    /// Whether `other`, which has returned, comes before this node as a founder: it has the newer table, or the lower
-    /// id.
+    /// Whether the restarted node `other` takes precedence over the local node as the founder. The newer table wins,
+    /// and the lower node id breaks a tie.
     fn comes_before(&self, cx: Context<'_>, other: NodeId, returned: &Returned) -> bool {
         let Some(order) = self.stored.compare(returned.incarnation) else { return false };
         let order = order.then(returned.version.cmp(&self.stored.table.version)).then(cx.view.me.cmp(&other));
         order == Ordering::Greater
     }
 
-    /// The address of a node that has returned and comes before this one as a founder.
+    /// The address of a restarted node that takes precedence over the local node as the founder.
     pub(super) fn preferred_founder(&self, cx: Context<'_>) -> Option<SocketAddr> {
         let mut others = cx.directories.returned_peers(cx.peers);
         let (first, _) = others.find(|&(node, returned)| self.comes_before(cx, node, returned))?;
@@ -184,8 +185,8 @@ impl Node {
             false if guesses && table.ever_three && roll.absent().count() == 1 => {
                 restart.has_lasted(now, MISSING_AFTER_US)
             }
-            // Members without directories may have been restarted and lost. They must be a minority, because a majority
-            // could have admitted other members.
+            // Members without data directories lose their state when they restart. Such lost members must be a
+            // minority, because a majority could have admitted other members.
             false => {
                 let are_few = roll.lost.len() == roll.without_directory && roll.lost.len() <= roll.present;
                 roll.missing.is_empty() && (is_small(table) || are_few)
@@ -270,9 +271,9 @@ impl Node {
         Some(Ok(missing))
     }
 
-    /// Below level 4, handles the case that too few members kept running to elect a leader and all others have
-    /// returned. A running member starts the next incarnation and admits them. Returns whether such a reunion has begun
-    /// or is pending.
+    /// Continues a cluster below level 4 in which too few members kept running to elect a leader. Once all other
+    /// members have restarted, a running member starts the next incarnation and admits them. Returns whether such a
+    /// reunion has begun or is pending.
     pub(crate) fn tick_reunion(&mut self, now: Now) -> bool {
         let table = self.view.table.clone();
         if !self.lacks_leader() || self.directories.is_durable(&self.view, &self.peers, &table) {
@@ -365,7 +366,8 @@ impl Node {
             return false;
         }
         if !self.directories.promise(incarnation) {
-            // Announce this node's promise, so that the founder proposes a higher incarnation.
+            // The local node has already consented to a higher incarnation. Announce that, so that the founder raises
+            // its proposal.
             self.directories.send_announcement(&mut self.peers, from);
             return false;
         }

@@ -1,5 +1,5 @@
-//! Determines which members of the directory's partition table are present. Members are recognized by their
-//! directories, never by their addresses.
+//! Determines, after a restart, which members of the stored partition table are present. Members are recognized by
+//! their directories, never by their addresses.
 
 use super::{Context, Restart};
 use crate::node::directories::{Directories, Store};
@@ -12,7 +12,8 @@ use ringdove_core::time::Now;
 /// When a new, empty directory appears at a member's address, wait this long for the member's real directory to return
 /// elsewhere.
 const EMPTIED_US: u64 = 8_000_000;
-/// Like `EMPTIED_US`, for an empty directory that is not new, so that its node may have moved from another address.
+/// Like `EMPTIED_US`, for a directory that has no cluster data but was used before. Its node may have moved here from
+/// another address.
 const DISPLACED_US: u64 = 30_000_000;
 
 /// The other members of a table, grouped by whether they are present.
@@ -20,9 +21,10 @@ const DISPLACED_US: u64 = 30_000_000;
 pub(super) struct RollCall {
     /// How many members run, or have returned with their directories, and have checked this node's directory.
     pub present: usize,
-    /// Live members of which nothing is known.
+    /// Members that the table lists as live, but of which nothing is known.
     pub missing: Vec<NodeId>,
-    /// Live members whose directory was emptied or set back, or that had none and were restarted.
+    /// Members that the table lists as live, but whose data is gone. Either their directory was emptied or set back to
+    /// an older state, or they had no directory and were restarted.
     pub lost: Vec<NodeId>,
     /// How many of the lost members were replaced by a process without a directory.
     pub without_directory: usize,

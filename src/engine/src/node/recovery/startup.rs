@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub struct StoredLog {
     /// The voter id that the log belongs to.
     pub voter: VoterId,
-    /// The incarnation of the log's Raft group; 0 if the node was in no group.
+    /// The incarnation (cluster identity) of the log's Raft group; 0 if the node was in no group.
     pub incarnation: Incarnation,
     /// The partition table that results from all entries of the log, whether they are committed or not.
     pub table: Option<Arc<Table>>,
@@ -42,7 +42,7 @@ pub struct StoredCluster {
     pub latest_ms: u64,
     /// How far the directory's journal reaches.
     pub standing: Standing,
-    /// Whether the directory is a copy or stale.
+    /// Whether the directory is a copy, or is stale (set back to an older state).
     pub is_copy: bool,
     /// Whether the node was started with `--data-moved`.
     pub is_moved: bool,
@@ -70,7 +70,8 @@ impl StoredCluster {
         if own.same_lineage(other) {
             return Some(other.cmp(&own));
         }
-        // Members whose loss an operator has accepted return to the cluster that the others continued.
+        // After `accept-loss`, the survivors continue under a cluster id that is derived from the old one. That cluster
+        // counts as later, so that the members which were given up can rejoin it.
         let continues = |&survivor: &NodeId| other.same_lineage(own.offshoot(survivor));
         self.table.members.keys().chain(&self.met).any(continues).then_some(Ordering::Greater)
     }
@@ -90,7 +91,8 @@ fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
 }
 
 impl Node {
-    /// Starts recovery from a data directory that holds a cluster. `processes` are the directory's earlier processes.
+    /// Starts recovery from a data directory whose partition table lists this node under an earlier node id.
+    /// `processes` are the node ids of the processes that used the directory before.
     pub(crate) fn start_recovery(&mut self, stored: StoredCluster, mut processes: Vec<NodeId>) {
         let (table, quic) = (stored.table.clone(), self.process.member().quic);
         if stored.is_copy {
@@ -133,7 +135,8 @@ impl Node {
         self.tick_recovery(now);
     }
 
-    /// Starts with a data directory that holds no cluster. `processes` are the directory's earlier processes.
+    /// Announces a data directory that records no membership in a cluster, so that there is nothing to recover.
+    /// `processes` are the node ids of the processes that used the directory before.
     pub(crate) fn start_without_cluster(&mut self, processes: Vec<NodeId>, standing: Standing) {
         let returned =
             Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
