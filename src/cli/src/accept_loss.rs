@@ -1,5 +1,6 @@
-//! `ringdove accept-loss`: lets an operator give up lost members and partitions. The command can be sent to any node.
-//! It follows redirects to the node that makes the decision, retries until that node can decide, and prints the result.
+//! `ringdove accept-loss`: lets an operator declare members and partitions permanently lost, so that the cluster can
+//! serve again. The command can be sent to any node. It follows redirects to the node that makes the decision, retries
+//! until that node can decide, and prints the result.
 
 use crate::client::{Connection, reply_of};
 use crate::{Failure, Outcome};

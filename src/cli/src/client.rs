@@ -1,8 +1,8 @@
 //! `ringdove get`, `set` and similar subcommands, which send commands over QUIC for interactive use and for scripts.
 //!
-//! Values are written to standard output unchanged, except that a newline is appended to text that lacks one, and to
-//! every value if the output is a terminal. The exit code is 0 if there was a result. It is 1 if there was none (no
-//! such key, condition not met) or if the command failed, and the reason then goes to standard error.
+//! Values are written to standard output. On a terminal, a newline is appended to every value. Otherwise, a newline is
+//! appended only to text that lacks one. The exit code is 0 if there was a result. It is 1 if there was none (no such
+//! key, condition not met) or if the command failed, and the reason then goes to standard error.
 
 use crate::{Failure, Outcome, accept_loss, backup, block_on, leave};
 use clap::{Args, Subcommand};
@@ -403,7 +403,8 @@ fn scan(at: &WithConnection<ScanArgs>) -> Outcome {
     })
 }
 
-/// Compares the value on the client, and then swaps by version, so that any write in between makes the swap fail.
+/// Compares the value on the client, and then sets the key only if its version is unchanged, so that any write in
+/// between makes the swap fail.
 fn cas(at: &WithConnection<CasArgs>) -> Outcome {
     let CasArgs { key, expected, value } = &at.what;
     with_client(&at.connection, async |client| {
@@ -434,7 +435,8 @@ fn lock(at: &WithConnection<LockArgs>) -> Outcome {
     let command: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), owner.as_bytes(), lease.as_bytes()];
     match reply_of(&at.connection, &command)? {
         Reply::Null => Err(Failure("the lock is held by another owner".to_owned())),
-        // Print the token's incarnation, epoch and sequence number on one line.
+        // Print the fencing token's three numbers on one line: the cluster's identity (incarnation), the primary's
+        // epoch and the sequence number.
         Reply::Array(token) => {
             let mut line = Vec::new();
             for part in &token {

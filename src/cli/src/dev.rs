@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 
-/// Time limit for a child from its start to its ready line.
+/// How long a child may take to print its `ringdove ready` line.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Args)]
@@ -83,7 +83,7 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
             command.args(["--log", "warn"]);
         }
         command.args(&args.flags);
-        // The child is not the process that systemd waits for.
+        // Keep the child from notifying systemd, which waits only for the parent process.
         command.env_remove("NOTIFY_SOCKET");
         // Give the child its own process group, so that Ctrl-C does not reach it before this process can stop the nodes
         // cleanly.

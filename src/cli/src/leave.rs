@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
-/// The id of the `LEFT` request, which the node answers last, to say whether it has left.
+/// The id of the `RD.LEFT` request. It is sent first but answered last, and its reply says whether the node has left.
 const LEFT_REQUEST_ID: u64 = 0;
 
 #[derive(Args)]

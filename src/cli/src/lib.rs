@@ -39,7 +39,7 @@ struct Cli {
 /// Nodes with the same protocol version can form a cluster, whatever their builds.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 4)");
 
-/// `VERSION` plus the supported levels and the commit, for bug reports. `build.rs` sets `RINGDOVE_COMMIT`.
+/// `VERSION` plus the supported feature levels and the commit, for bug reports. `build.rs` sets `RINGDOVE_COMMIT`.
 const LONG_VERSION: &str =
     concat!(env!("CARGO_PKG_VERSION"), " (protocol 4)\nlevels 2 to 4, commit ", env!("RINGDOVE_COMMIT"));
 

@@ -34,7 +34,7 @@ pub struct NodeArgs {
     exit_with_stdin: bool,
 }
 
-/// An upper bound on the time that a node takes to stop after its handover has finished or timed out.
+/// An upper bound on the time that a node takes to stop after the handover of its partitions has finished or timed out.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
 /// How often the service manager is notified that the node is still loading its data directory.
@@ -201,7 +201,7 @@ async fn ready(mut tables: watch::Receiver<Arc<Table>>, me: NodeId) {
         table.members.contains_key(&me) && table.partitions.iter().all(|held| held.epoch.0 > 0)
     };
     if tables.wait_for(is_ready).await.is_err() {
-        // The node is stopping, and this process with it.
+        // The node is stopping and will never be ready. Wait until the process exits.
         std::future::pending().await
     }
 }

@@ -18,7 +18,8 @@ use tokio::time::{Instant, timeout};
 /// Time limit of one attempt to connect, and the pause before the next.
 const DIAL_TIME: Duration = Duration::from_secs(2);
 const DIAL_PAUSE: Duration = Duration::from_millis(250);
-/// The maximum size of a frame from the node, in bytes. It exceeds the size of the view of the largest cluster.
+/// The maximum size of a frame from the node, in bytes. It is enough for the list of members and partitions of the
+/// largest cluster.
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// A connection to one node. It never reconnects, so it ends when the node's process does.
@@ -111,8 +112,8 @@ impl OneNode {
 }
 
 /// Whether the addresses of a host name belong to at most one node, given the node that answered at each address. An
-/// address that did not answer may belong to another node, unless it is the only address of its IP version: a node need
-/// not listen on both the IPv4 and the IPv6 address of `localhost`.
+/// address that did not answer may belong to another node. The exception is an address that is the only one of its IP
+/// version, because a node need not listen on both the IPv4 and the IPv6 address of `localhost`.
 fn is_one_node(answers: &[(SocketAddr, Option<NodeId>)]) -> bool {
     let nodes: BTreeSet<NodeId> = answers.iter().filter_map(|(_, node)| *node).collect();
     let is_alone = |address: &SocketAddr| {

@@ -75,7 +75,7 @@ mod tests {
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
         let service = ServiceManager(Some(connect(path.as_os_str()).unwrap()));
-        // More than the socket's queue holds.
+        // Send more messages than the socket's queue holds. None of the calls may block.
         (0..10_000).for_each(|_| service.ready());
         let mut message = [0; 100];
         let length = manager.recv(&mut message).unwrap();

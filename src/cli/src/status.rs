@@ -122,7 +122,8 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
 }
 
-/// Writes the members' versions if they differ, and the reason if the cluster's level cannot be raised.
+/// Writes the members' versions if they differ. If the cluster cannot move to a higher feature level, also writes the
+/// reason.
 fn versions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in status.members.iter().filter(|member| !member.version.is_empty()) {
@@ -229,7 +230,8 @@ fn memory(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     )
 }
 
-/// Writes the databases that have keys, unless only database 0 has any.
+/// Writes the databases that have keys. Writes nothing in the default case, in which only database 0 has keys and is
+/// spread over all nodes.
 fn databases(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     if status.databases.iter().all(|database| database.number == 0 && database.node.is_none()) {
         return Ok(());

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The boot-time clock continues while the machine sleeps, so that a lease can't outlive a
-/// suspension. Systems without one use the monotonic clock.
+/// The boot-time clock continues while the machine sleeps, so that leases also expire while the machine is suspended.
+/// Systems without a boot-time clock use the monotonic clock.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const BOOT: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
@@ -61,8 +61,9 @@ impl Clock {
         boot_us()
     }
 
-    /// The cluster's time in milliseconds since the Unix epoch, or 0 until [`Clock::set_cluster_time`] is called. Hellos carry this
-    /// time, because nodes of the first release take the cluster's time from them.
+    /// The cluster's time in milliseconds since the Unix epoch, or 0 until [`Clock::set_cluster_time`] is called. The
+    /// hello message that opens a connection carries this time, because nodes of the first release take the cluster's
+    /// time from that message.
     pub fn cluster_time_ms(&self) -> u64 {
         match self.0.cluster_offset_ms.load(Relaxed) {
             0 => 0,

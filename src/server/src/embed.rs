@@ -285,8 +285,8 @@ struct Listener {
     ended: oneshot::Receiver<()>,
 }
 
-/// The reply sink of a subscription. It holds a weak reference, so that the feed is dropped when the subscription's
-/// task ends, even if the sink is still referenced elsewhere.
+/// The reply sink that passes messages to a subscription's `Feed`. It holds a weak reference, so that the `Feed` is
+/// dropped when the subscription's task ends, even if the sink is still referenced elsewhere.
 struct FeedSink(Weak<Feed>);
 
 impl ReplySink for FeedSink {
@@ -466,7 +466,7 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
     core.close_sink(number);
 }
 
-/// Feeds a subscription until it is dropped.
+/// Registers a subscription, and passes messages to it until the subscriber drops it.
 async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Result<(), Error>>) {
     let Listener { kind, names, feed, ended } = listener;
     let feed = Rc::new(feed);

@@ -13,7 +13,7 @@ pub struct LogThrottle {
 }
 
 impl LogThrottle {
-    /// Counts one event. If the next line is due, returns the number of events for it.
+    /// Counts one event. If a log line is due, returns the number of events since the previous line.
     pub fn note(&self, now_us: u64) -> Option<u64> {
         self.unlogged.set(self.unlogged.get() + 1);
         let is_due = |at_us| now_us.saturating_sub(at_us) >= LINE_EVERY_US;

@@ -36,7 +36,7 @@ pub fn stderr() -> &'static Output {
 /// Waits until both queues are written, but no longer than `timeout`. Call it before the process ends.
 pub fn finish(timeout: Duration) {
     let deadline = Instant::now() + timeout;
-    // Standard error comes last: it has the reason why the process ends, and gets all the time that is left.
+    // Standard error comes last and gets all the remaining time, because it carries the reason why the process ends.
     for output in [&STDOUT, &STDERR] {
         if let Some(output) = LazyLock::get(output) {
             output.finish(deadline.saturating_duration_since(Instant::now()));
@@ -44,7 +44,7 @@ pub fn finish(timeout: Duration) {
     }
 }
 
-/// A stream and the lines that wait for it.
+/// An output stream and the queue of lines to be written to it.
 #[derive(Debug)]
 pub struct Output(Arc<Shared>);
 
@@ -231,7 +231,7 @@ mod tests {
             let (mut reader, writer, filled) = full_pipe(is_blocking);
             let output = Output::start(writer);
             let long = "x".repeat(999);
-            // More than the queue holds: if one of these calls waited, the test would never end.
+            // Write more than the queue holds. If one of these calls blocked, the test would never end.
             let count = 2 * QUEUE_BYTES_MAX / 1_000;
             (0..count).for_each(|number| output.line(format_args!("{number:05}{long}")));
             assert!(!output.finish(Duration::from_millis(1)));
@@ -243,7 +243,7 @@ mod tests {
             let mut known = 1;
             for line in &mut lines {
                 if known == 1 {
-                    // The first two are written, so the queue has space again.
+                    // The first two lines are written, so the queue has space again.
                     output.line(marker);
                 }
                 assert_ne!(line, marker, "{known} of {count} lines are accounted for");

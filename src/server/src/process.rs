@@ -7,7 +7,8 @@ pub fn files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Raises the limit on open files as far as this process may. The default limit is meant for old programs.
+/// Raises the limit on open files as far as this process may. The default soft limit is low only for compatibility with
+/// old programs.
 pub fn raise_files_max() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _as_before = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -53,8 +54,8 @@ pub fn memory_max() -> Option<u64> {
     container.chain(machine).min()
 }
 
-/// The paths of the memory limits of this process's cgroup and its ancestors, where service managers set them. `groups`
-/// is the contents of `/proc/self/cgroup`.
+/// The paths of the files that hold the memory limits of this process's cgroup and its ancestors. Service managers set
+/// their limits there. `groups` is the contents of `/proc/self/cgroup`.
 fn control_group_limits(groups: &str) -> Vec<String> {
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     let ends =
@@ -69,7 +70,7 @@ fn machine_memory(meminfo: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
-/// The system's monotonic clock in microseconds, as service managers compare it with theirs.
+/// The system's monotonic clock in microseconds. Service managers such as systemd expect timestamps from this clock.
 pub fn monotonic_us() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000

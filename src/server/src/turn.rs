@@ -3,7 +3,7 @@
 use ringdove_core::time::TURN_US;
 use std::time::{Duration, Instant};
 
-/// The longest turn, however long other tasks have taken.
+/// The longest time slice, however long other tasks have taken.
 const TURN_MAX: Duration = Duration::from_millis(1);
 
 /// The time slice of a task that works in small steps. A slice lasts half as long as the other tasks ran before it, and
@@ -14,12 +14,12 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// The turn after other tasks have run for this long.
+    /// The time slice that follows after other tasks have run for the duration `others`.
     fn after(others: Duration) -> Turn {
         Turn { left: (others / 2).clamp(Duration::from_micros(TURN_US), TURN_MAX) }
     }
 
-    /// Does a step of the work, and lets other tasks run if that has ended the turn.
+    /// Does a step of the work, and lets other tasks run if the step has used up the time slice.
     pub async fn step<R>(&mut self, step: impl FnOnce() -> R) -> R {
         let began = Instant::now();
         let result = step();

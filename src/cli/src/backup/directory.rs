@@ -1,4 +1,5 @@
-//! `ringdove backup --from`: a backup of the data directory of a stopped node, or of data that was set aside.
+//! `ringdove backup --from`: backs up the data directory of a stopped node, or data that was *set aside* (discarded by
+//! a node, but kept on disk for the operator).
 
 use super::save::{Saved, begin_file, end_file};
 use crate::Failure;
@@ -32,7 +33,8 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
         eprintln!("ringdove: this data was set aside because {}", visible(set.reason()));
     }
     let source = &inspected.source;
-    // Accepting gaps makes incomplete replicas count as complete, so accept gaps only if the journal is really damaged.
+    // Skipping damaged parts makes incomplete replicas count as complete, so first check that the journal really is
+    // damaged.
     let is_damaged = skips_damage && matches!(source.scan(false, drop), Err(DirectoryError::Journal { .. }));
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let (mut rebuilding, mut applied) = (ExportBuilder::new(now_ms, is_damaged), Ok(()));
@@ -101,7 +103,7 @@ pub async fn write<W: Write>(export: &mut Export, out: W) -> Result<(Saved, W), 
             let percent = (held - export.partitions_left()) * 100 / held;
             format!("{} keys, {}, {percent} %", export.keys(), ByteSize(writer.bytes))
         });
-        // A signal is noticed only between steps.
+        // Yield after each step, so that a signal can interrupt the backup.
         tokio::task::yield_now().await;
     }
     progress.clear();

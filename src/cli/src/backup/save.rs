@@ -22,7 +22,7 @@ use std::time::SystemTime;
 
 /// Keys per page; long values make pages shorter.
 const PAGE_KEYS: &[u8] = b"1000";
-/// The number of low bits of a cursor that are below the partition number.
+/// A scan cursor holds the partition id above this many low bits.
 const CURSOR_BITS: u32 = 32;
 
 #[derive(Args)]
@@ -200,7 +200,7 @@ async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), F
     end_file(writer, keys)
 }
 
-/// The next cursor, and records with the numbers of their databases.
+/// One page of a scan: the cursor of the next page, and the records, each with its database number.
 type Page = (Vec<u8>, Vec<(u16, Vec<u8>)>);
 
 async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {

@@ -10,7 +10,7 @@ use std::path::Path;
 /// The input of a restore. Its `Read` implementation serves the first pass, and `rewound` prepares the second.
 pub struct Source {
     input: File,
-    /// The copy of the bytes read so far, unless the input can be read again.
+    /// A temporary copy of the bytes read so far; `None` if the input itself can be read again.
     spool: Option<File>,
 }
 
@@ -23,7 +23,7 @@ impl Source {
         if input.is_terminal() {
             return Err(io::Error::other("cannot read a backup from a terminal: name a file, or use a pipe"));
         }
-        // Standard input needn't be at the beginning of its file.
+        // Never rewind standard input: even if it is a file, reading may have started in the middle.
         let is_repeatable = !is_stdin && input.metadata()?.is_file();
         let spool = if is_repeatable { None } else { Some(temporary_file().map_err(spool_error)?) };
         Ok(Source { input, spool })

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Maximum number of primaries that can be loaded.
+/// Maximum number of primaries that a benchmark can send commands to.
 const PRIMARIES_MAX: usize = 1_000;
 /// The maximum number of keys examined to find one key for each primary. Even a primary with a single slot serves about
 /// 60 of that many keys.
@@ -44,7 +44,7 @@ impl Slots {
 /// Asks a server for the primaries of its cluster. Each primary must serve at least one of the `keys` keys, so that its
 /// clients can draw random keys for it.
 ///
-/// Fails if the port doesn't answer, its answer is malformed, or some slot has no primary.
+/// Fails if the server doesn't answer, its answer is malformed, or some slot has no primary.
 pub async fn primaries(asked: &RespTarget, keys: u64) -> Result<Vec<RespTarget>, Failure> {
     let with_address = |Failure(why)| Failure(format!("{asked}: {why}"));
     let reply = asked.ask(&[b"CLUSTER", b"SLOTS"]).await.map_err(with_address)?;
@@ -124,7 +124,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// The part of Redis Cluster's answer for slots of a primary with a replica.
+    /// One element of Redis Cluster's reply to `CLUSTER SLOTS`: a slot range with its primary and one replica.
     fn slots(first: i64, last: i64, host: &str, port: i64) -> String {
         let node = |port| format!("*4\r\n${}\r\n{host}\r\n:{port}\r\n$2\r\nid\r\n*0\r\n", host.len());
         format!("*4\r\n:{first}\r\n:{last}\r\n{}{}", node(port), node(port + 1))
@@ -199,7 +199,7 @@ mod tests {
         assert!(require_keys(&addresses, &slots, u64::MAX).is_ok());
     }
 
-    /// The result for a port that gives this answer.
+    /// Runs `primaries` against a mock server that replies with `answer`.
     async fn asked(answer: String) -> Result<Vec<RespTarget>, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

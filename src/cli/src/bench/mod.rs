@@ -193,7 +193,8 @@ impl std::fmt::Display for Target {
     }
 }
 
-/// Runs all clients on the configured threads until the budget is spent, and merges their measurements.
+/// Runs all clients on the configured threads until `budget` (a number of commands or a time limit) is used up, and
+/// merges their measurements.
 fn drive(target: &Target, plan: &Plan, budget: &Arc<Budget>) -> Result<Measured, Failure> {
     let start = std::time::Instant::now();
     let workers: Vec<_> = (0..plan.threads)

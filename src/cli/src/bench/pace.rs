@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// Timers have a resolution of a millisecond: the last part of a wait polls the clock.
 const TIMER_COARSENESS: Duration = Duration::from_millis(2);
 
-/// A client's share of the rate: batches that are due at regular intervals.
+/// The schedule of one client, whose batches are due at regular intervals.
 pub struct Pace {
     due: Instant,
     interval: Duration,
@@ -22,8 +22,8 @@ impl Pace {
         Some(Pace { due: Instant::now() + interval.mul_f64(phase), interval })
     }
 
-    /// Waits until the next batch is due, and returns that time. Latencies are measured from it, so
-    /// that the time that commands wait for a slow server counts, too.
+    /// Waits until the next batch is due, and returns the due time. Latencies are measured from the due time, so that
+    /// they include any delay in sending that a slow server causes.
     pub async fn next(&mut self) -> Instant {
         let due = self.due;
         self.due += self.interval;

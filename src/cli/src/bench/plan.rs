@@ -86,7 +86,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The number of its key.
+    /// The index of the command's key, which `key_bytes` turns into the key itself.
     pub fn key(self) -> u64 {
         let (Op::Get(key) | Op::Set(key)) = self;
         key
@@ -117,7 +117,7 @@ impl Budget {
     }
 
     /// Takes up to `count` commands from the budget, and returns how many it took. The second result is the number of
-    /// commands that were left before the call, which a fill uses to set the keys in descending order.
+    /// commands that were left before the call, which `--fill` uses to set the keys in descending order.
     fn take(&self, count: u32) -> (u32, u64) {
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return (0, 0);
@@ -126,7 +126,8 @@ impl Budget {
             return (count, 0);
         }
         let take = |left: u64| Some(left - left.min(count.into()));
-        // `take` never gives `None`, so both arms hold the number that was left.
+        // The closure never returns `None`, and both variants hold the number of commands that were left before the
+        // update.
         let (Ok(left) | Err(left)) = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
         (left.min(count.into()) as u32, left)
     }
@@ -144,7 +145,7 @@ impl Ops {
     }
 
     /// Replaces `batch` with the next commands, using only keys for which `is_served` is true. At least one such key
-    /// must exist. The batch is empty when the budget is spent.
+    /// must exist. The batch is empty when `budget` has no commands or time left.
     pub fn next_batch(
         &mut self,
         plan: &Plan,
@@ -153,7 +154,7 @@ impl Ops {
         batch: &mut Vec<Op>,
     ) {
         batch.clear();
-        // A fill skips the keys that aren't served.
+        // Loop until the batch is full, because `--fill` skips the keys that belong to other servers.
         while batch.len() < plan.pipeline as usize {
             let (count, left) = budget.take(plan.pipeline - batch.len() as u32);
             if count == 0 {

@@ -12,7 +12,8 @@ use ringdove_client::{Client, Error};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Runs the clients with the given numbers on this thread until the budget is spent.
+/// Runs one simulated client for each id in `clients` on this thread, until `budget` (a number of commands or a time
+/// limit) is used up.
 pub async fn load(
     connection: &Connection,
     plan: &Plan,

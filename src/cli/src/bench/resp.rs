@@ -1,4 +1,5 @@
-//! Load over RESP: one connection per client, one write and one wait per batch.
+//! Generates load over RESP. Each client has its own connection, on which it sends a batch of commands in one write and
+//! then waits for all the replies.
 
 use super::cluster::Share;
 use super::pace::Pace;
@@ -76,7 +77,7 @@ impl RespTarget {
     }
 }
 
-/// Reads one reply, which begins in `buffer`.
+/// Reads one reply. `buffer` holds any bytes that have already been received.
 async fn answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Result<Reply, Failure> {
     loop {
         if let Some((reply, length)) = Reply::parse(buffer, &ANSWER_LIMITS)? {
@@ -102,7 +103,8 @@ impl fmt::Display for RespTarget {
     }
 }
 
-/// Runs the clients with the given numbers on this thread until the budget is spent. Each client uses one of the ports.
+/// Runs one simulated client for each id in `clients` on this thread, until `budget` (a number of commands or a time
+/// limit) is used up. The clients are assigned round-robin to the servers in `ports`.
 pub async fn load(
     ports: &[RespTarget],
     plan: &Plan,
@@ -275,7 +277,8 @@ mod tests {
         let json: serde_json::Value = serde_json::from_str(&measured.json()).unwrap();
         assert_eq!(json["set"]["commands"], 64);
         assert_eq!(json["get"]["commands"], 0);
-        // Each connection errs on every second command, whatever its share of the budget.
+        // Every second command on each connection fails, so half of the 64 commands fail however the clients divide
+        // them.
         assert_eq!(json["errors"]["OOM"], 32);
     }
 }

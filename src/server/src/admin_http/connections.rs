@@ -65,7 +65,7 @@ impl<S> AdminConnection<S> {
         self.idle_timer.as_mut().reset(deadline);
     }
 
-    /// The result of `poll`, or an error after the idle timeout.
+    /// Calls `poll` on the stream and returns its result. Returns an error instead if the idle timeout has expired.
     fn poll_in_time<T>(
         &mut self,
         context: &mut Context<'_>,

@@ -6,7 +6,7 @@ fn id(n: usize) -> String {
     format!("{:016x}", (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// Whether the cluster of `nodes` is busy replacing its last member.
+/// Whether the fake cluster with `nodes` members is shown as replacing its last member.
 fn is_healing(nodes: usize) -> bool {
     nodes >= 5
 }
@@ -107,12 +107,12 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
     }
 }
 
-/// The partition table of the same cluster.
+/// The partition table of the fake cluster with `nodes` members after `tick` seconds.
 pub fn table(nodes: usize, tick: u64) -> PartitionsStatus {
     let live = if is_healing(nodes) { nodes - 1 } else { nodes };
     let partitions = (0..1024usize)
         .map(|n| {
-            // A small hash, so that owners alternate as on a real ring.
+            // Hash the partition id, so that neighbouring partitions have varying primaries, as in a real cluster.
             let mixed = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
             let primary = mixed as usize % live;
             let backup = (primary + 1 + (mixed >> 8) as usize % live.saturating_sub(1).max(1)) % live;
@@ -137,7 +137,7 @@ pub fn table(nodes: usize, tick: u64) -> PartitionsStatus {
     }
 }
 
-/// Answers requests as a node of that cluster would, until the server is gone.
+/// Answers requests as a node of the fake cluster would, until the admin server stops.
 pub async fn answer(nodes: usize, mut requests: mpsc::Receiver<AdminRequest>) {
     let start = tokio::time::Instant::now();
     while let Some(request) = requests.recv().await {

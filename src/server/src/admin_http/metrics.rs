@@ -160,7 +160,7 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         let count = status.members.iter().filter(|member| member.status == standing).count();
         members = members.sample(&[("status", standing.as_str())], count as f64);
     }
-    // A restarted node is listed twice under one name: report the larger value.
+    // A restarted node appears as two members with the same name. Report the larger of their two values.
     let by_name = |figure: fn(&MemberView) -> Option<u64>| {
         let mut peers = BTreeMap::new();
         for member in status.members.iter().filter(|member| member.node != status.node) {
@@ -343,7 +343,7 @@ mod tests {
         );
     }
 
-    /// Every sample line belongs to the metric announced last, and no metric or series is there twice.
+    /// Every sample line belongs to the most recently declared metric, and no metric or series appears twice.
     #[test]
     fn a_status_becomes_well_formed_text() {
         let mut metrics = Metrics::default();

@@ -13,21 +13,22 @@ pub struct ClusterStatus {
     pub health: Health,
     /// The id of the answering node.
     pub node: String,
-    /// The incarnation of the cluster; 16 hexadecimal digits in JSON.
+    /// The cluster's incarnation: its identity, which changes when survivors continue without a majority. It is written
+    /// as 16 hexadecimal digits in JSON.
     #[serde(with = "hexadecimal")]
     pub incarnation: u64,
     /// The version of the partition table that this node holds.
     pub table_version: u64,
     /// The Raft leader, if this node knows one.
     pub leader: Option<String>,
-    /// The voters.
+    /// The node ids of the Raft voters.
     pub voters: Vec<String>,
     /// Whether the answering node sees a majority of the voters.
     pub has_majority: bool,
     /// The settings of the cluster.
     pub settings: SettingsStatus,
-    /// The settings that the answering node was started with, if they differ from the cluster's and are therefore
-    /// ignored.
+    /// The settings that the answering node was started with. Present only if they differ from the cluster's settings,
+    /// which take precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ignored_settings: Option<SettingsStatus>,
     /// The cluster's feature level: the set of features that all members support. 0 if the node is not in a cluster
@@ -135,7 +136,7 @@ impl ClusterStatus {
             count(self.dead_partitions.len(), "have lost all complete replicas"),
             count(self.unavailable_partitions as usize, "have no live primary"),
             count(self.under_replicated_partitions as usize, "have too few in-sync replicas"),
-            // Until the member is replaced, too few members remain for the configured number of replicas.
+            // Until the failed member is replaced, too few members remain for the configured number of replicas.
             down.map(|member| {
                 format!("{} is down, and too few members remain to hold all replicas", member.name)
             }),
@@ -151,7 +152,7 @@ impl ClusterStatus {
     }
 }
 
-/// The settings of a cluster. Partitions and survival are fixed when it forms.
+/// The settings of a cluster. `partitions` and `survival` are fixed when the cluster forms.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SettingsStatus {
     /// Number of partitions.
@@ -160,7 +161,7 @@ pub struct SettingsStatus {
     pub replicas: u8,
     /// Minimum number of replicas that a write requires.
     pub min_copies: u8,
-    /// `auto`, `majority` or `takeover`.
+    /// The rule for which nodes may continue after members fail: `auto`, `majority` or `takeover`.
     pub survival: String,
 }
 
@@ -267,7 +268,7 @@ pub struct DatabaseView {
 pub struct DataDirectoryView {
     /// The directory's path on the node's machine.
     pub path: String,
-    /// When data is synced: `always`, `everysec` or `no`; none while the journal is read.
+    /// When data is synced: `always`, `everysec` or `no`; `None` while the journal is being replayed at startup.
     pub sync: Option<String>,
     /// Bytes of the journal.
     pub bytes: u64,
@@ -275,7 +276,7 @@ pub struct DataDirectoryView {
     pub unsynced_bytes: u64,
     /// Upper bound on the age of the oldest unsynced write, in milliseconds.
     pub unsynced_ms: u64,
-    /// How long ago the last sync was, in milliseconds; none while the journal is read.
+    /// How long ago the last sync was, in milliseconds; `None` while the journal is being replayed at startup.
     pub synced_ms: Option<u64>,
     /// How long the last sync took, in microseconds.
     pub sync_us: u64,
@@ -291,13 +292,14 @@ pub struct DataDirectoryView {
     pub replay: ReplayView,
     /// A description of the directory's current problem, if it has one.
     pub fault: Option<String>,
-    /// The data that the node has set aside, the oldest first.
+    /// Data that the node has discarded but keeps on disk for the operator, oldest first.
     pub set_aside: Vec<AsideView>,
-    /// Total bytes of the data in `set_aside`. Files that several sets share count once.
+    /// Total bytes of the data in `set_aside`. A file that belongs to several of its elements counts once.
     pub set_aside_bytes: u64,
 }
 
-/// Data that a node set aside on disk before joining another incarnation of the cluster.
+/// Data that a node has set aside: it no longer serves the data, but keeps it on disk for the operator. This happens
+/// when the node joins another incarnation of the cluster, for example one that survivors continued without a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AsideView {
@@ -354,7 +356,7 @@ pub struct MigrationStatus {
 pub struct CopyingStatus {
     /// Bytes still to be sent, estimated.
     pub bytes_left: u64,
-    /// The rate over the last seconds.
+    /// The transfer rate over the last few seconds, in bytes per second.
     pub bytes_per_s: u64,
     /// Estimated seconds until the transfers finish at that rate; `None` if data remains but the rate is 0.
     pub eta_s: Option<u64>,
@@ -363,7 +365,7 @@ pub struct CopyingStatus {
 /// `/v1/partitions`: the replicas of each partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PartitionsStatus {
-    /// The incarnation of the cluster; 16 hexadecimal digits in JSON.
+    /// The cluster's identity, as in `ClusterStatus::incarnation`; 16 hexadecimal digits in JSON.
     #[serde(with = "hexadecimal")]
     pub incarnation: u64,
     /// The version of the partition table.
@@ -377,7 +379,7 @@ pub struct PartitionsStatus {
 pub struct PartitionView {
     /// The epoch of the primary.
     pub epoch: u64,
-    /// The appointed primary; none before the first assignment. It may be down.
+    /// The node id of the assigned primary, which may be down. `None` until a primary is first assigned.
     pub primary: Option<String>,
     /// The in-sync replicas other than the primary.
     pub backups: Vec<String>,

@@ -17,7 +17,7 @@ async fn start_with(source: AdminSource) -> SocketAddr {
     address
 }
 
-/// Status line and headers in lower case, and the body.
+/// Sends a request. Returns the response's status line and headers in lower case, and its body.
 async fn request(address: SocketAddr, method: &str, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let text =
@@ -60,7 +60,7 @@ async fn health_and_readiness_differ() {
 #[tokio::test]
 async fn readiness_of_the_cluster_is_asked_for() {
     let (source, mut requests) = mpsc::channel(REQUESTS_MAX);
-    // A node that is ready in a cluster that heals.
+    // Answer as a node that is ready, in a cluster that is still rebuilding replicas.
     tokio::spawn(async move {
         while let Some(request) = requests.recv().await {
             match request {

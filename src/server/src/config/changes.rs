@@ -22,7 +22,7 @@ pub fn change_of(key: &str) -> Change {
         "replicas" => Change::AtCluster("replicas"),
         "min_copies" => Change::AtCluster("min-copies"),
         "certs" | "resp_tls_cert" | "resp_tls_key" => Change::File,
-        // `CONFIG SET requirepass` changes it at one node only, until the file is read again.
+        // `CONFIG SET requirepass` changes the password on one node only, until the file is read again.
         "require_pass_file" => Change::File,
         "max_memory" => Change::AtNode("maxmemory"),
         "eviction" => Change::AtNode("maxmemory-policy"),

@@ -65,8 +65,8 @@ pub(super) fn read(
     Ok(settings)
 }
 
-/// Formats a line for an error message. The value is hidden unless the names in the line prove that it isn't a secret.
-/// `key` is the line's key, if the line could be parsed.
+/// Formats a line for an error message. The value is shown only if the line names a setting that is not about
+/// credentials, and no word in the line suggests a secret. `key` is the line's key, if the line could be parsed.
 fn shown(line: &str, key: Option<&str>) -> String {
     let line = line.trim_end();
     let named = key.or_else(|| name_in(line).filter(|name| known(name).is_some()));

@@ -107,7 +107,7 @@ fn level(word: &str) -> Option<&str> {
         "info" | "notice" | "information" | "informational" => "info",
         "debug" | "verbose" => "debug",
         "trace" | "all" => "trace",
-        // A level's number.
+        // A log level given as a number.
         _ if !word.is_empty() && word.parse::<LevelFilter>().is_ok() => word,
         _ => return None,
     })

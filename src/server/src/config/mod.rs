@@ -99,7 +99,8 @@ pub struct NodeConfig {
     pub resp_redirect: bool,
     /// Whether to allow transactions that span several slots. Their commands run one after another, not atomically.
     pub split_transactions: bool,
-    /// Whether this node keeps the cluster at its current feature level.
+    /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
+    /// be rolled back.
     pub hold_level: bool,
     /// Whether `DEBUG SLEEP` is allowed.
     pub enable_debug_command: bool,
@@ -556,7 +557,8 @@ fn password(path: &Path) -> Result<Password, Conflict> {
     Password::read(path).map_err(|reason| Conflict { key: "require_pass_file", reason })
 }
 
-/// The number of partitions for a new cluster, if `--partitions` or `--together` determines it.
+/// The number of partitions for a new cluster, if `--partitions` or `--together` (which means one partition) determines
+/// it.
 fn partitions(given: &Settings) -> Result<Option<u16>, Conflict> {
     let count = given.partitions.map(|count| count.0);
     match (given.together, count) {

@@ -89,7 +89,7 @@ macro_rules! settings {
                 Ok(())
             }
 
-            /// The keys that this layer sets.
+            /// The keys of the settings that have a value.
             pub(super) fn keys_set(&self) -> Vec<&'static str> {
                 let mut keys = Vec::new();
                 $(if self.$list.is_some() { keys.push(stringify!($list)); })*

@@ -189,7 +189,7 @@ fn the_file_is_refused_with_line_and_reason() {
     assert!(refusal("name = 'a'\nname = 'b'").starts_with("FILE, line 2:"));
     assert!(refusal("op_timeout = '1s'\nop-timeout = '2s'").contains("`op-timeout` is set twice"));
     assert!(refusal("name = 'a'\nthis is not toml").starts_with("FILE, line 2:"));
-    // A contradiction between two lines is reported at the one to change.
+    // If two lines conflict, the error names the line that should be changed.
     assert!(
         refusal("replicas = 2\nmin-copies = 3").starts_with("FILE, line 2: a write would need 3 replicas")
     );
@@ -325,7 +325,7 @@ fn a_node_has_a_name() {
     assert_eq!(load(&["--name", "a"], &[]).unwrap().name_for(quic), "a");
 }
 
-/// Names that people try for the settings of the secret and the password, and the setting that they need.
+/// Wrong names that users may try for the secret and password settings, each with the flag to use instead.
 const SECRET_NAMES: [(&str, &str); 7] = [
     ("secret", "--secret-file"),
     ("cluster_secret", "--secret-file"),
@@ -359,7 +359,7 @@ fn no_message_about_the_file_shows_a_secret() {
         "max-memry-of-pass = 'hunter2!'",
         "zebra = 'hunter2!'",
         "name = 'a'\nhunter2!",
-        // The secret instead of the name of its file.
+        // The secret itself is given where the name of its file is expected.
         "secret-file = 'hunter2!'",
         "require-pass-file = 'hunter2!'",
     ] {
@@ -404,7 +404,7 @@ fn an_empty_variable_is_an_unset_one() {
             assert!(reason.starts_with(&format!("{variable}: is empty")), "{reason}");
         }
     }
-    // Templates that set both variables.
+    // A deployment template may leave a variable empty while another variable or a flag supplies the value.
     let secret = file("correct horse battery staple");
     let path = secret.path().to_str().unwrap();
     assert!(load(&[], &[("RINGDOVE_SECRET", ""), ("RINGDOVE_SECRET_FILE", path)]).is_ok());
@@ -471,7 +471,7 @@ fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
     assert!(
         chosen(&[("RINGDOVE_SECRET_FILE", "/no/where")]).unwrap_err().starts_with("RINGDOVE_SECRET_FILE: ")
     );
-    // As in version 0.1.0.
+    // `RINGDOVE_SECRET` takes precedence over the other variables, for compatibility with version 0.1.0.
     let itself = ("RINGDOVE_SECRET", "correct horse battery staple");
     assert!(matches!(
         chosen(&[itself, certs, ("RINGDOVE_SECRET_FILE", "/no/where")]),

@@ -235,7 +235,8 @@ impl FromStr for PartitionCount {
     }
 }
 
-/// The value of `--together`. Only database 0 is accepted, because each other database is always kept in one partition.
+/// The value of `--together`: the database whose keys are all kept in one partition. Only database 0 is accepted,
+/// because every other database is always kept in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpreadDatabase;
 

@@ -8,7 +8,7 @@ use ringdove_core::text::{cleaned, cleaned_path, items};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-/// The variable that names the file, as `--config` does.
+/// The variable that names the configuration file, as `--config` does.
 const CONFIG: &str = "CONFIG";
 /// The variable that holds the cluster's secret itself.
 pub(super) const SECRET_VARIABLE: &str = "RINGDOVE_SECRET";
@@ -119,8 +119,8 @@ pub fn client_credentials(
     chosen.map_err(|error| ConfigError::Variable { variable: variable_of(key), reason: error.to_string() })
 }
 
-/// A warning for each variable that has our prefix but names no setting, unless it is known to belong to other
-/// software.
+/// Returns a warning for each `RINGDOVE_` variable that names no setting. Variables that are known to belong to other
+/// software get no warning.
 pub fn ignored_variables(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
     let mut ignored = Vec::new();
     for (variable, value) in environment {

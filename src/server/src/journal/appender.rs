@@ -1,4 +1,5 @@
-//! Appends frames to the segment files, writing only to disk space that was reserved beforehand.
+//! Appends frames to the journal's files (segments), writing only to disk space that was reserved beforehand. The
+//! syncer, a background thread, syncs these files, prepares new ones and removes old ones.
 //!
 //! Space for the current segment and the next one is reserved in advance, so that the node can continue for a while if
 //! another program fills the disk. A write that exceeds the reservation first extends it. If that fails, nothing is
@@ -28,7 +29,7 @@ const GROWTH_BYTES: u64 = 4 << 20;
 /// This much reserved space is left unused, so that a restarted node can begin a segment even on a full disk.
 const RESTART_BYTES: u64 = 256 << 10;
 
-/// The segments of a running node.
+/// Writes the journal segments of a running node.
 #[derive(Debug)]
 pub(super) struct Appender {
     directory: PathBuf,
@@ -37,13 +38,13 @@ pub(super) struct Appender {
     /// The segments in use. The last one is written to.
     segments: VecDeque<Segment>,
     file: Arc<SegmentFile>,
-    /// The cluster level in the current segment's header.
+    /// The cluster's feature level, as recorded in the current segment's header.
     level: Level,
     /// The number of the next segment. Its file, the *spare*, is created as soon as the current segment is in use.
     next: u64,
-    /// The number of space tasks that were submitted to the syncer.
+    /// The number of space tasks (tasks that allocate or free disk space) that were submitted to the syncer.
     space_tasks: u64,
-    /// Only the syncer may use the spare until it has completed this many space tasks.
+    /// The appender may use the spare only after the syncer has completed this many space tasks.
     spare_from: u64,
     end: Position,
 }
@@ -87,7 +88,7 @@ impl Appender {
         self.end
     }
 
-    /// The cluster level in the current segment's header.
+    /// The cluster's feature level, as recorded in the current segment's header.
     pub fn level(&self) -> Level {
         self.level
     }
@@ -107,7 +108,7 @@ impl Appender {
         self.segments.back().map_or(self.end, |segment| segment.base)
     }
 
-    /// The start of the oldest segment that must be kept if nothing before `needed_from` is needed.
+    /// The position at which the oldest segment that is still needed begins. Only data from `needed_from` on is needed.
     pub fn base_for(&self, needed_from: Position) -> Position {
         let count = self.segments.partition_point(|segment| segment.base <= needed_from);
         self.segments.get(count.saturating_sub(1)).map_or(self.end, |segment| segment.base)
@@ -138,7 +139,7 @@ impl Appender {
         self.file.is_removed()
     }
 
-    /// Submits a space task to the syncer, which runs it after the syncs that are already queued.
+    /// Submits a task that allocates or frees disk space. The syncer runs it after the syncs that are already queued.
     pub fn submit(&mut self, space_task: SpaceTask) {
         self.space_tasks += 1;
         self.syncer.submit(space_task);
@@ -181,7 +182,8 @@ impl Appender {
         Some(reserved + if is_exhausted { 0 } else { disk::space(&self.directory)?.free_bytes })
     }
 
-    /// Writes the frames of a buffer, either all or none of them. Everything before `synced` is on the disk.
+    /// Writes the frames of a buffer, either all or none of them. `synced` is the position up to which the journal is
+    /// known to be on disk, and is recorded in the frames.
     ///
     /// # Errors
     /// Any I/O error. If [`disk::is_full`] is true for the error, the write can be retried later.
@@ -205,8 +207,9 @@ impl Appender {
         }
     }
 
-    /// Whether the current segment has reached its full length, or has used up its reserved space while the next
-    /// segment has more.
+    /// Whether it is time to switch to the next segment. That is the case if the current segment has almost reached its
+    /// full length. It is also the case if the current segment is running out of reserved space and the next one has
+    /// more.
     pub fn is_segment_complete(&self) -> bool {
         let wanted = self.in_segment() + LEFT_BYTES_MIN + RESTART_BYTES;
         wanted > SEGMENT_BYTES
@@ -243,8 +246,8 @@ impl Appender {
         Ok(true)
     }
 
-    /// Removes the segments before `base`, after syncing everything written so far. If `keeper` returns a directory for
-    /// a segment's number, the segment is moved there instead of being deleted.
+    /// Removes the segments before the position `base`, after syncing everything written so far. If `keeper` returns a
+    /// directory for a segment's number, the segment is moved there instead of being deleted.
     pub fn remove_before<'a>(&mut self, base: Position, keeper: impl Fn(u64) -> Option<&'a Path>) {
         let count = self.segments.partition_point(|segment| segment.base < base);
         let old = self.segments.drain(..count).map(|Segment { path, number, .. }| {

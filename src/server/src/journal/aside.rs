@@ -1,4 +1,5 @@
-//! Preserves the journal for the operator when a node discards its data to join another incarnation of its cluster.
+//! Preserves the journal for the operator when a node discards its data to join another incarnation of its cluster. An
+//! incarnation is the cluster's identity, which changes when survivors continue without a majority.
 //!
 //! Each preserved journal is called a *set*, and is stored under `aside/NAME` in the data directory. A set contains
 //! hard links to the segments, so no data is copied. A description file lists the segments and the end position, which
@@ -45,7 +46,7 @@ struct Description {
     end: u64,
 }
 
-/// One set of data that was set aside.
+/// A preserved journal, which holds the data that the node discarded on one occasion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Set {
     path: PathBuf,
@@ -53,7 +54,7 @@ pub struct Set {
 }
 
 impl Set {
-    /// Reads the description in a directory; `None` if it has none.
+    /// Opens the set in the directory `path`. Returns `None` if the directory has no description file.
     ///
     /// # Errors
     /// The description can't be read, or is damaged.
@@ -136,7 +137,8 @@ pub(super) struct Aside {
 }
 
 impl Aside {
-    /// Finds the sets that belong to `store`, whose journal ends at `end`. Deletes incomplete sets left by a crash.
+    /// Finds the sets of the data directory with the id `store`, whose journal ends at `end`. Deletes incomplete sets
+    /// left by a crash.
     pub fn open(data: &Path, store: StoreId, end: Position) -> Aside {
         let mut sets = Vec::new();
         for path in directories_in(data) {
@@ -161,7 +163,7 @@ impl Aside {
         &self.sets
     }
 
-    /// The position before which the journal is also in a set.
+    /// The position at which the newest set ends. The journal shares its bytes before this position with a set.
     pub fn end(&self) -> Position {
         self.end.min(Position(self.sets.back().map_or(0, |set| set.description.end)))
     }
@@ -176,8 +178,9 @@ impl Aside {
         bytes
     }
 
-    /// The set directory to move a segment to once the journal no longer needs it; `None` if no set lacks the segment.
-    /// The newest set that includes the segment is chosen, because older sets are deleted first.
+    /// The directory of the set that needs segment `number` but has no file for it, if there is such a set. The segment
+    /// is moved there once the journal no longer needs it. Only the newest set that includes the segment is considered,
+    /// because older sets are deleted first.
     pub fn lacking(&self, number: u64) -> Option<&Path> {
         let includes = |set: &&Set| set.description.segments.binary_search(&number).is_ok();
         let set = self.sets.iter().rev().find(includes)?;

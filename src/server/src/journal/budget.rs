@@ -1,4 +1,5 @@
-//! Divides disk space between new writes and compaction. `compactor` acts on the result.
+//! Computes the disk *budget*: how much space is left for new writes, and how fast compaction must run so that the disk
+//! doesn't fill up. `compactor` acts on the result.
 //!
 //! Compaction needs free space before it can free any: it rewrites partitions, oldest first, and can remove a segment
 //! only when no partition needs it any more. The *headroom* is the free space that would remain at peak disk usage if
@@ -16,13 +17,14 @@ use super::segments::SEGMENT_BYTES;
 pub const HEADROOM_BYTES_MIN: i64 = 16 << 20;
 /// Compaction is paced to keep this much headroom, plus twice the largest recent write.
 const HEADROOM_BYTES_WANTED: i64 = 32 << 20;
-/// The highest pace used to keep the wanted headroom. A higher pace is used only to keep the minimum headroom.
+/// The highest pace that is used to maintain `HEADROOM_BYTES_WANTED`. Compaction runs faster only to maintain
+/// `HEADROOM_BYTES_MIN`.
 const PACE_MAX: i64 = 16;
-/// The manual requires a disk of roughly twice the size of the live data plus this much.
+/// The documentation requires a disk of roughly twice the size of the live data plus this much.
 const PRESCRIBED_BYTES: i64 = 128 << 20;
 /// A lower bound on the free space from which a pace is computed, which keeps the pace finite.
 const SPACE_BYTES_MIN: i64 = 1 << 20;
-/// If this pace or a higher one is needed, space counts as scarce.
+/// Space counts as scarce if compaction must write at least this many bytes for each byte of other writes.
 const PACE_HIGH: i64 = 8;
 
 /// A peak in disk usage: compaction has rewritten a partition, but has not yet removed the segments that the partition
@@ -51,7 +53,8 @@ pub struct Sizes {
 /// How much headroom the disk has, and how fast compaction must run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// The headroom. It is negative if compaction can't finish, for example because another program has taken the space.
+    /// The free space that remains at the peak of compaction's disk usage. It is negative if compaction can't finish,
+    /// for example because another program has taken the space.
     pub headroom_bytes: i64,
     /// Bytes that compaction has to write for each byte of other writes; 0 while there is plenty of space.
     pub pace: u64,
@@ -76,8 +79,8 @@ impl Budget {
         // At a constant pace p, the journal peaks at (live + partition) * (1 + 1/p) bytes, plus part of a segment.
         let round = live + partition;
         let steady_space = capacity - wanted - signed(SEGMENT_BYTES) - round;
-        // If a crash interrupts the rewrite of a partition, the rewrite starts over. Allow for that if the disk is
-        // large enough.
+        // If a crash interrupts the rewrite of a partition, the rewrite starts over. Leave space for that second
+        // rewrite if the disk is large enough.
         let for_restart = if (steady_space - partition) * PACE_HIGH >= round { partition } else { 0 };
         let (mut headroom_bytes, mut present_pace) = (capacity, 0);
         let mut necessary_pace = pace(round, steady_space.max(HEADROOM_BYTES_MIN));
@@ -90,7 +93,8 @@ impl Budget {
             necessary_pace = necessary_pace.max(pace(work, space));
         }
         let mut chosen_pace = present_pace.max(pace(round, steady_space - for_restart)).min(PACE_MAX);
-        // On a smaller disk, refusing writes is better than slowing them down without a limit.
+        // Exceed `PACE_MAX` only if the disk has the documented size. On a smaller disk, refusing writes is better than
+        // slowing them down without a limit.
         if capacity >= 2 * live + PRESCRIBED_BYTES {
             chosen_pace = chosen_pace.max(necessary_pace);
         }
@@ -124,12 +128,13 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// Overwrites constant data in partitions of equal size, with only the compaction that the budget requires. Returns the
-    /// smallest headroom, and how many bytes compaction wrote for each byte of the writes.
+    /// Simulates overwriting a fixed amount of data in partitions of equal size, with only the compaction that the
+    /// budget requires. Returns the smallest headroom, and how many bytes compaction wrote for each byte of the writes.
     fn overwrite(capacity_bytes: u64, live_bytes: u64, partitions: u64) -> (i64, u64) {
         let partition_bytes = live_bytes / partitions;
         let sizes = Sizes { capacity_bytes, live_bytes, partition_bytes, write_bytes: MIB };
-        // The worst case is a journal that was never compacted. A small disk has been compacted while the data grew.
+        // Start from the worst case, a journal that was never compacted. On a small disk, assume instead that
+        // compaction already ran while the data grew.
         let apart = if capacity_bytes < 2 * live_bytes { partition_bytes } else { 0 };
         let mut needed_from: VecDeque<u64> = (0..partitions).map(|index| index * apart).collect();
         let (mut end, mut begun, mut done) = (live_bytes, 0, 0);
@@ -161,7 +166,7 @@ mod tests {
     fn a_disk_of_the_prescribed_size_always_has_space_for_writes() {
         for live in [MIB, 100 * MIB, 1_000 * MIB, 8_000 * MIB] {
             for partitions in [1, 2, 32] {
-                // The Raft log takes 16 of the 256 MiB.
+                // The disk has 256 MiB in addition to twice the live data, of which the Raft log takes 16 MiB.
                 let (smallest, _) = overwrite(2 * live + 240 * MIB, live, partitions);
                 assert!(smallest > HEADROOM_BYTES_MIN, "{live} in {partitions}: {smallest}");
             }

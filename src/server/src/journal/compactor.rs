@@ -1,4 +1,6 @@
-//! Decides when the journal is compacted, and when writes are refused for lack of space.
+//! Decides when the journal is compacted, and when writes are refused for lack of space. Both decisions use the disk's
+//! *budget*, which has two main figures. The *headroom* is the free space that remains at the peak of compaction's disk
+//! usage. The *pace* is the number of bytes to compact for each byte written.
 //!
 //! Compaction runs in three ways:
 //!
@@ -16,22 +18,24 @@ use std::time::{Duration, Instant};
 
 /// The size of one compaction step. Requests wait while a step runs.
 const STEP_BYTES: u64 = 64 << 10;
-/// Compaction is deferred until at least this many bytes are owed.
+/// Writes trigger no compaction until the backlog of compaction work reaches this many bytes.
 const STEP_BYTES_MIN: u64 = 16 << 10;
 /// The journal may exceed the live data by this much before compaction starts.
 const SLACK_BYTES: u64 = 128 << 20;
-/// The allowance for the overhead of rewriting all partitions, in addition to their entries.
+/// The bytes allowed for metadata when all partitions are rewritten, in addition to their entries.
 const HEADS_BYTES: u64 = 4 << 20;
-/// The allowance for records that learners have received, in addition to twice the live data.
+/// To keep the records of learners (replicas still being built), the journal may exceed the live data by twice the live
+/// data plus this many bytes.
 const RECEIVED_BYTES_MAX: u64 = 1 << 30;
-/// The longest time that one write may spend on compaction, so that other nodes don't declare this node dead. The limit
-/// is ignored if a few more such writes would leave compaction no space.
+/// The longest time that one write may spend on compaction, so that other nodes don't declare the local node dead. The
+/// limit is ignored if a few more such writes would leave compaction no space.
 const WRITE_COMPACTION_TIME_MAX: Duration = Duration::from_millis(400);
-/// Compaction leaves this much headroom for deletes.
+/// Compaction leaves this much disk space free, so that deletes can still be written.
 const DELETES_BYTES: i64 = 2 << 20;
 /// Once writes are refused, they are accepted again when the headroom is this much above its minimum.
 const RECOVERY_BYTES: i64 = 4 << 20;
-/// On a nearly full disk, another round starts only if this much was written or deleted since the last round began.
+/// On a nearly full disk, another round of compaction starts only if this much was written or deleted since the last
+/// round began.
 const CHANGED_BYTES_MIN: u64 = 1 << 20;
 /// The budget is recomputed each time an eighth of the headroom has been written. These are the bounds of that
 /// interval.
@@ -45,22 +49,22 @@ pub(super) struct Pacing {
     /// The disk space available to the journal at the last measurement; `None` if the operating system doesn't report
     /// it.
     capacity_bytes: Option<u64>,
-    /// True if data that was set aside is being deleted, and the freed space has not been measured yet.
+    /// True if a preserved journal (see `aside`) is being deleted, and the freed space has not been measured yet.
     awaits_space: bool,
     budget: Budget,
     /// The budget is computed again when the journal reaches this position.
     budget_due_at: Position,
     /// Whether writes that need space are refused.
     is_full: bool,
-    /// Bytes of compaction that writes have not paid for yet.
+    /// The backlog of compaction work, in bytes. Writes add to it, and the steps that they trigger reduce it.
     owed_bytes: u64,
     /// Bytes of all writes except those of compaction.
     written_bytes: u64,
-    /// The largest recent write.
+    /// The size of the largest recent write, in bytes.
     write_bytes: u64,
     /// The round of compaction that is running because the disk is nearly full.
     round: Option<Round>,
-    /// The last such round, if it went through all partitions.
+    /// The last round that went through all partitions.
     last_round: Option<Round>,
 }
 
@@ -90,7 +94,8 @@ impl Default for Pacing {
 }
 
 impl Pacing {
-    /// A segment that begins before this position must be closed, so that the current round can remove it.
+    /// A segment that begins before this position must be closed, so that the current round of compaction can remove
+    /// it.
     pub fn closes_before(&self) -> Position {
         self.round.map_or(Position(0), |round| round.end)
     }
@@ -133,14 +138,15 @@ impl Journal {
         self.pacing.awaits_space &= !is_exact;
     }
 
-    /// The size of the journal after removing the segments that precede `needed_from`. Bytes that are also set aside
-    /// don't count, because removing their segments frees no space.
+    /// The size of the journal after removing the segments that precede `needed_from`. Bytes shared with a preserved
+    /// journal (see `aside`) don't count, because removing their segments frees no space.
     fn kept_bytes(&self, needed_from: Position) -> u64 {
         let base = self.appender.base_for(needed_from).max(self.aside.end());
         self.appender.end().0.saturating_sub(base.0)
     }
 
-    /// Computes the budget, and tells the engine which writes to refuse.
+    /// Recomputes how much disk space is left and how fast compaction must run, and tells the engine which writes to
+    /// refuse.
     pub(super) fn update_budget(&mut self, engine: &mut Engine) {
         self.measure();
         if self.pacing.awaits_space {
@@ -206,7 +212,7 @@ impl Journal {
         }
     }
 
-    /// Runs the compaction owed for a write of `bytes` bytes, after switching to the next segment if that is due.
+    /// Compacts in proportion to a write of `bytes` bytes. First switches to the next segment if that is due.
     pub(super) fn compact_after_write(&mut self, engine: &mut Engine, now: Now, bytes: u64) {
         self.pacing.written_bytes += bytes;
         self.pacing.write_bytes = self.pacing.write_bytes.max(bytes);
@@ -221,12 +227,13 @@ impl Journal {
         if self.pacing.owed_bytes < STEP_BYTES_MIN {
             return;
         }
-        // Compaction that the budget requires runs now. The rest is spread over later writes, one step per write.
+        // Compaction that is needed to keep the disk from filling up runs now. The rest is spread over later writes,
+        // one step per write.
         let later_bytes = self.pacing.owed_bytes.saturating_sub((bytes * required).max(STEP_BYTES));
         let may_pause = self.pacing.budget.headroom_bytes.saturating_sub_unsigned(2 * bytes) > 0;
         let (began, from) = (Instant::now(), self.appender.end());
         while let Some(written) = self.step(engine, now, self.pacing.owed_bytes.min(STEP_BYTES)) {
-            // A step that finds nothing to write takes time, too.
+            // Count at least 64 bytes per step, because a step that finds nothing to write takes time, too.
             self.pacing.owed_bytes = self.pacing.owed_bytes.saturating_sub(written.max(64));
             if engine.needed_from() >= from {
                 self.pacing.owed_bytes = 0;
@@ -250,7 +257,8 @@ impl Journal {
         self.bytes().saturating_sub(engine.bytes_used())
     }
 
-    /// The pace that keeps the journal small, and therefore restarts fast, regardless of the disk's size.
+    /// The number of bytes to compact for each byte written, so that the journal stays small and restarts stay fast. It
+    /// doesn't depend on the disk's size.
     fn pace_for_length(&self, engine: &Engine) -> u64 {
         let enough = engine.bytes_used() + SLACK_BYTES;
         match self.surplus(engine) {
@@ -282,8 +290,8 @@ impl Journal {
             && self.compact_step(engine, now)
     }
 
-    /// During shutdown, continues the rewrite in progress by one step if a restarted node would lack the space to start
-    /// that rewrite over. Returns true if it took a step.
+    /// Called during shutdown to continue rewriting the current partition by one step. Does nothing if a restarted node
+    /// would have enough space to start that rewrite over. Returns true if it took a step.
     pub fn finish_partition(&mut self, engine: &mut Engine, now: Now) -> bool {
         let done_bytes = engine.compacted_of_partition();
         done_bytes > 0
@@ -321,8 +329,9 @@ impl Journal {
         Some(written)
     }
 
-    /// True if compaction can free the oldest segments. A learner's records are never rewritten, so they pin their
-    /// segments. This method gives up those records if the journal is far too large or space is scarce.
+    /// True if compaction can free the oldest segments. The records of a learner (a replica still being built) are
+    /// never rewritten, so their segments can't be removed. If the journal is far too large or space is scarce, this
+    /// method drops those records from the journal.
     fn frees_oldest(&mut self, engine: &mut Engine) -> bool {
         if !engine.needs_segments() {
             return true;

@@ -65,7 +65,7 @@ pub enum DirectoryError {
         /// A description of the damage.
         reason: String,
     },
-    /// A later build, or a cluster at a later level, has written the journal.
+    /// The journal was written by a newer build, or at a cluster feature level that this build doesn't support.
     #[error("{}: {fault}", visible_path(path))]
     NewerJournal {
         /// The segment.
@@ -188,7 +188,7 @@ fn make_directory(path: &Path) -> Result<(), DirectoryError> {
 fn is_empty(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name();
-        // The first start may have been interrupted.
+        // An empty journal directory doesn't count, because an interrupted first start may have left it behind.
         let is_new_journal = name == JOURNAL && fs::read_dir(path.join(JOURNAL))?.next().is_none();
         if !is_new_journal && !HARMLESS.iter().any(|harmless| name == *harmless) {
             return Ok(false);
@@ -211,7 +211,8 @@ fn lock(path: &Path) -> Result<File, DirectoryError> {
         Err(TryLockError::WouldBlock) => return Err(in_use(path, &mut file)),
         Err(TryLockError::Error(error)) => return Err(failed(&file_path, "lock")(error)),
     }
-    // The process id is only for the error message of another process. The lock doesn't depend on it.
+    // Write the process id, so that a process that fails to get the lock can name the holder. Locking doesn't depend on
+    // the id.
     let _only_a_hint = file.set_len(0).and_then(|()| write!(file, "process {}", std::process::id()));
     Ok(file)
 }
@@ -230,7 +231,7 @@ fn create(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryError> {
     let text = format!(
         "# A data directory of ringdove. Its files belong together.\nformat = {FORMAT}\nstore = \"{store}\"\n"
     );
-    // A crash leaves either no file or all of it.
+    // Write to a temporary file and rename it, so that a crash leaves either no file or a complete one.
     let new_path = path.join(NEW_STORE);
     let write = || -> io::Result<()> {
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new_path)?;
@@ -240,7 +241,8 @@ fn create(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryError> {
         File::open(path)?.sync_all()
     };
     write().map_err(failed(store_path, "write"))?;
-    // The directory itself may be new. Its parent belongs to someone else, and this user may not be allowed to open it.
+    // Sync the parent, because the data directory itself may be new. A failure is tolerated, because this user may not
+    // be allowed to open the parent.
     if let Err(error) = File::open(path.join("..")).and_then(|parent| parent.sync_all()) {
         tracing::debug!(%error, "cannot sync the parent of the data directory");
     }

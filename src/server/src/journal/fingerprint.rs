@@ -60,7 +60,7 @@ impl Directory {
 pub struct PreviousUse {
     /// True if the directory's files are copies of those that the node wrote.
     pub is_copy: bool,
-    /// True if the machine has not rebooted since, so that even unsynced writes are intact.
+    /// True if the machine has not rebooted since the directory was last used, so that even unsynced writes are intact.
     pub is_same_boot: bool,
     /// True if a node has used the directory before.
     pub was_used: bool,

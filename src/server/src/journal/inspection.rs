@@ -1,4 +1,5 @@
-//! Opens the data directory of a stopped node, or data that was set aside, without changing anything in it.
+//! Opens a journal read-only. The journal is either in the data directory of a stopped node, or was *set aside*:
+//! preserved for the operator when a node discarded its data.
 
 use super::aside::Set;
 use super::directory::{self, DirectoryError, LOCK, STORE, failed};
@@ -13,7 +14,7 @@ use std::path::Path;
 pub struct ReadOnlyJournal {
     /// The journal's files.
     pub source: Source,
-    /// The set's description, if the journal is data that was set aside.
+    /// The description of a journal that was set aside; `None` for the current journal of a data directory.
     pub set: Option<Set>,
     /// Prevents nodes from starting on the directory while it is being read.
     _lock: Option<File>,

@@ -10,7 +10,7 @@ pub const LOADED_BYTES_MIN: u64 = 512 << 20;
 /// The maximum number of blocks that are prepared in advance.
 const AHEAD_MAX: usize = 8;
 
-/// Prepares blocks until the receiver is dropped.
+/// Starts a thread that maps blocks of memory until the returned receiver is dropped.
 pub fn blocks() -> Receiver<PreparedBlock> {
     let (blocks, prepared) = sync_channel(AHEAD_MAX);
     let prepare = move || while blocks.send(PreparedBlock::map()).is_ok() {};

@@ -29,7 +29,7 @@ pub struct ScanResult {
     pub end: Position,
     /// The number of the next segment.
     pub next: u64,
-    /// Bytes at the end that were not written completely, before the machine lost power or the process was killed.
+    /// The number of bytes at the end that were left incomplete by a power cut or a killed process.
     pub torn_bytes: u64,
     /// Bytes that were skipped, as they are damaged.
     pub damaged_bytes: u64,
@@ -50,7 +50,7 @@ pub struct Source {
     /// True if the unsynced part may have gaps, as after a power cut. Otherwise a valid frame after a gap proves
     /// damage.
     pub(super) may_have_gaps: bool,
-    /// The journal is known to have reached this position.
+    /// The journal is known to have been synced up to this position.
     pub(super) reached: Position,
     /// Reading stops at this position.
     pub(super) until: Option<Position>,
@@ -68,8 +68,8 @@ impl Source {
         if numbers.is_empty() && previous_use.was_used {
             return Err(DirectoryError::NoJournal(journal));
         }
-        // Ignore the mark in a copied directory. If the node was running, the mark may have been copied later than the
-        // segments.
+        // In a copied directory, ignore the file that records how far the journal was synced. If the node was running
+        // during the copy, that file may be newer than the segments.
         let reached = SyncedMark::read(path, store).filter(|_| !previous_use.is_copy).unwrap_or_default();
         let may_have_gaps = !previous_use.is_same_boot || previous_use.is_copy;
         Ok(Source { directories: vec![journal], numbers, store, may_have_gaps, reached, until: None })
@@ -105,7 +105,8 @@ impl Source {
         let mut found =
             ScanResult { next: self.numbers.last().map_or(1, |last| last + 1), ..ScanResult::default() };
         let mut batch = Batch::default();
-        // Where the previous segment ends. If more bytes may follow there, also its reader and base position.
+        // Where the previous segment ends. If its file may have more bytes after that point, this also holds the
+        // segment's reader and start position.
         let mut last: Option<(End, Option<(SegmentReader, Position)>)> = None;
         let mut has_ended = false;
         for (index, &number) in self.numbers.iter().enumerate() {
@@ -210,7 +211,7 @@ impl Source {
         }
     }
 
-    /// Infers the base position of a segment of length `len` from the header of the next segment, which is at `index`.
+    /// Infers the start position of a segment of length `len` from the header of the next segment, which is at `index`.
     fn base_before(&self, index: usize, len: u64) -> Option<Position> {
         let mut next = self.open(*self.numbers.get(index)?).ok()?;
         let next = SegmentHead::decode(next.bytes(0, HEAD_BYTES).ok()?).ok()?;
@@ -235,7 +236,7 @@ impl Source {
 /// Where the journal ends, as far as it is known.
 struct End {
     path: PathBuf,
-    /// The offset in that file.
+    /// The offset of the end in the file at `path`.
     at: u64,
     position: Position,
 }

@@ -1,5 +1,6 @@
-//! Sets the journal [aside](super::aside) when the node drops its data to join another incarnation, and deletes old
-//! sets when they exceed their limits.
+//! Preserves the journal for the operator (sets it [aside](super::aside)) when the node drops its data to join another
+//! incarnation of the cluster, such as one that survivors continued without a majority. Each preserved journal is a
+//! *set*. Old sets are deleted when the sets become too many or too large.
 
 use super::syncer::SpaceTask;
 use super::{Journal, disk};
@@ -8,14 +9,15 @@ use ringdove_engine::node::DiscardedData;
 use std::fs;
 
 impl Journal {
-    /// Sets aside the journal as it is written so far.
+    /// Preserves everything written to the journal so far as a new set.
     ///
     /// This blocks the node's thread on the disk, because the set must exist before the items that drop the data are
     /// written. That is acceptable: it syncs the journal and one small file, at a time when the node has no partitions to serve.
     #[cold]
     pub(super) fn set_aside(&mut self, why: &DiscardedData) {
         let (keys, reason) = (why.keys, why.reason);
-        // The set records where the journal ends. If a power cut took the bytes before that, the set would be damaged.
+        // Sync first, because the set records where the journal ends. If a power cut lost any bytes before that
+        // position, the set would be damaged.
         if !self.appender.sync_and_wait() {
             tracing::warn!("the disk is slow: a power cut now could damage the data that is being set aside");
         }
@@ -44,7 +46,7 @@ impl Journal {
         self.enforce_aside_limits();
     }
 
-    /// Deletes the oldest sets while there are too many, or while they are too large.
+    /// Deletes the oldest preserved journals while there are too many, or while they are too large.
     pub(super) fn enforce_aside_limits(&mut self) {
         self.aside.forget_deleted();
         if self.aside.sets().len() > 1 {

@@ -66,7 +66,7 @@ impl SegmentFile {
     pub fn reserve(&self, bytes: u64) -> io::Result<()> {
         let before = self.reserved_bytes();
         if bytes > before {
-            // Some file systems keep the part that they could allocate.
+            // Restore the length after a failure, because some file systems keep the part that they could allocate.
             allocate(&self.file, before, bytes - before).inspect_err(|_| drop(self.file.set_len(before)))?;
             self.reserved_bytes.store(bytes, Ordering::Relaxed);
         }

@@ -37,7 +37,7 @@ pub(super) struct SegmentReader {
 }
 
 impl SegmentReader {
-    /// Opens a segment of this store for reading.
+    /// Opens a segment for reading. `store` is the id of its data directory.
     pub fn open(path: PathBuf, store: StoreId) -> Result<SegmentReader, DirectoryError> {
         let file = File::open(&path).map_err(failed(&path, "read"))?;
         let file_bytes = file.metadata().map_err(failed(&path, "read"))?.len();
@@ -78,8 +78,8 @@ impl SegmentReader {
         }))
     }
 
-    /// Finds the offset of the first valid frame after the damaged bytes at `at`, among the frames that were written when
-    /// everything before `synced` was on the disk.
+    /// Finds the offset of the first valid frame after the damaged bytes at `at`. A frame counts only if it was written
+    /// after the journal had been synced up to `synced`.
     pub fn after_damage(
         &mut self,
         base: Position,
@@ -88,7 +88,8 @@ impl SegmentReader {
     ) -> Result<Option<u64>, DirectoryError> {
         let (mut from, end) = (at + 1, at + self.written_from(at)?);
         while from < end {
-            // A short range is usually in the window already, even after a false candidate, so it needs no new read.
+            // Search a short range at a time. It is usually still in the read buffer, even after a candidate frame has
+            // proved invalid.
             let bytes = self.bytes(from, (end - from).min(4_096) + FRAME_HEAD_BYTES as u64 - 1)?;
             let count = (bytes.len() + 1).saturating_sub(FRAME_HEAD_BYTES) as u64;
             let is_candidate = |offset: &u64| {

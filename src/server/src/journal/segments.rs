@@ -58,7 +58,7 @@ pub fn numbers(journal: &Path) -> Result<Vec<u64>, DirectoryError> {
 /// Any I/O error. No file is left behind, so the call can be retried.
 pub fn create(path: &Path) -> io::Result<SegmentFile> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    // Without this, the file may be missing after a power cut.
+    // Sync the directory, or the new file may be missing after a power cut.
     let synced = path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all());
     synced.inspect_err(|_| drop(fs::remove_file(path)))?;
     Ok(SegmentFile::new(file))

@@ -1,4 +1,4 @@
-//! Records in a separate file how far the journal has been synced.
+//! Records the *mark*, the position up to which the journal has been synced, in a separate file.
 //!
 //! A valid frame reveals damage that precedes it, but nothing in the journal reveals a missing end. That can result
 //! from a deleted or truncated last segment, or from segments that were restored without the rest of the directory. The
@@ -13,10 +13,10 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 const NAME: &str = "synced";
-/// A position and a checksum.
+/// The size of the file, which holds a position and a checksum.
 const BYTES: usize = 12;
 
-/// The file with the mark.
+/// The file that records how far the journal has been synced.
 #[derive(Debug)]
 pub struct SyncedMark {
     file: File,

@@ -24,7 +24,8 @@ enum Task {
     SpaceTask(SpaceTask),
 }
 
-/// A segment that the journal no longer needs, and the path to which it is moved if it is not to be deleted.
+/// The path of a segment that the journal no longer needs, and the path to move it to. Without the second path, the
+/// segment is deleted.
 pub type OldSegment = (PathBuf, Option<PathBuf>);
 
 /// A task that allocates or frees disk space.
@@ -36,7 +37,7 @@ pub enum SpaceTask {
     Trim(Arc<SegmentFile>, u64),
     /// Remove segments from the journal.
     Remove(Vec<OldSegment>),
-    /// Delete data that was set aside.
+    /// Delete the preserved journal (see `aside`) in this directory.
     Discard(PathBuf),
 }
 
@@ -176,7 +177,7 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
 struct SpaceTasks {
     /// Segments to be removed, the oldest first.
     old: VecDeque<OldSegment>,
-    /// The file whose failure was logged last. Further attempts with it are not logged.
+    /// The file whose failure was logged last. Further failures for the same file are not logged.
     reported: Option<PathBuf>,
 }
 

@@ -73,7 +73,7 @@ impl Written {
         fs::write(self.file(number), bytes).expect("it is written");
     }
 
-    /// The numbers of the frames that a starting node reads.
+    /// Reads the journal as a starting node does. Returns the number stored in each frame, and the result of the scan.
     fn read(&self) -> Result<(Vec<i64>, ScanResult), DirectoryError> {
         self.read_with(false)
     }
@@ -91,7 +91,7 @@ impl Written {
         Ok((numbers, found))
     }
 
-    /// The node ends, and another one starts without a boot in between.
+    /// Simulates a restart of the node without a reboot of the machine.
     fn restart(&mut self) {
         self.directory.take().expect("open").record_use();
         self.directory = Some(Directory::open(&self.path).expect("a directory"));
@@ -101,7 +101,7 @@ impl Written {
         self.read().expect("a sound journal").0
     }
 
-    /// The set-aside data that a starting node finds.
+    /// The preserved journals that a starting node finds under `aside`.
     fn aside(&self) -> Aside {
         Aside::open(&self.path, self.directory.as_ref().expect("open").store(), self.end)
     }
@@ -164,7 +164,7 @@ fn segments_that_lost_their_beginning_end_the_journal() {
         assert!(!written.file(3).exists(), "what follows would be taken for a part of the next segments");
         assert_eq!(written.numbers(), [1]);
     }
-    // The same in a new directory.
+    // Repeat the test in a new directory, where none of the first segment has reached the disk.
     let mut written = Written::new();
     written.frame(1, Position(0));
     written.begin_segment();
@@ -296,7 +296,7 @@ fn a_start_that_was_interrupted_is_repeated() {
     assert!(Directory::open(root.path()).is_ok(), "files beside the data do no harm later");
 }
 
-/// Regression: reading took a tenth of a second for each torn kilobyte.
+/// A long, incompletely written tail must not slow down reading.
 #[test]
 fn long_torn_writes_are_passed_quickly() {
     let mut written = Written::new();
@@ -336,7 +336,7 @@ async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
         Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST).expect("a journal");
     let (end, bound) = (journal.end(), Duration::from_secs(2));
     assert!(journal.required_sync(true).is_none() || since.elapsed() > bound, "writes wait too early");
-    // The journal reads the real clock.
+    // Sleep in real time, because the journal reads the real clock.
     tokio::time::sleep(bound + Duration::from_millis(1)).await;
     assert_eq!(journal.required_sync(true), Some(end));
     assert_eq!(journal.required_sync(false), None, "reads don't wait");
@@ -374,7 +374,7 @@ fn frames_of_any_length_are_read_through_the_small_buffer() {
     assert_eq!(lengths_read(true).expect("what is left"), [100_000, 200_000, 1, 262_144, 3]);
 }
 
-/// The numbers of the frames in data that was set aside.
+/// The number stored in each frame of a preserved journal.
 fn numbers_in(set: &Set) -> Result<Vec<i64>, DirectoryError> {
     let mut numbers = Vec::new();
     set.source().scan(false, |frames| {

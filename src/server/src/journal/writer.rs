@@ -37,20 +37,21 @@ pub struct Journal {
     pub(super) appender: Appender,
     pub(super) pacing: Pacing,
     pub(super) aside: Aside,
-    /// Whether the engine has items for which no space could be reserved. They stay in its buffers, and replies wait.
+    /// Whether the engine has journal items for which no disk space could be reserved. The items stay in the engine's
+    /// buffers, and replies wait for them.
     pub(super) is_stalled: bool,
     /// When the stalled items were last retried.
     retried_us: u64,
     /// The position up to which a sync was asked for.
     asked: Position,
-    /// The journal's end after `tick` last appended a frame to a fully synced journal. Only such a frame proves to a
-    /// later reader that the earlier frames were synced.
+    /// The journal's end after `tick` last appended a marker frame. `tick` appends one when the journal is fully
+    /// synced, because a reader learns that frames were synced only from a later frame.
     noted: Position,
     /// When the oldest unsynced data was written, or an earlier time.
     unsynced_since: Instant,
     /// True if the disk is lagging: see `LATE_FROM`.
     is_late: bool,
-    /// True if this disk is lagging but other nodes sync each write promptly, so that replies needn't wait.
+    /// True if the local disk is lagging but other nodes sync each write promptly, so that replies needn't wait.
     others_keep_up: bool,
     /// When `is_late` and `others_keep_up` were last updated.
     lag_checked_us: u64,
@@ -88,14 +89,14 @@ pub struct JournalStatus {
     pub failure: Option<Arc<str>>,
     /// Why writes that need space are refused.
     pub space_shortage: Option<String>,
-    /// The data that is set aside, the oldest first.
+    /// The journals that were preserved for the operator when the node discarded its data, oldest first.
     pub aside: Vec<Set>,
     /// The total size of the data in `aside`, in bytes.
     pub aside_bytes: u64,
 }
 
 impl Journal {
-    /// Continues the journal in `directory` after the segments in `found`. `level` is the cluster's level.
+    /// Continues the journal in `directory` after the segments in `found`. `level` is the cluster's feature level.
     ///
     /// # Errors
     /// Fails if the new segment can't be created.
@@ -239,7 +240,7 @@ impl Journal {
             buffer.clear();
         }
         if std::mem::take(&mut self.is_stalled) {
-            // Replies have been waiting for these items.
+            // Sync at once, because replies have been waiting for these items.
             self.sync();
         }
         self.failure.is_none()

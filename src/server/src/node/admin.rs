@@ -172,8 +172,8 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
     let me = engine.me();
     let mut held: BTreeMap<NodeId, (u32, u32, u32)> = BTreeMap::new();
     let copies_wanted = table.replicas_wanted().max(1);
-    // A member that gossip can't reach, or that has no link to this node, may be down. Don't count its replicas, even
-    // if the partition table still lists it as up.
+    // A member that gossip can't reach, or that has no link to the local node, may be down. Don't count its replicas,
+    // even if the partition table still lists it as up.
     let answers = |node: NodeId| node == me || (engine.is_alive(node) && engine.peers().linked(node));
     let serves = |node: NodeId| table.is_live(node) && answers(node);
     let (mut dead, mut unavailable, mut under) = (Vec::new(), 0, 0);
@@ -320,7 +320,8 @@ fn lag(engine: &Engine, node: NodeId) -> u64 {
     records
 }
 
-/// All replicas being built, according to the partition table. Progress is only known for those that this node sends.
+/// All replicas being built, according to the partition table. Progress is only known for the replicas whose snapshots
+/// the local node sends.
 fn migrations(engine: &Engine, rates: &Rates) -> Vec<MigrationStatus> {
     let own: BTreeMap<(u16, NodeId), f64> = outgoing_snapshots(engine)
         .into_iter()
@@ -478,9 +479,10 @@ fn partitions(engine: &Engine) -> PartitionsStatus {
     }
 }
 
-/// Whether clients should use this node. `was_ready` is the last incarnation in which the node was ready.
+/// Whether clients should use this node. `was_ready` identifies the cluster (by its incarnation) in which the node was
+/// last ready.
 ///
-/// Once the node has been ready in an incarnation, it stays ready while it rebuilds replicas that other nodes lost. All
+/// Once the node has been ready in a cluster, it stays ready while it rebuilds replicas that other nodes lost. All
 /// nodes rebuild at the same time, so otherwise no node would be ready.
 fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
     let table = engine.table();
@@ -501,7 +503,8 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
             reasons.push("this node's replicas are not in sync yet".to_owned());
         }
-        // In a rolling restart, the supervisor stops the next node as soon as this one is ready.
+        // Don't report a newly started node as ready yet. In a rolling restart, the supervisor would stop the next node
+        // while replicas are still missing.
         Some(_) if was_ready.0 == 0 && engine.restores_replicas() => {
             reasons.push("other nodes are still rebuilding lost replicas".to_owned());
         }

@@ -56,7 +56,7 @@ mod tests {
         check(&["10.0.0.1:7"], &[], "[2001:db8::1]:7", None);
         // A name that resolves to all nodes.
         check(&["10.0.0.1:7", "10.0.0.2:7"], &["10.0.0.2"], "0.0.0.0:7", Some("10.0.0.2:7"));
-        // Behind address translation, none of them belongs to this machine.
+        // Behind address translation, none of the addresses belongs to this machine.
         check(&["10.0.0.1:7", "10.0.0.2:7"], &[], "0.0.0.0:7", Some("10.0.0.1:7"));
     }
 }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-/// Interval between checks of the files. Changed files are loaded at the second check that sees them.
+/// Interval between checks of the files. A change is loaded one check after it is first detected.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The purpose of a certificate.
@@ -56,7 +56,8 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Reads the configured files and passes their contents to `mesh` and `front`.
+    /// Reads the configured files and passes their contents to the QUIC endpoint (`mesh`) and the RESP server
+    /// (`front`).
     ///
     /// # Errors
     /// [`StartError::Credentials`], [`StartError::RespTls`].

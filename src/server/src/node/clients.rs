@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Serves the clients that the mesh accepts, until the node ends.
+/// Serves the clients that the node's QUIC endpoint accepts, until the node ends.
 pub async fn accept(
     core: NodeCore,
     limits: SessionLimits,
@@ -207,7 +207,8 @@ impl Host<'_> {
             return reply;
         }
         let error = reply.strip_prefix(b"-").unwrap_or(reply).trim_ascii_end();
-        // Only the leader knows which members have data directories. Assume that they are configured like this node.
+        // Only the leader knows which members have data directories. Assume that all members are configured like the
+        // local node.
         let config = self.sink.engine.config();
         let return_us = if config.keeps_journal { config.rebuild_after_us } else { 0 };
         if self.offline.lasts(error, return_us, self.sink.now.mono_us) { OFFLINE.as_bytes() } else { error }
@@ -246,7 +247,8 @@ impl ClientHost for Host<'_> {
     }
 
     fn open_map(&mut self, request_id: CallId, name: &str, defaults: MapDefaults) {
-        // Answered once the partition table has the map; the task checks every new table.
+        // The request is answered once the partition table contains the map. The connection's task checks every new
+        // table.
         self.maps.0.entry(name.to_owned()).or_default().push(request_id);
         if self.sink.engine.table().map_id(name).is_none() {
             self.sink.engine.define_map(self.sink.now, MapDefinition { name: name.to_owned(), defaults });

@@ -44,7 +44,7 @@ impl LeaveWaiter {
 
     /// Waits until the node has left.
     pub async fn due(&self) {
-        // The sender lives as long as the core.
+        // Waiting can't fail, because the channel's sender lives as long as the `NodeCore`.
         let _left = self.core.left().wait_for(|left| *left).await.is_ok();
     }
 

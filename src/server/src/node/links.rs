@@ -1,5 +1,5 @@
-//! Passes events from the QUIC mesh to the engine, Raft requests to the Raft log, and new client connections to
-//! `clients`.
+//! Passes events from the mesh (the node's QUIC connections) to the engine, Raft requests to the Raft log, and new
+//! client connections to `clients`.
 
 use super::NodeCore;
 use crate::quic::{Links, LocalFuture, Rejection};
@@ -92,8 +92,8 @@ impl Links for NodeLinks {
 
     fn replaced(&self, peer: NodeId, addr: SocketAddr) {
         self.core.with(|engine, now| engine.replaced(now, peer));
-        // The node now at this address is probably a restarted process on the same machine, possibly this node itself.
-        // Dial it, because it may know no other node to join.
+        // The node now at this address is probably a restarted process on the peer's machine, and may even be the local
+        // node. Dial the address, because the new process may know no other node through which to join.
         let Some(mesh) = self.core.mesh().cloned() else { return };
         tokio::task::spawn_local(async move {
             if matches!(mesh.dial(addr).await, Ok(_) | Err(DialError::Itself)) {

@@ -16,8 +16,9 @@
 //! - `persistence`: replays and writes the journal. `restart` classifies the data directory at startup.
 //! - `reclamation`: frees the memory of deleted data.
 //!
-//! Task order provides batching. The first connection that gives the engine input wakes the flusher, but the flusher
-//! only runs after the other ready connections, and then sends all their output at once.
+//! Task order provides batching. The first connection that gives the engine input wakes the flusher (the task that
+//! sends the engine's output), but the flusher only runs after the other ready connections, and then sends all their
+//! output at once.
 
 pub mod admin;
 mod advertise;
@@ -65,7 +66,7 @@ use tokio::sync::{mpsc, watch};
 
 /// Receives the replies and messages for a connection.
 pub trait ReplySink {
-    /// Delivers the reply to the operation `number` of this sink.
+    /// Delivers the reply to this sink's operation with the id `number`.
     fn complete(&self, number: u64, reply: ReplyBytes);
     /// Delivers a message that this sink subscribes to.
     fn deliver(&self, message: Arc<Delivery>);
@@ -136,7 +137,7 @@ pub enum LogOrder {
     Form(Box<Table>),
     /// Store the Raft log in the data directory from now on.
     Keep(Box<Loaded>),
-    /// Take part in Raft under this id, and only in the group of this incarnation.
+    /// Take part in Raft under this voter id, and only in the Raft group of this incarnation (cluster identity).
     Join(VoterId, Incarnation),
 }
 
@@ -231,7 +232,7 @@ impl NodeCore {
         self.0.clock.clone()
     }
 
-    /// Sets the mesh, once it is bound.
+    /// Sets the mesh (the node's QUIC connections), once its socket is bound.
     pub fn set_mesh(&self, mesh: Mesh) {
         let _already_set = self.0.mesh.set(mesh);
     }
@@ -264,7 +265,8 @@ impl NodeCore {
         self.0.end.subscribe()
     }
 
-    /// Registers a sink. Its number is [`RequestId::sink`](ringdove_core::outcome::RequestId::sink).
+    /// Registers a sink, which receives a connection's replies. Returns the sink's id, for use as
+    /// [`RequestId::sink`](ringdove_core::outcome::RequestId::sink).
     pub fn open_sink(&self, sink: impl FnOnce(u64) -> Rc<dyn ReplySink>) -> u64 {
         let number = self.0.next_sink.get();
         self.0.next_sink.set(number + 1);
@@ -442,7 +444,7 @@ impl NodeCore {
     }
 
     fn order(&self, order: LogOrder) {
-        // The receiver lives as long as the node.
+        // Sending can't fail, because the receiver lives as long as the node.
         let _ = self.0.log_orders.send(order);
     }
 }

@@ -1,4 +1,5 @@
-//! Decides when to tell QUIC clients to stop waiting for an offline partition.
+//! Decides when to tell QUIC clients to stop waiting for an offline partition (one of which no live node has a complete
+//! replica).
 //!
 //! Partitions often go offline briefly after a failure, or for as long as nodes with data directories take to restart.
 //! In those cases, clients should keep retrying until their deadlines.

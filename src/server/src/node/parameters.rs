@@ -16,7 +16,7 @@ pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<()
     for index in indices {
         let (name, value) = parameters[index];
         change_one(config, name, value).map_err(|refusal| (index, refusal))?;
-        // The next parameter may resolve the conflict.
+        // Remember a conflict instead of failing at once, because a later parameter may resolve it.
         let since = conflict.map_or(index, |(since, _)| since);
         conflict = config.check().err().map(|Conflict { reason, .. }| (since, reason));
     }
@@ -49,7 +49,7 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
         "replicas" => {
             let replicas = copies()?;
             let cluster = &mut config.cluster;
-            // As at startup, `min-copies` is derived from `replicas` unless it was set to a different value.
+            // If `min-copies` has its default value, derive it from the new `replicas`, as at startup.
             let follows = cluster.min_copies == cluster.replicas.min(2);
             cluster.min_copies = if follows { replicas.min(2) } else { cluster.min_copies };
             cluster.replicas = replicas;

@@ -30,7 +30,7 @@ impl PasswordFile {
         self.renew(SystemTime::now());
     }
 
-    /// Reads the file again if it has changed, or was refused.
+    /// Reads the file again if it has changed, or if the last attempt to load it failed.
     pub fn check(&mut self, now: SystemTime) {
         if self.watch.look() {
             self.refused = None;

@@ -84,7 +84,7 @@ impl NodeCore {
         let (done, read): (_, Read) = oneshot::channel();
         let read_all = move || {
             let found = reader::read(&directory, is_damaged, |batch| {
-                // Without a receiver, the node is stopping.
+                // Sending fails only if the node is stopping.
                 let _stopping = batches.blocking_send(batch);
             });
             let _stopping = done.send(found.map(|found| (directory, found)));
@@ -307,8 +307,8 @@ impl NodeCore {
         self.0.journal.get().map(|journal| journal.borrow().status())
     }
 
-    /// The journal position that must be synced before sending any output that reveals a change, whichever input caused
-    /// that change. `None` if there is no need to wait.
+    /// The journal position that must be synced before the node sends output that reveals any change. Unlike
+    /// `required_sync`, it covers the changes of all inputs, not only the last one. `None` if there is no need to wait.
     pub fn required_sync_for_changes(&self) -> Option<Position> {
         self.0.journal.get().and_then(|journal| journal.borrow().required_sync(true))
     }
@@ -355,8 +355,8 @@ impl NodeCore {
         }
     }
 
-    /// Waits until the journal is synced up to `required_sync`. Returns early if waiting is no longer required, because the
-    /// disks of other nodes are keeping up.
+    /// Waits until the journal is synced up to `required_sync`. Returns early if replies no longer have to wait for the
+    /// local disk, which happens when other nodes sync the writes promptly.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written.

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 /// without being detected yet.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits up to `TIMEOUT` until all connected members have the partition table changes that this node requested.
+/// Waits up to `TIMEOUT` until all connected members have the partition table changes that the local node requested.
 pub async fn wait_for_all_members(core: &NodeCore) {
     let waiting = async {
         while !core.with(|engine, _| engine.is_agreed_everywhere()) {
@@ -91,7 +91,7 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
                 log.persist_to(*loaded).await;
             }
             LogOrder::Join(voter, incarnation) => {
-                // The journal must name the cluster and the voter id before a vote is cast under it.
+                // Sync first: the journal must record the cluster and the voter id before the node votes under that id.
                 if core.wait_all_synced().await.is_ok()
                     && let Err(error) = log.join(voter, incarnation).await
                 {
@@ -140,7 +140,8 @@ pub async fn watch(core: NodeCore, log: RaftLog) {
                     return;
                 }
                 let current = leadership.borrow_and_update().clone();
-                // The engine needs the leader's partition table first.
+                // Pass the latest partition table to the engine before reporting the leader, because a new leader needs
+                // that table.
                 let table = tables.borrow().clone();
                 core.with(|engine, now| {
                     if let Some(table) = table {

@@ -4,8 +4,8 @@ use super::NodeCore;
 use crate::turn::Turn;
 use std::time::Duration;
 
-/// A mostly idle node pauses after freeing memory for this long. If it used a whole core, the kernel would preempt it
-/// for other processes' time slices, which would delay its requests.
+/// A mostly idle node pauses after freeing memory for this long. If the node kept a core busy, the kernel would suspend
+/// it for whole time slices to run other processes, which would delay requests.
 const BURST_US: u64 = 200;
 const PAUSE: Duration = Duration::from_millis(1);
 

@@ -54,7 +54,8 @@ pub struct Requests<'a, R> {
 }
 
 impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
-    /// The requests that arrive at a socket. `unread_bytes` counts the waiting bytes of all clients.
+    /// The requests that arrive at a socket. `unread_bytes` counts the unread replies and queued requests of all
+    /// clients.
     pub fn new(socket: R, unread_bytes: &'a Cell<usize>) -> Requests<'a, R> {
         let ahead_bytes = Share::new(unread_bytes, 0);
         Requests { socket, ahead: VecDeque::new(), ahead_bytes, has_ended: false }

@@ -116,7 +116,7 @@ fn add(cell: &Cell<u64>, more: u64) {
     cell.set(cell.get() + more);
 }
 
-/// The state of one connection that its task shares with the flusher, which delivers replies, and with other
+/// The state of one connection that its task shares with the task that delivers the engine's replies, and with other
 /// connections.
 struct RespSink {
     number: u64,
@@ -124,7 +124,7 @@ struct RespSink {
     messages: Messages,
     wake: Wake,
     killed: Cell<bool>,
-    /// Whether commands have changed data since the last output, if there is a journal.
+    /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
     has_changed: Cell<bool>,
     /// The connection's state machine. It is never borrowed across an `await`.
     connection: RefCell<Connection>,
@@ -262,7 +262,8 @@ impl RespServer {
         let Some(sink) = opened else { return };
         self.sinks.borrow_mut().insert(number, sink.clone());
         let served = self.run_connection(read, write, &sink).await;
-        // The client may have disconnected while it still had commands waiting for their turn. Run them anyway.
+        // The client may have disconnected while it still had commands waiting for the connection's next time slice.
+        // Run them anyway.
         while sink.connection.borrow().turn_is_over() && !sink.killed.get() {
             self.yield_and_resume(&sink).await;
         }
@@ -333,7 +334,7 @@ impl RespServer {
             if holds_output {
                 match held_since {
                     None => held_since = Some(Instant::now()),
-                    // The timer alone isn't enough: it isn't checked while input keeps arriving.
+                    // Check the elapsed time here too, because the timer isn't checked while input keeps arriving.
                     Some(since) if since.elapsed() >= OUTPUT_HELD_MAX => {
                         sink.connection.borrow_mut().release_output();
                         continue;
@@ -350,7 +351,8 @@ impl RespServer {
                     return Poll::Ready(Some(count));
                 }
                 if runs_long && read.read_ahead(context) {
-                    // The client is gone. The commands that it sent before still run.
+                    // The client has disconnected. Cancel its blocked commands; the other commands that it has sent
+                    // still run.
                     self.cancel_waiting(sink);
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
@@ -547,7 +549,8 @@ impl RespServer {
             loop {
                 let reply = sink.replies.borrow_mut().pop_front();
                 let Some((request_id, reply)) = reply else { break };
-                // The reply may reveal a change that another input made, so it must wait for the journal too.
+                // The reply may reveal a change that was made outside this call, so the journal must be written before
+                // the reply is sent.
                 sink.has_changed.set(true);
                 connection.complete_as(OpId(request_id), reply.outcome(), &reply, &mut host);
             }
@@ -556,7 +559,8 @@ impl RespServer {
             }
             connection.process(&mut host);
             if sink.messages.bytes() > 0 {
-                // Messages may have waited for replies to commands that ran only now.
+                // Try again, because pub/sub messages may have been waiting for the replies to the commands that just
+                // ran.
                 take_messages(connection, sink, host.registry());
             }
             if host.sink.engine.unwritten_bytes() != unwritten_bytes {

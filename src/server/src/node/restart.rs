@@ -1,4 +1,5 @@
-//! Runs after the journal replay: determines the `Condition` of the data directory, and loads its Raft log.
+//! Runs after the journal replay: determines how complete the data directory is (its `Condition`), and loads its Raft
+//! log.
 
 use super::{LogOrder, NodeCore};
 use crate::journal::Directory;

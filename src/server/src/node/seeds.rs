@@ -40,8 +40,8 @@ struct Round {
     has_busy: bool,
 }
 
-/// Dials the seeds until this node appears in a cluster's partition table. Dials them again whenever the node has no
-/// link to another node, because all the nodes that it knew may have been replaced while it was cut off.
+/// Dials the seeds until the local node appears in a cluster's partition table. Dials them again whenever the local
+/// node has no links, because all the peers that it knew may have been replaced while it was cut off.
 pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
     let started = Instant::now();
     let mut reported = None;

@@ -33,7 +33,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Time allowed for the announcement that this node is stopping to reach the other nodes.
+/// How long a stopping node waits for its stop announcement to reach the other nodes.
 const GOODBYE_TIME: Duration = Duration::from_millis(50);
 
 /// Why a node could not start.
@@ -300,7 +300,7 @@ impl RunningNode {
         /// Give up after this long without progress: either the other nodes are stopping too, or there is no leader
         /// that supports planned stops.
         const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
-        // Resign as Raft leader first, because the next leader would not know about orders that this node gave.
+        // Resign as Raft leader first, because the next leader would not know about orders that the local node gave.
         self.log.resign().await;
         let deadline = deadline_after(self.drain_timeout);
         let (mut left_before, mut progress) = (usize::MAX, Instant::now());

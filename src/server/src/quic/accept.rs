@@ -67,7 +67,7 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
             }
             // This is normal after a restart, because peers still dial the address of the previous process.
             Ok(Err(DownReason::Closed(Some(CloseCode::Itself | CloseCode::WrongNode), _))) => return,
-            // This node refused the link because it is busy, which it reports elsewhere.
+            // The local node refused the link because it is busy. That state is reported elsewhere.
             Ok(Err(_)) if shared.handler().is_some_and(|handler| handler.is_busy().is_some()) => return,
             Ok(Err(reason)) => {
                 shared.note_refusal(RefusalKind::Hello, addr, &reason);
@@ -85,14 +85,15 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
     }
 }
 
-/// Performs the handshake, up to reading and checking the dialler's hello.
+/// Performs the handshake, up to reading and checking the hello message with which the connecting side introduces
+/// itself.
 async fn run_handshake(shared: &Shared, incoming: Incoming) -> Result<Opened, DownReason> {
     let connection = incoming.accept()?.await?;
     let Some((opened, _role)) = handshake::read_dialler(&connection).await else {
         return Err(why_closed(&connection));
     };
-    // Refuse before revealing this process's id. Peers that saw a new id would consider the previous process's data
-    // lost.
+    // While busy, refuse the link before revealing the local node id. The id changes with every restart, and peers that
+    // saw the new id would conclude that the node's data from before the restart is lost.
     if opened.hello.role == Role::Node
         && let Some(reason) = shared.handler().and_then(|handler| handler.is_busy())
     {

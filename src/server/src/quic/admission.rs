@@ -1,6 +1,6 @@
 //! Rate-limits incoming handshakes. A handshake costs CPU time before the peer is authenticated, and anyone can start
-//! any number of them, so cluster members must not have to wait behind unknown peers. A peer counts as known if this
-//! node maintains a link to its address.
+//! any number of them, so cluster members must not have to wait behind unknown peers. A peer counts as known if the
+//! local node maintains a link to its address.
 
 /// The number of handshakes per second that unknown peers and clients may start after the initial burst. A handshake
 /// takes up to a millisecond, so this leaves most of the CPU free. The rate suffices for clients, because they stay
@@ -8,7 +8,7 @@
 const UNKNOWN_PEERS_PER_S: u64 = 200;
 const US_PER_S: u64 = 1_000_000;
 
-/// The decision about a dialler.
+/// The decision about an incoming connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Begin the handshake.
@@ -19,12 +19,12 @@ pub(super) enum Verdict {
     Ignore,
 }
 
-/// A peer or client that dials this node.
+/// A peer or client that is trying to connect to the local node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialler {
     /// True if the dialler has proved that it receives packets at its source address.
     pub(super) is_validated: bool,
-    /// True if this node maintains a link to the dialler's address.
+    /// True if the local node maintains a link to the dialler's address.
     pub(super) known: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The counters of the mesh.
+//! Counters of the node's QUIC connections (the mesh) and their traffic.
 
 use std::cell::Cell;
 
@@ -17,10 +17,9 @@ pub struct MeshCounters {
     pub clients_accepted: u64,
     /// Connections in which one side didn't accept the other's certificate.
     pub refused_untrusted: u64,
-    /// Connections refused after their hello, or without a valid one.
+    /// Connections refused because their opening hello message was missing, invalid or not accepted.
     pub refused_hello: u64,
-    /// Connections refused because too many clients were connected, or too many handshakes were in
-    /// progress or begun.
+    /// Connections refused because of the limit on clients, on concurrent handshakes or on the rate of handshakes.
     pub refused_busy: u64,
     /// Frames refused because their queue was full or they were too long.
     pub frames_refused: u64,

@@ -18,20 +18,20 @@ use tokio::task::spawn_local;
 
 /// Chunks taken from a stream in one read.
 const CHUNKS_PER_READ: usize = 64;
-/// How long a duplicate link is still read before its dialler closes it. By then the other side has switched to the
-/// preferred link.
+/// How long a duplicate link (a second connection to the same peer) is still read before the node that opened it closes
+/// it. By then the other node has switched to the preferred link.
 const RETIREMENT: Duration = Duration::from_millis(500);
 /// The timeout for sending the frames still queued on a duplicate link.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first byte of an answer.
+/// The first byte of a response, which tells whether the request was answered or refused.
 const ANSWERED: u8 = 0;
 const REFUSED: u8 = 1;
 
 /// One connection to a peer.
 pub(super) struct Link {
     pub(super) connection: Connection,
-    /// The peer's hello.
+    /// The message with which the peer introduced itself.
     pub(super) hello: Hello,
     pub(super) dialled_by_us: bool,
     /// Of the links to one peer, the one with the highest rank is used for sending.
@@ -41,7 +41,7 @@ pub(super) struct Link {
     outboxes: [Outbox; 3],
     retiring: Cell<bool>,
     finishing: Cell<bool>,
-    /// Writers that have not finished yet.
+    /// The number of stream-writing tasks that have not finished yet.
     writers: Cell<usize>,
     writer_finished: Notify,
     /// Whether the handler may still be called for this link.
@@ -50,11 +50,11 @@ pub(super) struct Link {
     counted: Cell<(u64, u64)>,
 }
 
-/// Frames that wait for their stream.
+/// Frames that are waiting to be written to a stream.
 #[derive(Default)]
 struct Outbox {
     frames: RefCell<Vec<Bytes>>,
-    /// Bytes not taken by QUIC yet, prefixes included.
+    /// The queued bytes that have not been passed to QUIC yet, including the frames' length prefixes.
     bytes: Cell<usize>,
     wake: Wake,
 }
@@ -139,7 +139,8 @@ pub(super) fn start(shared: &Rc<Shared>, link: &Rc<Link>) {
     });
 }
 
-/// Closes a duplicate link that we dialled, unless the preferred one fails in the meantime.
+/// Closes a duplicate link that the local node dialled, after a delay. The link is kept if the preferred link to the
+/// same peer fails during that delay.
 pub(super) fn retire(shared: &Rc<Shared>, link: Rc<Link>) {
     if link.retiring.replace(true) {
         return;
@@ -157,7 +158,7 @@ pub(super) fn retire(shared: &Rc<Shared>, link: Rc<Link>) {
     });
 }
 
-/// Updates the time of the last receipt and the byte counters of all links, until the mesh closes.
+/// Periodically updates each link's byte counters and the time at which it last received data, until the mesh closes.
 pub(super) async fn watch(shared: Rc<Shared>) {
     let mut ticks = tokio::time::interval(shared.config.keep_alive / 2);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -183,7 +184,7 @@ fn count_bytes(shared: &Shared, link: &Link) -> bool {
     bytes_in > counted_in
 }
 
-/// Writes one class's queue to its stream: all waiting frames at once.
+/// Writes the queued frames of one traffic class to that class's stream. All waiting frames are written at once.
 async fn write_frames(shared: &Shared, link: &Link, class: Class) -> Result<(), WriteError> {
     let outbox = &link.outboxes[class.index()];
     let mut stream: Option<SendStream> = None;

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, spawn_local};
 
 /// How long the node with the higher id waits before its first dial. If two nodes learn of each other at the same time,
-/// the lower id has usually connected by then, which avoids most duplicate links.
+/// the node with the lower id has usually connected by then, which avoids most duplicate links.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A peer to which a link is kept.
@@ -72,7 +72,7 @@ async fn run(shared: Rc<Shared>, peer: NodeId, maintained: Rc<Maintained>) {
             }
             continue;
         }
-        // Dial even if the address is this node's own, because another node may answer there.
+        // Dial even if the address is the local node's own, because another node may answer there.
         match shared.dial(addr, Some(peer)).await {
             Ok(_) => {}
             Err(DialError::Closed) => return,

@@ -1,4 +1,6 @@
-//! The node's interface to the mesh: it calls [`Mesh`] and gets events through [`Links`].
+//! The node's interface to the mesh, which consists of its QUIC connections to other nodes (*links*) and to clients.
+//! The node calls [`Mesh`] and receives events through [`Links`]. Every connection begins with a *hello*, a message in
+//! which each side introduces itself.
 
 use super::accept;
 use super::admission::Admission;
@@ -35,7 +37,7 @@ pub struct MeshConfig {
     pub listen: SocketAddr,
     /// Where peers reach us; `None` is the address we are bound to. Port 0 is the bound port.
     pub advertise: Option<SocketAddr>,
-    /// The trusted authorities and our own certificate, until [`Mesh::set_trust`].
+    /// The trusted certificate authorities and the node's own certificate. [`Mesh::set_trust`] replaces them.
     pub trust: Trust,
     /// This node's id.
     pub node: NodeId,
@@ -54,14 +56,14 @@ pub struct MeshConfig {
     pub dial_timeout: Duration,
     /// The minimum and maximum delay before a lost peer is dialled again. The delay doubles with each failure.
     pub redial_delay: (Duration, Duration),
-    /// Maximum bytes queued for one peer before further frames are refused, by [`Class::index`]. The last frame may
-    /// exceed it, however long it is.
+    /// Maximum bytes queued for one peer before further frames are refused, by [`Class::index`]. While a queue is below
+    /// its limit, it accepts even a frame that takes it over the limit.
     pub queue_bytes_max: [usize; 3],
     /// The longest request or answer, in bytes.
     pub request_bytes_max: usize,
-    /// The maximum number of concurrent handshakes with unknown peers and clients, which is also their burst limit.
-    /// Once half of the limit is in use, diallers must prove their address first. The same number again is reserved for
-    /// peers to which links are maintained.
+    /// The maximum number of concurrent handshakes with unknown peers and clients, which is also the number that may
+    /// start in one burst. Once half of the limit is in use, a connecting side must first prove that it owns its source
+    /// address. The same number of handshakes again is reserved for peers to which links are maintained.
     pub handshakes_max: usize,
     /// Maximum number of client connections.
     pub clients_max: usize,
@@ -69,7 +71,8 @@ pub struct MeshConfig {
 
 impl MeshConfig {
     /// The defaults: a dead peer is noticed after 2.5 s of silence, and dialled again after 100 ms to 3 s. For one
-    /// peer, 256 MiB may be queued in each of the hot and control classes, and 64 MiB in the bulk class.
+    /// peer, 256 MiB may be queued in the hot class (replication and forwarded commands), 256 MiB in the control class,
+    /// and 64 MiB in the bulk class (snapshots).
     pub fn new(listen: SocketAddr, trust: Trust, node: NodeId, clock: Clock) -> MeshConfig {
         MeshConfig {
             listen,
@@ -79,7 +82,7 @@ impl MeshConfig {
             name: String::new(),
             cluster: String::new(),
             clock,
-            // Five keep-alives; a pause of a second or a lossy network must not end links.
+            // Five keep-alive intervals, so that a one-second pause or a lossy network doesn't end a link.
             idle_timeout: Duration::from_millis(2_500),
             keep_alive: Duration::from_millis(500),
             dial_timeout: Duration::from_secs(3),
@@ -116,7 +119,8 @@ pub trait Links {
     /// A client has connected. The handler serves the connection, and closes it when done.
     fn client(&self, connection: ClientConnection);
 
-    /// Why a node with this hello can't be part of this node's cluster because of its version; `None` if it can.
+    /// The reason why the version of the node that sent `hello` is incompatible with the local node's cluster; `None`
+    /// if it is compatible.
     fn outdated(&self, hello: &Hello) -> Option<String>;
 
     /// Whether to have a link with a node that sent this hello. Version, role and identity have been checked.
@@ -254,12 +258,13 @@ impl Mesh {
         self.0.advertise
     }
 
-    /// Sets the cluster incarnation that our hellos name from now on. Links that are up stay up.
+    /// Sets the incarnation (the cluster's identity) that the local node announces on new connections. Existing links
+    /// stay up.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
         self.0.incarnation.set(incarnation);
     }
 
-    /// Ends the links with nodes that can't be part of this node's cluster any more because of their version.
+    /// Closes the links to nodes whose version is no longer compatible with the local node's cluster.
     pub fn end_outdated(&self) {
         let Some(handler) = self.0.handler() else { return };
         for link in self.0.links() {
@@ -296,7 +301,7 @@ impl Mesh {
     }
 
     /// Keeps a link with `peer`, which listens at `addr`: dials until there is one, and again whenever it is lost,
-    /// until [`Mesh::forget`]. Called again, it only changes the address.
+    /// until [`Mesh::forget`]. A second call for the same peer only changes the address.
     pub fn maintain(&self, peer: NodeId, addr: SocketAddr) {
         if peer == self.node() || self.0.is_closed() {
             return;
@@ -589,7 +594,8 @@ impl Shared {
             return;
         };
         let peer = hello.node;
-        // The first release sends no serial number, and ranks links by the order in which their handshakes finish.
+        // Nodes of the first release send no serial number, and rank links by the order in which the handshakes finish.
+        // Use the same order for their links.
         let serial = if serial == 0 { self.next_serial() } else { serial };
         let preferred = dialled_by_us == (self.config.node < peer);
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial)));

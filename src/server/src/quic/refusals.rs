@@ -13,7 +13,7 @@ pub(super) enum RefusalKind {
     UntrustedOutbound,
     /// The certificate of either side has expired, or isn't valid yet.
     Expired,
-    /// The hello was invalid or missing, or the peer was refused.
+    /// The connection's opening hello message was invalid or missing, or the peer was refused.
     Hello,
     /// Too many connections, or attempts.
     Busy,

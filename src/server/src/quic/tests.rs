@@ -1,5 +1,5 @@
-//! Meshes on loopback: every test waits for events of the handlers, with one deadline for the whole
-//! test.
+//! Tests of QUIC links between nodes on loopback. Each test waits for the events that the nodes' handlers receive, with
+//! one deadline for the whole test.
 
 use super::*;
 use crate::clock::Clock;
@@ -224,7 +224,8 @@ fn frames_keep_their_order_within_a_class() {
     run(async {
         let (a, b) = linked().await;
         for class in Class::ALL {
-            // Sizes from nothing to several megabytes: coalesced, whole and cut into many chunks.
+            // The sizes range from zero to several megabytes, so that some frames share a write and others arrive in
+            // many chunks.
             let sent: Vec<Bytes> = (0..2_000usize)
                 .map(|i| Bytes::from(vec![i as u8; if i % 500 == 499 { 3 << 20 } else { i % 300 }]))
                 .collect();
@@ -261,7 +262,8 @@ fn a_full_queue_and_a_long_frame_are_refused() {
         a.mesh.dial(b.addr).await.unwrap();
         let frame = Bytes::from_static(&[0; 60]);
         assert!(a.mesh.send(B, Class::Hot, frame.clone()));
-        // A long frame is accepted too: otherwise short ones could keep it out for ever.
+        // A queue below its limit also accepts a frame that exceeds the limit. Otherwise short frames could keep a long
+        // one out forever.
         assert!(a.mesh.send(B, Class::Hot, Bytes::from(vec![0; 1_000])));
         assert!(!a.mesh.send(B, Class::Hot, frame.clone()), "more than 100 bytes wait");
         assert!(a.mesh.send(B, Class::Control, frame), "each class has its own queue");
@@ -328,7 +330,7 @@ fn doomed_node(node: NodeId, listen: SocketAddr) -> (SocketAddr, impl FnOnce()) 
             let _ = killed.await;
             doomed
         });
-        // The runtime is dropped first: without it the node can't close its connections.
+        // Drop the runtime first, so that the node can't close its connections, as in a crash.
         drop(runtime);
         drop(doomed);
     });
@@ -426,7 +428,7 @@ fn both_dialling_at_once_ends_with_one_link_and_no_flapping() {
             a.up(B).await;
             b.up(A).await;
             until(|| a.mesh.connections(B) == 1 && b.mesh.connections(A) == 1).await;
-            // The remaining link is the one that the lower id dialled, and it works.
+            // The remaining link is the one that the node with the lower id dialled, and it works.
             assert!(a.mesh.send(B, Class::Hot, Bytes::from_static(b"on the one link")));
             assert_eq!(b.frames(A, Class::Hot, 1).await, ["on the one link"]);
             assert!(a.mesh.0.current(B).unwrap().dialled_by_us);
@@ -451,8 +453,8 @@ fn dialling_twice_from_one_side_ends_with_one_link() {
     });
 }
 
-/// Regression: each side preferred the link whose handshake it had finished last. The dialler then closed the link that
-/// the other side was using, and forwarded writes on it ended in doubt.
+/// Both sides must prefer the same link, in whichever order the handshakes finish. Otherwise the dialling side would
+/// close the link that the other side is using, and the outcome of writes forwarded on that link would be unknown.
 #[test]
 fn of_two_links_from_one_side_the_later_dial_is_used_whichever_arrives_first() {
     run(async {
@@ -525,7 +527,7 @@ fn a_new_trust_is_for_new_links_and_the_old_ones_stay() {
         };
         let (a, b) = (with(A, 1, &[1]), with(B, 1, &[1]));
         assert_eq!(a.mesh.dial(b.addr).await, Ok(B));
-        // These two don't trust the first authority, whether they dial or are dialled.
+        // Nodes `c` and `d` don't trust the first certificate authority, whether they dial or are dialled.
         let (c, d) = (with(C, 2, &[2]), with(NodeId(4), 2, &[2]));
         assert_eq!(c.mesh.dial(a.addr).await, Err(DialError::Untrusted));
         assert_eq!(a.mesh.dial(d.addr).await, Err(DialError::Untrusted));
@@ -615,7 +617,8 @@ fn nodes_of_clusters_with_different_names_refuse_each_other() {
         assert_eq!(a.mesh.counters().refused_hello, 1);
         assert!(matches!(a.mesh.dial(b.addr).await, Err(DialError::OtherCluster(_))));
         assert!(a.has_event().is_none() && b.has_event().is_none());
-        // An empty cluster name matches any name, which allows a rolling change. Clients send no cluster name.
+        // An empty cluster name matches any name, which allows changing the name one node at a time. Clients send no
+        // cluster name.
         assert_eq!(unnamed.mesh.dial(a.addr).await, Ok(A));
         assert_eq!(b.mesh.dial(unnamed.addr).await, Ok(C));
         connect_client(a.addr, &trust("one secret of the test")).await.unwrap();
@@ -684,7 +687,7 @@ fn a_client_talks_on_the_stream_of_its_hello() {
 #[test]
 fn a_client_decides_how_long_a_silent_connection_is_kept() {
     run(async {
-        // Neither side sends anything by itself meanwhile.
+        // Use a long keep-alive interval, so that the connection stays silent during the test.
         let a = TestNode::with(A, |config| {
             (config.idle_timeout, config.keep_alive) = (Duration::from_millis(100), DAY);
         });
@@ -707,7 +710,7 @@ fn clients_and_handshakes_are_bounded() {
         );
         assert!(a.mesh.counters().refused_busy > 0);
 
-        // Above half of the limit, diallers must validate their address first, but can still connect.
+        // Above half of the handshake limit, diallers must validate their address first, but can still connect.
         let a = TestNode::with(A, |config| (config.clients_max, config.handshakes_max) = (1, 1));
         let _one = connect_client(a.addr, &trust).await.unwrap();
         let two = connect_client(a.addr, &trust).await;

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
 openraft::declare_raft_types!(
-    /// The types of the Raft log: voters by their [`VoterId`], with their QUIC addresses.
+    /// The types with which openraft is instantiated. A voter is identified by its [`VoterId`], and has a QUIC address.
     pub(super) LogTypes:
         D = LogCommand,
         R = Reply,
@@ -53,7 +53,7 @@ pub(super) enum LogCommand {
     Begin {
         /// The table to start from.
         table: Box<Table>,
-        /// Changes that are applied to it at once.
+        /// Changes that are applied to `table` at once.
         first: TableEntry,
     },
     /// Changes of the table.
@@ -77,7 +77,7 @@ impl fmt::Display for LogCommand {
 pub(super) struct Reply {
     /// The table's version after the entry.
     pub version: TableVersion,
-    /// The result of its changes; `None` for entries that carry none, or if there is no table yet.
+    /// The result of the entry's changes; `None` for entries that carry none, or if there is no table yet.
     #[serde(skip)]
     pub applied: Option<Applied>,
 }

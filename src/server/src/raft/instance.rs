@@ -77,7 +77,7 @@ impl RaftInstance {
     pub async fn close(&self) {
         self.leadership_task.abort();
         self.machine.retire();
-        // The only error is that the core panicked before; it is stopped either way.
+        // Shutdown fails only if openraft's task has panicked, in which case it has stopped already.
         self.raft.shutdown().await.ok();
     }
 

@@ -41,7 +41,7 @@ impl LogStore {
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
-        // No holder of this lock can leave the contents half changed.
+        // Poisoning is harmless, because no holder of this lock can leave the contents half changed.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

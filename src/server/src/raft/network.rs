@@ -19,7 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum number of requests queued for the links' task. Further sends wait, within their timeout.
+/// Maximum number of requests queued for the task that sends them over QUIC. Further sends wait, within their timeout.
 const OUTGOING_MAX: usize = 256;
 
 /// Sends requests of the Raft log to other nodes and returns their responses.
@@ -52,21 +52,21 @@ pub enum RpcFailure {
     Refused,
 }
 
-/// A request for the links' task to send.
+/// A Raft request that is waiting to be sent to another node.
 #[derive(Debug)]
 pub struct OutgoingRpc {
     /// The sender and the receiver of the request.
     pub route: Route,
     /// The opaque request.
     pub body: Bytes,
-    /// How long the response may take. The sender stops waiting by itself.
+    /// How long the response may take. The `RpcSender` enforces this timeout itself.
     pub timeout: Duration,
     /// Where the response goes.
     pub reply: oneshot::Sender<Result<Bytes, RpcFailure>>,
 }
 
-/// Creates an `RpcSender` that forwards its requests to the returned receiver. This lets a task on the links' thread
-/// send them.
+/// Creates an `RpcSender` that forwards its requests to the returned receiver. This lets a task on the thread that owns
+/// the QUIC connections send them.
 pub fn channel() -> (Arc<dyn RpcSender>, mpsc::Receiver<OutgoingRpc>) {
     let (outgoing, receiver) = mpsc::channel(OUTGOING_MAX);
     (Arc::new(ChannelSender { outgoing }), receiver)
@@ -133,8 +133,8 @@ impl Peer {
         self.group.get().copied().ok_or_else(|| unreachable("no group"))
     }
 
-    /// Encodes as many of the entries as fit. If not all of them do, the id of the last one is
-    /// returned too.
+    /// Encodes the request, dropping entries from its end until it fits in one RPC. If any were dropped, also returns
+    /// the id of the last entry that was kept.
     fn encode_entries(
         &self,
         mut request: AppendEntriesRequest<LogTypes>,

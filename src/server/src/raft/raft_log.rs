@@ -131,7 +131,8 @@ pub enum ReadError {
 /// Why no group was formed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
-    /// This node is in a group of this or a later incarnation. Nothing has changed.
+    /// The node already belongs to a group whose incarnation (cluster identity and takeover count) is the requested one
+    /// or a later one. Nothing has changed.
     #[error("already in the Raft log of {0}")]
     NotNewer(Incarnation),
     /// The table or the first entry exceeds its bound. Nothing has changed.
@@ -198,7 +199,8 @@ impl RaftLog {
     ///
     /// # Errors
     ///
-    /// [`FormError`]; in particular, the incarnation must be later than that of the group left.
+    /// [`FormError`]; in particular, the new group's incarnation (cluster identity and takeover count) must be later
+    /// than that of the group that the node leaves.
     pub async fn form(&self, first: TableEntry, table: Table) -> Result<Proposed, FormError> {
         if !fits(&table, TABLE_BYTES_MAX) || !fits(&first, ENTRY_BYTES_MAX) {
             return Err(FormError::TooLarge);
@@ -211,8 +213,7 @@ impl RaftLog {
         let address =
             started.member_of(instance.me).map_or_else(Address::default, |member| Address(member.quic));
         let known = instance.left.iter().copied().chain(instance.group()).map(|group| group.incarnation);
-        // Incarnations of another cluster, which this node left to join this one, can't be
-        // compared.
+        // Compare only incarnations of the same cluster. The node may have belonged to an unrelated cluster before.
         let newest = known.filter(|known| known.same_lineage(group.incarnation)).max();
         if let Some(newest) = newest.filter(|&newest| newest >= group.incarnation) {
             return Err(FormError::NotNewer(newest));
@@ -251,8 +252,8 @@ impl RaftLog {
         }
     }
 
-    /// Takes part in Raft as `voter`, and only in the group of `incarnation`. The current instance or the saved log is
-    /// kept if it matches both arguments.
+    /// Takes part in Raft as `voter`, and only in the group of the cluster that `incarnation` identifies. The current
+    /// instance or the saved log is kept if it matches both arguments.
     ///
     /// Otherwise the node leaves its group for good, and waits to be added to another one. The node forgets the votes and
     /// entries of the former group. That is safe, because the node never answers that group again under the same id.
@@ -303,8 +304,8 @@ impl RaftLog {
         response.ok_or(RpcError::Stopped)
     }
 
-    /// Adds an entry to the log; returns once it is committed and applied here, and the table with
-    /// it is [published](RaftLog::tables). Works only on the leader.
+    /// Adds an entry to the log. Returns once the entry is committed and applied locally, and the resulting table is
+    /// [published](RaftLog::tables). Works only on the leader.
     ///
     /// # Errors
     ///
@@ -326,7 +327,7 @@ impl RaftLog {
                 self.not_leader(instance, &forward)
             }
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ProposeError::InDoubt,
-            // Only changes of the voters can fail like this, and only conditional ones.
+            // These errors are not expected here, because only membership changes produce them.
             RaftError::APIError(
                 ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_),
             ) => ProposeError::Unavailable,
@@ -371,8 +372,8 @@ impl RaftLog {
         instance.machine.table().ok_or(ReadError::Unavailable)
     }
 
-    /// Watches the partition table as applied here; `None` until there is one. A node that is
-    /// neither voter nor learner gets none.
+    /// Watches the partition table as applied on the local node. The value is `None` until there is a table. A node
+    /// that is neither a Raft voter nor a Raft learner receives no tables this way.
     pub fn tables(&self) -> watch::Receiver<Option<Arc<Table>>> {
         self.shared.resources.tables.subscribe()
     }
@@ -382,10 +383,10 @@ impl RaftLog {
         self.shared.resources.leadership.subscribe()
     }
 
-    /// Sets the voters, with their QUIC addresses. Returns at once; the change is made in the
-    /// background for as long as this node leads in the current term: new voters first catch up as
-    /// learners, then all voters are replaced in one step, and nodes that aren't listed are
-    /// removed. A leader that isn't listed itself transfers the leadership and steps down.
+    /// Sets the voters, with their QUIC addresses, and returns at once. The change proceeds in the background while the
+    /// local node remains the leader of the current term. New voters first catch up as learners. Then all voters are
+    /// replaced in one step, and nodes that aren't listed are removed. If the leader itself isn't listed, it transfers
+    /// the leadership and steps down.
     ///
     /// Safe to call repeatedly; the latest call counts. Watch [`leadership`](RaftLog::leadership)
     /// for the result.

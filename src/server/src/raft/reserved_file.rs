@@ -27,7 +27,7 @@ impl ReservedFile {
     pub fn open(path: &Path) -> io::Result<ReservedFile> {
         let file =
             File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        // An earlier node of this process may still be closing the file.
+        // Wait for the lock, because a node that ran earlier in the same process may still be closing the file.
         file.lock()?;
         let len = file.metadata()?.len();
         match reserve(&file) {

@@ -30,14 +30,14 @@ pub(super) struct TableMachine {
 
 #[derive(Debug, Default)]
 struct State {
-    /// `None` until the group's first entry is applied. Copied on write, so that readers and
-    /// snapshots keep what they hold.
+    /// `None` until the group's first entry is applied. The table is copied on write, so that the versions held by
+    /// readers and snapshots don't change.
     table: SnapshotTable,
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshot: Option<Snapshot>,
-    /// `None` once the node has left the group: an entry of the old group that is applied late must
-    /// not overwrite the new group's table.
+    /// Where new tables are published. `None` once the node has left the group, because an entry of the old group that
+    /// is applied late must not overwrite the new group's table.
     publish: Option<TableWatch>,
 }
 
@@ -85,7 +85,7 @@ impl TableMachine {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Applying an entry is the only work under this lock, and it can't fail halfway.
+        // Poisoning is harmless: applying an entry is the only work under this lock, and it can't fail halfway.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -117,8 +117,7 @@ impl State {
                 self.table = Some(Arc::new(table));
                 Some(applied)
             }
-            // Without the group's first entry there is no table to change: the proposer gets no
-            // `applied`.
+            // Before the group's first entry there is no table to change, so the reply's `applied` is `None`.
             EntryPayload::Normal(LogCommand::Change(changes)) => {
                 self.table.as_mut().map(|table| Arc::make_mut(table).apply(changes))
             }

@@ -1,4 +1,5 @@
-//! The task that changes the voters to those that the controller wants.
+//! The task that changes the Raft voters to those chosen by the controller (the leader's component that manages the
+//! cluster).
 
 use super::command::{Address, LogTypes, Raft};
 use super::raft_log::RaftLog;
@@ -44,8 +45,8 @@ pub(super) async fn follow(log: RaftLog, mut desired: watch::Receiver<Option<Des
         if let Some(target) = target {
             let raft = log.instance().raft.clone();
             if leads(&raft, target.term) {
-                // Newer desired voters interrupt this change. The next one starts from the membership that this one
-                // has reached.
+                // A newer request interrupts this change. The next change starts from whichever membership has been
+                // reached by then.
                 tokio::select! {
                     result = change(&raft, &target.voters, timeout) => if let Err(error) = result {
                         tracing::info!(%error, "cannot change the Raft voters yet; trying again");
@@ -72,9 +73,10 @@ fn leads(raft: &Raft, term: u64) -> bool {
     metrics.state.is_leader() && metrics.current_term == term
 }
 
-/// Changes the voters to `voters`, and removes all other nodes. A leader that is to be removed itself first transfers
-/// the leadership to a remaining voter, and the new leader removes it. Otherwise nothing could be committed, as
-/// openraft doesn't let a leader without a vote commit, and the other voters would wait before they elect another.
+/// Changes the voters to `voters`, and removes all other nodes. If the leader itself is to be removed, it only
+/// transfers the leadership to a remaining voter, which then makes the change. Removing the leader directly would stall
+/// commits: openraft doesn't let a leader without a vote commit, and the other voters would elect a new leader only
+/// after a timeout.
 async fn change(
     raft: &Raft,
     voters: &BTreeMap<VoterId, Address>,
@@ -136,7 +138,7 @@ async fn caught_up(raft: &Raft, learners: &[VoterId], timeout: Duration) -> Resu
         .metrics(
             |metrics| match &metrics.replication {
                 Some(matched) => learners.iter().all(|id| reached(id, matched)),
-                // No longer the leader: the change itself will fail.
+                // The local node is no longer the leader. Stop waiting, and let the membership change fail.
                 None => true,
             },
             "newcomers have the log",

@@ -33,7 +33,7 @@ const GROUP_BYTES: usize = 16;
 /// The id includes the founder, because both nodes of a split two-node cluster may start the same incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId {
-    /// The incarnation of the cluster that the group serves.
+    /// The incarnation of the group's cluster: its identity, which changes when survivors continue without a majority.
     pub incarnation: Incarnation,
     /// The node that formed the group.
     pub founder: VoterId,
@@ -52,8 +52,9 @@ impl GroupId {
 
 /// The sending and the receiving voter of a request.
 ///
-/// Links connect processes, not voters. If both processes use their node ids as voter ids, which is always so below
-/// level 4, a request is sent unchanged. Otherwise it is prefixed with `ROUTED` and both voter ids.
+/// Links connect processes, not voters. If both processes use their node ids as voter ids, a request is sent unchanged.
+/// Otherwise it is prefixed with `ROUTED` and both voter ids. Below the cluster's feature level 4, voter ids always
+/// equal node ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The voter that sends the request.
@@ -172,8 +173,8 @@ impl Request {
         }
     }
 
-    /// Decodes a request and the group it is meant for. Checks that openraft can handle it and that
-    /// `from` sent it in its own name.
+    /// Decodes a request and the group it is meant for. Checks that openraft can handle it and that the sender named in
+    /// the request is `from`.
     pub(super) fn decode(from: VoterId, bytes: &[u8]) -> Result<(GroupId, Request), RpcError> {
         if bytes.len() > RPC_BODY_BYTES_MAX {
             return Err(RpcError::Malformed("too long"));
@@ -308,7 +309,7 @@ fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), RpcErro
     Ok(())
 }
 
-/// Checks that every voter has an address: openraft looks it up and doesn't expect a gap.
+/// Checks that every voter has an address, because openraft assumes that it has one.
 fn check_membership(membership: &Membership<VoterId, Address>) -> Result<(), RpcError> {
     let complete = membership.voter_ids().all(|id| membership.get_node(&id).is_some());
     if complete { Ok(()) } else { Err(RpcError::Malformed("membership")) }

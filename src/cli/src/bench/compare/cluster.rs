@@ -10,12 +10,12 @@ use super::redis::Redis;
 use super::redis_benchmark::{Commands, RedisBenchmark};
 use super::servers::Node;
 
-/// Commands in flight per client, number of commands, and the targets for SET and GET. The last row is left
-/// out of shorter measurements.
+/// Each row has the commands in flight per client, the number of commands, and the target ratios of ringdove's CPU time
+/// to Redis's for SET and for GET. Shorter measurements omit the last row.
 const PIPELINES: [(u32, u64, f64, f64); 3] =
     [(1, 100_000, 0.95, 0.90), (16, 400_000, 0.50, 0.45), (64, 800_000, 0.40, 0.35)];
-/// Commands in flight per client, number of commands, and the target for the cost of GETs through one node,
-/// relative to GETs that go to the primaries.
+/// Each row has the commands in flight per client, the number of commands, and a target ratio. The ratio compares the
+/// CPU time of GETs sent through one node with that of GETs sent directly to the primaries.
 const FORWARDED: [(u32, u64, f64); 2] = [(1, 100_000, 1.8), (16, 400_000, 2.2)];
 /// The range of the random numbers in keys, chosen so that three nodes hold a million keys. In cluster mode,
 /// `redis-benchmark` uses one slot per node for the whole run, so the keys of a node differ only in their random

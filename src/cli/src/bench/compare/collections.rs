@@ -11,7 +11,8 @@ use super::rows::{Bar, Row, Samples, Unit};
 use std::io;
 use std::net::SocketAddr;
 
-/// Commands in flight per client, number of commands, and the target for processor time.
+/// Each row has the commands in flight per client, the number of commands, and the target ratio of ringdove's CPU time
+/// to Redis's.
 const PIPELINES: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 1.0)];
 const COMMANDS: [(&str, &str); 8] = [
     ("HSET", "HSET hash:0 elt:__rand_int__ val:__rand_int__"),
@@ -47,7 +48,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Adds collections of `len` elements to both servers, and measures how much they grow.
+/// Adds collections of `len` elements to both servers, and measures how much each server's memory grows.
 async fn memory(comparison: &mut Comparison, servers: &Servers, kind: Kind, len: u64) -> Result<(), Failure> {
     let what = format!("element of a {} of {len}", kind.name());
     let sides = [(&servers.node.server, servers.node.resp), (&servers.redis.server, servers.redis.at)];

@@ -23,7 +23,7 @@ pub struct Load {
     pub rate: Option<u64>,
     /// The time to live of values in seconds; `None` if they don't expire.
     pub ttl_s: Option<u64>,
-    /// Whether each client uses one primary of the cluster, and only keys that belong there.
+    /// Whether each client uses one primary of the cluster, and only keys that this primary serves.
     pub is_cluster_aware: bool,
 }
 
@@ -43,7 +43,7 @@ pub struct Latency {
 }
 
 impl Load {
-    /// 64-byte values on 100,000 keys.
+    /// Creates a load with 64-byte values and 100,000 keys.
     pub fn new(ratio: &'static str, clients: u32, pipeline: u32, requests: u64) -> Load {
         Load {
             clients,

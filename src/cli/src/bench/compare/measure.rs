@@ -1,4 +1,5 @@
-//! Measures the rows of the table by running both sides alternately. Each row is printed as soon as it is complete.
+//! Measures the rows of the table by running the two sides of each comparison (usually ringdove and Redis) alternately.
+//! Each row is printed as soon as it is complete.
 
 use super::cost::{Cost, Side, Workload};
 use super::redis::TempDirectory;
@@ -85,7 +86,7 @@ impl Comparison {
         if self.is_quick { count / 2 } else { count }
     }
 
-    /// The cost of a load for both sides.
+    /// Sends each side its load, and returns the CPU time and throughput of every run.
     pub async fn costs(
         &self,
         what: &str,

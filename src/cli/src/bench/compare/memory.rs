@@ -12,13 +12,13 @@ use std::time::Duration;
 
 /// A time to live that is long enough for no key to expire during the measurement.
 const TTL_S: u64 = 86_400;
-/// The kinds of entries, with time to live and target.
+/// Each kind of entry has a label, a time to live, and the target ratio of ringdove's memory to Redis's.
 const ENTRIES: [(&str, Option<u64>, f64); 2] =
     [("entry without TTL", None, 0.75), ("entry with TTL", Some(TTL_S), 0.63)];
 /// How long to wait for the memory usage of a newly started server to become stable.
 pub const REST: Duration = Duration::from_secs(2);
 
-/// The figures of each kind of entry.
+/// The labels of the two results for each kind of entry: without and with the memory of the empty process.
 const FIGURES: [&str; 2] = ["growth", "process included"];
 
 pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
@@ -49,7 +49,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fills a server that just started. Returns its figures, in bytes per entry.
+/// Fills a newly started server. Returns its memory growth and its total memory, both in bytes per entry.
 async fn filled(fill: Load, server: &Server, at: SocketAddr) -> Result<[f64; FIGURES.len()], Failure> {
     tokio::time::sleep(REST).await;
     let empty = server.resident_bytes();

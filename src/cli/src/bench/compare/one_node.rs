@@ -9,7 +9,8 @@ use super::redis_benchmark::{Commands, RedisBenchmark};
 use super::rows::{Bar, Pair, Row, Samples, Unit};
 use super::servers::Node;
 
-/// Commands in flight per client, number of commands, and the target for processor time.
+/// Each row has the commands in flight per client, the number of commands, and the target ratio of ringdove's CPU time
+/// to Redis's.
 const PIPELINES: [(u32, u64, f64); 3] = [(1, 100_000, 0.88), (16, 800_000, 0.35), (64, 1_600_000, 0.20)];
 const LARGE_VALUE_BYTES: u32 = 1_024;
 /// Like `PIPELINES`, for commands with ten keys each.
@@ -17,17 +18,19 @@ const TEN_KEYS: [(u32, u64, f64); 2] = [(1, 60_000, 0.5), (16, 120_000, 0.5)];
 const THROUGHPUT_PIPELINE: u32 = 64;
 const THROUGHPUT_REQUESTS: u64 = 3_000_000;
 const THROUGHPUT_BAR: f64 = 2.0;
-/// Latencies are compared at this fraction of Redis's maximum throughput. Each run consists of several short turns,
-/// which averages out the effect of other processes on the 99th percentile.
+/// Latencies are compared at this fraction of Redis's maximum throughput. Each run consists of several short
+/// measurements (turns) that alternate between the servers, which averages out the effect of other processes on the
+/// 99th percentile.
 const EQUAL_LOAD: f64 = 0.6;
 const EQUAL_LOAD_SECONDS: f64 = 1.0;
 const EQUAL_LOAD_TURNS: usize = 5;
 const EQUAL_LOAD_BAR: f64 = 1.0;
 /// Like `PIPELINES`, for servers that also write their data to disk.
 const STORED: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 0.6)];
-/// The reference ratio to a node without a data directory. It allows the journal to add 0.4 µs to a write of 0.7 µs.
+/// The target ratio of a node's CPU time with a data directory to its CPU time without one. It allows the journal to
+/// add 0.4 µs to a write of 0.7 µs.
 const JOURNAL_BAR: f64 = 1.57;
-/// Number of commands to measure how many Redis can answer per second.
+/// The number of commands that are sent to measure Redis's maximum throughput.
 const CAPACITY_REQUESTS: u64 = 150_000;
 
 /// A server of each kind, filled with the same keys.
@@ -181,7 +184,7 @@ async fn equal_load(comparison: &mut Comparison, servers: &Servers) -> Result<()
     let runs =
         comparison.run_alternately(&what, turns, async |side| Ok(load.run(addresses[side]).await?)).await?;
     for name in ["SET", "GET"] {
-        // The mean of a run's turns, so that occasional stalls count.
+        // Take the mean of the short measurements in each run, so that occasional stalls affect the result.
         let samples = |figure: &dyn Fn(&Measured) -> f64| {
             let mean = |turns: &[Measured]| turns.iter().map(figure).sum::<f64>() / turns.len() as f64;
             runs.each_ref().map(|turns| Samples::of(turns.chunks(EQUAL_LOAD_TURNS).map(mean)))

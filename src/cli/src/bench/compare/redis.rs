@@ -139,7 +139,7 @@ impl Redis {
         Err(io::Error::other(format!("redis-server is not ready after {START_TIMEOUT:?}")))
     }
 
-    /// Whether this process, and not another one, answers at the port.
+    /// Whether the server that answers at the port is the child process that was started for it.
     async fn serves(&self) -> bool {
         let Some(id) = self.server.id() else { return false };
         let told = self.ask(&["info", "server"]).await.unwrap_or_default();
@@ -150,8 +150,7 @@ impl Redis {
         output(Command::new("redis-cli").args(["-p", &self.at.port().to_string()]).args(command)).await
     }
 
-    /// Whether the cluster serves, and the node is a master with a connected replica or a connected
-    /// replica.
+    /// Whether the cluster is up and this server's replication link is connected, whether as a master or as a replica.
     async fn is_in_place(&self) -> io::Result<bool> {
         let replication = self.ask(&["info", "replication"]).await?;
         let follows = replication.contains("state=online") || replication.contains("master_link_status:up");

@@ -33,9 +33,8 @@ pub struct RedisBenchmark {
     /// Random numbers in keys are below this.
     pub keys: u64,
     pub threads: u32,
-    /// Whether each client uses one node of the cluster, and only keys that belong there.
-    /// `redis-benchmark` then chooses one slot of each node, and puts the hash tag of that slot into
-    /// all keys.
+    /// Whether each client uses one node of the cluster, and only keys that this node serves. `redis-benchmark` then
+    /// chooses one slot of each node, and puts the hash tag of that slot into all keys.
     pub is_cluster_aware: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The results of a comparison: rows with the runs of both sides, and the target ([`Bar`]) of their ratio.
+//! The results of a comparison. Each row holds the measurements of two sides (usually ringdove and Redis), and the
+//! target ([`Bar`]) for the ratio between them.
 
 use serde_json::{Value, json};
 
@@ -64,7 +65,8 @@ impl Unit {
     }
 }
 
-/// The reference value of a ratio. It appears only in the JSON output, whose fields `bar` and `met` are released.
+/// The target for a ratio. It appears only in the JSON output, whose fields `bar` and `met` must be kept for
+/// compatibility.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Bar {
     AtMost(f64),
@@ -94,7 +96,7 @@ pub type Pair<T> = [T; 2];
 pub struct Row {
     pub what: String,
     pub unit: Unit,
-    /// The other side, if that isn't Redis.
+    /// The name of what ringdove is compared with; `None` means Redis.
     pub beside: Option<&'static str>,
     pub figures: Pair<Samples>,
     /// Commands per second of the same runs, by wall-clock time.

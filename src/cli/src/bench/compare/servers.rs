@@ -92,8 +92,7 @@ pub async fn output(command: &mut Command) -> io::Result<String> {
     Err(io::Error::other(format!("{program} failed ({}): {}", output.status, said.trim())))
 }
 
-/// Processor time, user and system, of a process (`self` or its number), in microseconds; NaN
-/// without `/proc`.
+/// Processor time, user and system, of a process (`self` or a process id), in microseconds; NaN without `/proc`.
 pub fn cpu_us(process: &str) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     // The process name may contain spaces, so split only the text after its closing parenthesis.
@@ -193,7 +192,8 @@ impl Node {
     }
 }
 
-/// Removes `RINGDOVE_*` variables from the child's environment, because they are meant for other nodes.
+/// Removes `RINGDOVE_*` variables from the child's environment, because the user's settings must not affect the
+/// benchmark's nodes.
 fn forget_settings(command: &mut Command) {
     for (variable, _) in std::env::vars_os() {
         if variable.to_string_lossy().starts_with("RINGDOVE_") {
@@ -202,7 +202,7 @@ fn forget_settings(command: &mut Command) {
     }
 }
 
-/// Waits for a node's ready line.
+/// Waits until a node prints its `ringdove ready` line, and returns the addresses in that line.
 async fn ready<R: AsyncRead + Unpin>(mut stdout: BufReader<R>) -> io::Result<(Listening, BufReader<R>)> {
     let mut line = String::new();
     while stdout.read_line(&mut line).await? > 0 {

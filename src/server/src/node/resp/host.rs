@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The host that one connection's commands run against.
+/// Gives one connection's commands access to the engine and the RESP server.
 pub(super) struct RespHost<'a> {
     pub(super) front: &'a RespServer,
     pub(super) sink: EngineSink<'a>,
@@ -41,7 +41,7 @@ impl RespHost<'_> {
         sinks.values().filter(move |other| other.number != own).map(|other| other.connection.borrow())
     }
 
-    /// The cluster's settings or, before this node is in a cluster, the settings with which it would form one.
+    /// The cluster's settings. If the node is not in a cluster yet, returns the settings with which it would form one.
     fn cluster_settings(&self) -> ClusterSettings {
         match self.sink.engine.table().incarnation.0 {
             0 => self.front.config.borrow().cluster,
@@ -311,7 +311,7 @@ impl Host for RespHost<'_> {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         tokio::task::spawn_local(async move {
             match us {
-                // Timers take a millisecond at least.
+                // Yield instead of sleeping, because a timer takes at least a millisecond.
                 0 => tokio::task::yield_now().await,
                 us => tokio::time::sleep(Duration::from_micros(us)).await,
             }

@@ -109,7 +109,7 @@ impl Cluster {
         cluster
     }
 
-    /// Stops `node`, if it runs, and starts it with the Raft log in `directory`. Returns what the log had.
+    /// Stops `node`, if it runs, and starts it with the Raft log in `directory`. Returns a summary of the stored log.
     pub async fn restart(&self, node: u64, directory: &Path) -> Option<StoredLog> {
         self.log(node).shutdown().await;
         let link = Arc::new(Link { links: self.links.clone() });
@@ -130,7 +130,7 @@ impl Cluster {
         self.links.logs.lock().unwrap()[&VoterId(node)].clone()
     }
 
-    /// Forms incarnation 1 at `node`, with the node as its first member.
+    /// Forms a new cluster with `node` as its first member.
     pub async fn form(&self, node: u64) -> Proposed {
         let first = vec![TableChange::PutMember(member(node))];
         self.log(node).form(first, table(Incarnation(1))).await.unwrap()

@@ -124,7 +124,7 @@ async fn only_the_voter_that_a_request_is_meant_for_answers_it() {
         let sealed = route.seal(sender, receiver, request.clone());
         assert_eq!(Route::open(sender, receiver, sealed), Ok((route, request.clone())));
     }
-    // Voter 2 has lost its log, and its process has another id now.
+    // Voter 2 has lost its log, and its process has a different voter id now.
     let (cluster, _directories, _) = three_voters(1).await;
     cluster.log(2).join(VoterId(7), Incarnation(1)).await.unwrap();
     cluster.wait_for_attempts_to(2, 3).await;

@@ -95,7 +95,8 @@ async fn a_minority_commits_nothing() {
     cluster.grow(1, &[1, 2, 3]).await;
     cluster.isolate(2);
     cluster.isolate(3);
-    // Within its lease the leader accepts the entry, and the outcome is unknown; later it refuses.
+    // While the leader's lease lasts, the leader accepts an entry, whose outcome is then unknown. After the lease
+    // expires, the leader refuses entries.
     let error = cluster.log(1).propose(entry("early")).await.unwrap_err();
     assert!(matches!(error, ProposeError::InDoubt | ProposeError::Unavailable), "{error}");
     assert_eq!(cluster.log(1).propose(entry("late")).await.unwrap_err(), ProposeError::Unavailable);
@@ -113,9 +114,9 @@ async fn a_voter_that_was_cut_off_does_not_unseat_the_leader() {
     cluster.grow(1, &[1, 2, 3]).await;
     let term = cluster.log(1).status().term;
     cluster.isolate(3);
-    // Long enough to have asked for votes several times: counted in requests, not in time.
+    // Wait until node 3 has asked for votes several times.
     cluster.wait_for_attempts(3, 12).await;
-    // Fewer entries than trigger a snapshot.
+    // Propose too few entries to trigger a snapshot.
     for round in 0..30 {
         cluster.log(1).propose(entry(&round.to_string())).await.unwrap();
     }
@@ -137,7 +138,7 @@ async fn a_dead_voter_is_replaced() {
     cluster.grow(1, &[1, 2, 4]).await;
     cluster.log(1).propose(entry("replaced")).await.unwrap();
     cluster.wait_for_map(4, "replaced").await;
-    // Now 2 may die as well.
+    // Voters 1 and 4 now form a majority, so voter 2 may fail as well.
     cluster.isolate(2);
     cluster.log(1).propose(entry("again")).await.unwrap();
 }
@@ -200,7 +201,7 @@ async fn a_late_joiner_gets_a_snapshot() {
     let cluster = Cluster::new(2).await;
     cluster.form(1).await;
     let log = cluster.log(1);
-    // Many times the number of entries kept, so that the first ones are gone.
+    // Propose many more entries than the log keeps, so that the first ones are purged.
     for round in 0..cluster.config().snapshot_entries * 3 {
         log.propose(entry(&round.to_string())).await.unwrap();
     }
@@ -273,8 +274,8 @@ async fn a_group_left_is_never_answered_again() {
     assert_eq!(same, FormError::NotNewer(Incarnation(1)));
 }
 
-/// Regression: the new incarnation was compared with that of the abandoned cluster, so the survivor of two nodes didn't
-/// take over.
+/// A takeover must not compare the new incarnation (cluster identity) with that of a cluster that the node has
+/// abandoned. Otherwise the survivor of two nodes could fail to take over.
 #[tokio::test]
 async fn a_survivor_takes_over_whatever_cluster_it_gave_up_before() {
     let cluster = Cluster::new(1).await;
