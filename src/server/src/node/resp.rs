@@ -351,8 +351,7 @@ impl RespServer {
                     return Poll::Ready(Some(count));
                 }
                 if runs_long && read.read_ahead(context) {
-                    // The client has disconnected. Cancel its blocked commands; the other commands that it has sent
-                    // still run.
+                    // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(sink);
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
