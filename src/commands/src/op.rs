@@ -24,7 +24,7 @@ pub struct Op<'a> {
     pub spec: &'static CommandSpec,
     /// The partition in which the operation runs.
     pub partition: PartitionId,
-    /// The map that contains the command's keys.
+    /// The map (a database or a named map) that contains the command's keys.
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
@@ -119,8 +119,8 @@ impl<'a> Op<'a> {
         if self.spec.flags.has(Flags::BLOCKING) { command::wait_ms(self.spec, self.args) * 1_000 } else { 0 }
     }
 
-    /// The total length of the arguments, which is the amount of memory that eviction frees for a write. This may be
-    /// much less than the [size](CommandSpec::size) of the resulting value, most of which may exist already.
+    /// The total length of the arguments. Eviction frees this much memory before a write. The [size](CommandSpec::size)
+    /// of the resulting value may be much larger, but most of that value may be in memory already.
     #[inline]
     pub fn bytes(&self) -> usize {
         let mut bytes = 0;
@@ -310,8 +310,8 @@ impl OpenedOp<'_> {
 type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
 impl OwnedOp {
-    /// Encodes an operation. The map is encoded as the name of its database instead of its own id, because databases
-    /// may be swapped before the operation runs.
+    /// Encodes an operation. The encoding names the client's database instead of the map that currently stores that
+    /// database, because SWAPDB may change the map before the operation runs.
     pub fn new(op: &Op<'_>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
         let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body);
@@ -409,8 +409,8 @@ impl<'a> EncodedOp<'a> {
         }
     }
 
-    /// Returns the new partition of the operation, if its database is stored in a single partition and has been swapped
-    /// to another one since the operation was encoded.
+    /// Returns the operation's new partition if SWAPDB has moved its database since the operation was encoded. This
+    /// only happens to databases that are stored in a single partition.
     #[inline]
     pub fn moved_to(self, table: &Table) -> Option<PartitionId> {
         let name = self.0.get(2..4).map_or(MapId(0), |bytes| MapId(u16::from_le_bytes([bytes[0], bytes[1]])));
@@ -455,7 +455,8 @@ impl<'a> EncodedOp<'a> {
             None
         };
         let count = rest.u32()? as usize;
-        // Each argument takes at least four bytes. This check keeps a false count from reserving more than was sent.
+        // Each argument takes at least four bytes. This check keeps a wrong count from reserving more memory than was
+        // sent.
         if count == 0 || count > rest.0.len() / 4 {
             return None;
         }

@@ -1,9 +1,10 @@
 //! Tracks which acknowledged operations a small cluster may lose. When such a cluster is split, both sides continue. If
 //! one side is later abandoned, the operations that only that side acknowledged are lost.
 //!
-//! Every incarnation except the first is started by a *survivor*, from the survivor's own replicas. The survivor must
-//! have every operation that the previous incarnation acknowledged up to the moment when the survivor was last in sync.
-//! Later operations were acknowledged without the survivor, and may be missing.
+//! A node that continues the cluster without a majority is called a *survivor*. It starts a new *incarnation*
+//! (generation) of the cluster from its own replicas. The survivor must have every operation that the previous
+//! incarnation acknowledged up to the moment when the survivor was last in sync. Later operations were acknowledged
+//! without the survivor, and may be missing.
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
@@ -34,7 +35,7 @@ struct Takeover {
 /// The incarnations of a run and where each began.
 #[derive(Debug, Default)]
 pub struct Branches {
-    /// A logical clock that orders the events recorded here, because several may have the same virtual time.
+    /// A logical clock that orders the events recorded here, because several events may have the same virtual time.
     clock: u64,
     /// When each node was last seen as primary of a partition, or as a replica that acknowledges its writes.
     shared: BTreeMap<(PartitionId, NodeId), u64>,
@@ -81,7 +82,8 @@ impl Branches {
         let Table { incarnation, carried_by, .. } = **cluster.engine(node).table();
         self.clock += 1;
         let at = self.clock;
-        // The input that moved the node to another incarnation may first have committed its last writes in the old one.
+        // The node may have changed its incarnation during the very event that produced this reply. The write may then
+        // have been committed just before the change, so attribute it to the old incarnation.
         let (former, left_at) = cluster.nodes[&node].former;
         if left_at == cluster.events_count && former.0 != 0 && carried_by != Some(node) {
             return Mark { partition, at, incarnation: former, primary: Some(node) };
@@ -101,7 +103,7 @@ impl Branches {
             return;
         };
         let incarnation = engine.table().incarnation;
-        // A node that has changed to another incarnation acknowledges nothing in this one.
+        // A follower that has moved to another incarnation no longer acknowledges this primary's writes.
         let acknowledges = |node: &NodeId| cluster.engine(*node).table().incarnation == incarnation;
         let followers = role.followers.iter().filter(|follower| follower.is_in_sync());
         for node in followers.map(|follower| follower.node).filter(acknowledges).chain([primary]) {

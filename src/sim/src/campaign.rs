@@ -38,8 +38,8 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
-    /// Skip the seeds without [outages](FaultMode::Outages), about five in six. The seeds with outages find the
-    /// most bugs.
+    /// Skip the seeds whose runs have no [outages](FaultMode::Outages), which is about five in six seeds. Runs with
+    /// outages find the most bugs.
     pub only_outages: bool,
     /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
     pub twice_every: u64,

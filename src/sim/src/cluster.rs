@@ -107,11 +107,11 @@ pub struct SimNode {
     pub disk: Option<u16>,
     /// The node's Raft state. A node with a data directory has none until its engine outputs `JoinLog`.
     pub(crate) voter_state: Option<VoterState>,
-    /// The incarnation that the node left most recently, and the [count of events](Cluster::events_count) at that
-    /// moment.
+    /// The cluster incarnation (generation) that the node left most recently, and the [count of
+    /// events](Cluster::events_count) at that moment.
     pub former: (Incarnation, u64),
-    /// How often the node has abandoned its data to join another incarnation. A real driver would set that data
-    /// aside.
+    /// How often the node has abandoned its data to join another incarnation. A real driver would keep the old files
+    /// for the operator.
     pub gave_way: u64,
     /// Outputs of the engine that are held back until the journal is synced, each with the position that it waits for.
     held: VecDeque<(usize, Vec<Output>)>,
@@ -157,9 +157,9 @@ pub struct Cluster {
     pub warned: BTreeSet<(NodeId, u64)>,
     /// How the Raft log behaves.
     pub log_config: LogConfig,
-    /// Whether nodes notice that another process answers at the address of a lost one.
+    /// Whether a node is notified that a peer is dead when another process answers at the peer's address.
     pub proves_deaths: bool,
-    /// The highest level supported by processes that start from now on.
+    /// The highest protocol level (set of protocol features) supported by processes that start from now on.
     pub level_max: Level,
     /// The disks of machines.
     pub disks: BTreeMap<u16, Disk>,
@@ -378,7 +378,7 @@ impl Cluster {
         }
     }
 
-    /// Dials the seeds of a node that has no cluster, as a driver does.
+    /// Dials the seeds of a node that has not joined a cluster yet, as a driver does.
     fn dial_seeds(&mut self, node: NodeId, seeds: &SimSeeds) {
         let own = self.engine(node).member().quic;
         let mut found = Vec::new();
@@ -419,8 +419,9 @@ impl Cluster {
         }
     }
 
-    /// Connects a node that has not joined, or has no links, to a live node of a cluster, as a driver does by dialling
-    /// its seeds. Otherwise two new nodes and a forgotten member could stay linked only with each other.
+    /// Connects `node` to a live member of a cluster, as a driver does by dialling its seeds. This is used for nodes
+    /// that have not joined yet or have no links. Without it, two new nodes and a removed member could stay linked only
+    /// with each other.
     fn connect_to_member(&mut self, node: NodeId) {
         let seeds: Vec<NodeId> = self
             .live()
@@ -608,7 +609,7 @@ impl Cluster {
         self.runs(a) && self.runs(b) && self.network.reaches(a, b) && self.network.reaches(b, a)
     }
 
-    /// Whether each node's build supports the level of the other node's cluster.
+    /// Whether each node's build supports the protocol level of the other node's cluster.
     fn are_of_one_level(&self, a: NodeId, b: NodeId) -> bool {
         let takes = |a, b| {
             let other = self.engine(b);
@@ -766,7 +767,8 @@ impl Cluster {
                     let engine = &self.nodes[&peer].engine;
                     let (quic, incarnation) = (engine.member().quic, engine.settled_incarnation());
                     let level = engine.level_max();
-                    // As in production, the hello carries the time, for builds that cannot be asked for it.
+                    // As in production, the link handshake carries the peer's time, because older builds don't answer
+                    // requests for the time.
                     let wall_ms = match engine.has_cluster_time() {
                         true => engine.cluster_now(self.now_at(peer)).wall_ms,
                         false => 0,

@@ -8,7 +8,7 @@ use ringdove_engine::journal::{Condition, Frame, Position, StoreId};
 use ringdove_engine::node::{Arrival, Engine};
 use serde::{Deserialize, Serialize};
 
-/// All disks use the same store id, because frames of different disks are never mixed.
+/// All disks use the same data directory id, because journal frames of different disks are never mixed.
 const STORE: StoreId = StoreId(0x5707_E000);
 /// A segment ends after this many bytes.
 const SEGMENT_BYTES: usize = 10_000;
@@ -23,10 +23,10 @@ const STEP_BYTES: usize = 4_000;
 /// The journal on a machine's disk.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Disk {
-    /// The journal from position `base` on.
+    /// The bytes of the journal, starting at position `base`. Earlier segments have been deleted.
     bytes: Vec<u8>,
     base: usize,
-    /// Where segments begin.
+    /// The positions at which the segments (the files of the journal) begin.
     segments: Vec<usize>,
     /// Everything before this position is on the disk.
     synced: usize,
@@ -141,7 +141,8 @@ impl Disk {
         self.base + end < self.synced
     }
 
-    /// Replays the journal into the engine of a new process. Returns true if the directory belonged to a cluster.
+    /// Replays the journal into the engine of a new process. Returns true if the journal was written by a member of a
+    /// cluster.
     ///
     /// # Panics
     /// If the journal contradicts itself.

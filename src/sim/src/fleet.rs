@@ -2,7 +2,8 @@
 //! simulated, but data is not.
 //!
 //! The members gossip as in production. One member is the leader, and its controller receives that member's gossip and
-//! link states. Orders are carried out at once, and a new replica is complete after a fixed time.
+//! link states. The controller's orders to members are carried out at once, and a new replica is complete after a fixed
+//! time.
 
 use crate::random::Random;
 use bytes::Bytes;
@@ -33,9 +34,9 @@ pub struct Convergence {
     pub members: usize,
     /// The time until every member knew all other members.
     pub discovered_ms: u64,
-    /// The time until every partition had its owners.
+    /// The time until every partition had been assigned to its nodes.
     pub assigned_ms: u64,
-    /// Log entries that the assignment took.
+    /// The number of Raft log entries that were needed to assign the partitions.
     pub assigned_entries: u64,
     /// For each member, the time from the kill until that member learned of it.
     pub known_ms: Vec<u64>,
@@ -198,7 +199,8 @@ impl Fleet {
                     self.after(us, Event::Datagram(node, to, bytes));
                 }
                 MembershipOutput::Suspect(other) => {
-                    // Links receive something several times per second.
+                    // A real link to a live peer carries traffic several times per second, so report the peer as
+                    // reachable.
                     if !self.dead.contains(&other)
                         && let Some(membership) = self.nodes.get_mut(&node)
                     {
@@ -317,7 +319,8 @@ impl Fleet {
                 self.controller.sealed(now, node, Sealed { deposed, partitions });
                 self.drain_controller();
             }
-            // No member is lost while a partition lacks replicas, so recovery from eligible replicas never happens.
+            // These orders are never given here. No member stops gracefully, and none dies while a partition lacks
+            // replicas.
             Order::SealEligible { .. } | Order::Merge { .. } | Order::Stop(_) => {}
         }
     }

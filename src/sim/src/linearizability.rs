@@ -251,7 +251,8 @@ struct DeadEnd {
 struct Configuration {
     chosen: Chosen,
     value: Option<Bytes>,
-    /// If the last chosen operation is in doubt, the value before it. That operation must affect the next one.
+    /// If the last chosen operation is in doubt, the key's value before that operation. The search only keeps such an
+    /// operation if it affects the next one.
     without_last: Option<Option<Bytes>>,
 }
 
@@ -260,9 +261,9 @@ struct Configuration {
 enum Cursor {
     /// The operation that begins at this event.
     At(usize),
-    /// An operation in doubt, given by its position in `doubtful`, after the return event at `blocked_at` has ruled out
-    /// all later answered operations. Operations in doubt are tried last, because most never happened, and each one
-    /// that is tried needlessly doubles the work.
+    /// An operation in doubt, given by its position in `doubtful`. The search gets here once it has tried all answered
+    /// operations that begin before the return event at `blocked_at`. Operations in doubt are tried last, because most
+    /// never happened, and each one that is tried needlessly doubles the work.
     Doubtful { position: usize, blocked_at: usize },
 }
 
@@ -360,8 +361,8 @@ impl<'h> Search<'h> {
         let Some(after) = step(&self.value, op, outcome) else {
             return false;
         };
-        // An operation in doubt that makes no difference to the next one explains no more than
-        // if it had never happened.
+        // Skip this order if the previous operation is in doubt and makes no difference to `operation`. The order in
+        // which the previous operation never happened explains the same answers.
         if let Some(last) = self.path.last()
             && self.is_doubtful(last.operation)
             && (step(&last.before, op, outcome).as_ref() == Some(&after)

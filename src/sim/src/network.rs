@@ -17,7 +17,7 @@ pub struct NetworkConfig {
     pub loss_per_million: u32,
     /// Frames delivered twice, per million.
     pub duplicate_per_million: u32,
-    /// Frames of one class may overtake each other, and duplicates may arrive seconds late.
+    /// If true, frames of the same traffic class may overtake each other, and duplicates may arrive seconds late.
     pub reorder: bool,
 }
 

@@ -29,11 +29,11 @@ const KEYS: u64 = 40;
 const RECOVERED_US: u64 = 15 * SECOND_US;
 /// How long an operator's command keeps retrying.
 pub(crate) const OPERATOR_US: u64 = 20 * SECOND_US;
-/// A machine without a node.
+/// The number of a machine on which no node ever runs.
 const NO_MACHINE: u16 = 99;
 
 counts! {
-    /// Counts of the operations and their results.
+    /// Counts of the supervisors' and operators' actions, and of their results.
     pub struct OperationCounts {
         /// Clusters formed.
         pub formed: u64,

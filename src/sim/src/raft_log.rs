@@ -1,5 +1,8 @@
 //! A model of the Raft log. It replaces openraft, which production nodes use, and offers only the same guarantees.
 //!
+//! Each *incarnation* (generation) of a cluster has its own log. Survivors that continue without a majority begin a new
+//! incarnation.
+//!
 //! One voter leads each term. An entry commits after a delay if its proposer is still the leader and reaches a
 //! majority. An entry proposed just before its leader was lost may commit under the next leader. A leader that is
 //! dead, paused or cut off is replaced after an election timeout, and learns of the election when it is reachable
@@ -47,7 +50,7 @@ counts! {
         pub lagging: u64,
         /// Partitions recovered from a replica that was not certain to be complete.
         pub guessed: u64,
-        /// Incarnations begun by a survivor.
+        /// Times that a surviving node continued without a majority, and so began a new incarnation.
         pub takeovers: u64,
         /// Leaders elected.
         pub elections: u64,
@@ -169,7 +172,8 @@ impl Cluster {
         }
     }
 
-    /// The process that answers `node` as `voter` in this incarnation, if the two can exchange Raft messages.
+    /// The process that has the voter id `voter`, if `node` can exchange Raft messages of this incarnation with that
+    /// process.
     fn reached(&self, incarnation: Incarnation, node: NodeId, voter: VoterId) -> Option<NodeId> {
         let (own, other) = (self.voter_state(node)?, self.engine(node).process_of(voter));
         let fits = self
@@ -365,7 +369,8 @@ impl Cluster {
         let has_successor = voters.iter().any(|voter| before.contains(voter) && is_reached(voter));
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         if !voters.contains(&me) && has_successor {
-            // The leader hands over its leadership first. The next leader then removes it from the voters.
+            // The leader is not among the new voters, so it steps down first. Its successor then removes the old leader
+            // from the voters.
             log.depose(now_us);
         } else {
             log.configure(vec![before, voters]);

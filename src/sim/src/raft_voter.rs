@@ -39,7 +39,7 @@ impl VoterState {
         VoterState { voter, ..VoterState::default() }
     }
 
-    /// The incarnation of the voter's Raft group.
+    /// The cluster incarnation (generation) that the voter's Raft group belongs to. Each incarnation has its own group.
     pub fn group(&self) -> Option<Incarnation> {
         self.logged.as_ref().map(|logged| logged.table.incarnation)
     }

@@ -277,7 +277,8 @@ fn invalid_frame(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u
         }
     };
     let foreign = random.per_million(50_000);
-    // These messages are accepted from any incarnation, as joining nodes send them.
+    // Joining nodes send these messages, so the receiver accepts them whatever cluster identity (incarnation) the frame
+    // carries.
     let by_any = matches!(message, Message::Table(_) | Message::Join { .. });
     let incarnation = match foreign && !by_any {
         true => Incarnation(table.incarnation.0 ^ (1 << random.below(60))),

@@ -81,7 +81,7 @@ counts! {
         pub expired: u64,
         /// Entries evicted.
         pub evicted: u64,
-        /// Partitions recovered from an eligible replica.
+        /// Partitions recovered from an eligible (formerly in-sync) replica.
         pub recovered: u64,
         /// Writes that a node accepted while separated from the cluster, and later dropped.
         pub divergent: u64,
@@ -90,7 +90,7 @@ counts! {
     }
 }
 
-/// Wake tokens of the scenario itself, as opposed to those of clients.
+/// The tokens that identify the scenario's own timers in `Step::Wake`. All other tokens belong to clients.
 const CHECK: u64 = u64::MAX;
 const FAULT: u64 = u64::MAX - 1;
 const ROGUE: u64 = u64::MAX - 2;
@@ -111,7 +111,7 @@ const ABSENT_US: u64 = 30 * SECOND_US;
 const HEALED_DELAY_US_MAX: u64 = 5_000;
 /// The time before the first fault.
 const FORMING_US: u64 = 5 * SECOND_US;
-/// After this time, an offline partition has been unavailable at every node for longer than operations wait for it.
+/// The time after which every node refuses operations on an offline partition at once, instead of letting them wait.
 const GIVEN_UP_US: u64 = 15 * SECOND_US;
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
@@ -196,8 +196,8 @@ impl Run {
             if disks.per_million(200_000) {
                 terms.settings = ClusterSettings { replicas: 1, min_copies: 1, ..terms.settings };
             }
-            // With one replica, the engine replies to a write at once, and only the real driver holds the reply until
-            // the sync.
+            // Syncing before every reply is only simulated with several replicas. With one replica, the engine replies
+            // to a write at once, and only the real driver holds the reply until the sync.
             always_syncs &= terms.settings.replicas > 1 && terms.nodes > 2;
         }
         tracing::info!(?terms, "scenario");
@@ -268,7 +268,7 @@ impl Run {
         self.workload.all_answered(&self.cluster)?;
         self.checks.across(&self.cluster)?;
         self.workload.check_reported(&self.cluster)?;
-        // An eligible replica may have been found meanwhile.
+        // Some of the offline partitions may have been recovered meanwhile from a formerly in-sync replica.
         let dead: Vec<PartitionId> =
             self.excused_partitions().into_iter().filter(|id| dead.contains(id)).collect();
         self.accept_losses(&dead)?;
@@ -366,7 +366,8 @@ impl Run {
             else {
                 return Ok(());
             };
-            // After a power cut, partitions wait for a directory that will never return.
+            // Allow extra time if a power cut and the loss of a directory both occurred. Partitions may then wait for
+            // the lost directory, because it could have later writes.
             let FaultCounts { power_cuts, emptied, restored, .. } = self.faults.counts;
             let waiting_us = if power_cuts > 0 && emptied + restored > 0 { ABSENT_US } else { 0 };
             if self.cluster.now().mono_us >= healed_us + WHOLE_US + waiting_us {

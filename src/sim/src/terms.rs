@@ -155,7 +155,8 @@ impl Terms {
             eviction,
             level_after_us: 5_000_000,
             rebuild_after_us: 5_000_000,
-            // Use small groups, small chunks and frequent digests, so that even a short run has many of each.
+            // Use small groups of records, small snapshot chunks and frequent digests, so that even a short run has
+            // many of each.
             group_bytes_max: 100,
             chunk_bytes: 512,
             snapshot_window_bytes: if lossy { 1_024 } else { 8_192 },

@@ -42,7 +42,7 @@ pub enum Sources {
     All,
     /// All keys, and the command must not block, because it is part of a transaction.
     NonBlocking,
-    /// Only the key with this [hash](KeyRef::hash), which has woken the command.
+    /// Only the key with this [hash](KeyRef::hash), because a write to that key has woken the command.
     Only(u64),
     /// No keys, because other blocked pops are ahead of this one, or because it has timed out.
     None,

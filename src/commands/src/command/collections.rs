@@ -18,11 +18,12 @@ use ringdove_store::{EntryKind, Keyspace};
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// The minimum number of sorted set members for a range delete. Shorter ranges are removed member by member, because a
-/// range delete may have to hash the members of two groups.
+/// The minimum number of sorted set members for a range delete, which removes a whole range with one record. Shorter
+/// ranges are removed member by member, because updating the digest after a range delete may require hashing the groups
+/// of members at both ends of the range.
 const RANGE_DELETE_MEMBERS_MIN: usize = 512;
 /// The minimum number of list items for a range delete. The minimum is low because ranges are deleted at the ends of a
-/// list, where only the removed items are hashed.
+/// list, where only the removed items have to be hashed to update the digest.
 const RANGE_DELETE_ITEMS_MIN: usize = 2;
 /// The size of the first allocation, once the changes of a command no longer fit on the stack.
 const HEAP_BYTES_MIN: usize = 1 << 10;
@@ -42,8 +43,8 @@ pub(super) fn collection_at<'k>(
 /// Changes to a collection that a command is about to make.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Holds the encoded changes until they outgrow it and move to `heap`. Most commands change one short element, and
-    /// so allocate nothing.
+    /// Holds the encoded changes while they fit. After that, they move to `heap`. Most commands change one short
+    /// element, and so allocate nothing.
     stack: ArrayVec<u8, 64>,
     heap: Vec<u8>,
 }
@@ -98,7 +99,8 @@ impl Changes {
         self.push(&Change::Put(element));
     }
 
-    /// Refuses the changes if the cluster's level is too low for collections.
+    /// Refuses the changes if the cluster's level (the set of protocol features that all members support) does not
+    /// include collections.
     fn check(&self, e: &Execution<'_, '_>) -> Result<(), CommandError> {
         if self.bytes().is_empty() || e.keys.context().level >= Level(3) {
             return Ok(());
@@ -126,7 +128,7 @@ impl Changes {
     }
 }
 
-/// If the reply that begins at `start` has become too long, removes it from the output and refuses.
+/// If the reply that begins at `start` has become too long, removes it from the output and returns an error.
 pub(super) fn check_reply_len(reply: &mut ReplyWriter<'_>, start: usize) -> Result<(), CommandError> {
     if reply.out.len() - start <= REPLY_BYTES_MAX {
         return Ok(());
@@ -217,8 +219,8 @@ pub(super) fn store(
 }
 
 /// Like [`store`], but stores the elements at `positions` of the collection at `from`. The two keys then share the
-/// elements, as after COPY. Returns false and changes nothing unless the source is a large collection and the range
-/// covers at least half of it.
+/// elements, as after COPY. The source must be a large collection, and the range must cover at least half of it.
+/// Otherwise, this function returns false and changes nothing.
 pub(super) fn store_shared(
     e: &mut Execution<'_, '_>,
     (to, from): (KeyRef<'_>, KeyRef<'_>),
@@ -239,7 +241,7 @@ pub(super) fn store_shared(
     Ok(true)
 }
 
-/// The count of LPOP, SPOP, ZPOPMIN and similar commands.
+/// Parses the `count` argument of LPOP, SPOP, ZPOPMIN and similar commands.
 pub(super) fn pop_count(text: &[u8]) -> Result<usize, CommandError> {
     let count = parse_integer(text).and_then(|count| usize::try_from(count).ok());
     count.ok_or_else(|| CommandError::err("value is out of range, must be positive"))

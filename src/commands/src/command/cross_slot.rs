@@ -93,12 +93,13 @@ impl Copies {
         }
     }
 
-    /// The number of parts known so far: one per key, and another for each value that turned out to be large.
+    /// The number of parts (requests for a value) known so far: one per key, and another for each value that turned out
+    /// to be large.
     pub fn parts(&self) -> u32 {
         self.count + self.large_keys.len() as u32
     }
 
-    /// The limit on the number of parts in progress, including this one, that applies when `part` is submitted.
+    /// The maximum number of parts that may be in flight once `part` has been submitted.
     pub fn window(&self, part: u32) -> usize {
         if part < self.count { IN_FLIGHT_MAX } else { 1 }
     }
@@ -113,7 +114,7 @@ impl Copies {
         }
     }
 
-    /// Takes the reply of a part.
+    /// Handles the reply to a part. Stores the value, or schedules a second request if the value was too long.
     pub fn take(&mut self, part: u32, reply: &[u8]) -> Result<(), CommandError> {
         if reply.starts_with(b":") {
             if part >= self.count {

@@ -115,7 +115,7 @@ pub enum CommandError {
     /// An unknown option of the EXPIRE family.
     #[error("ERR Unsupported option {0}")]
     Option(String),
-    /// A lease that is not a positive number of milliseconds.
+    /// A lock lease that is not a positive number of milliseconds.
     #[error("ERR invalid lease in '{0}' command")]
     Lease(&'static str),
     /// The command is answered by connections and has no meaning at a partition.

@@ -17,7 +17,8 @@ use ringdove_store::value::collection::Collection;
 use ringdove_store::{EntryKind, Keyspace};
 use std::collections::HashSet;
 
-/// The events that a write command sends when it succeeds. Their class is that of the command's group.
+/// The events that a write command sends when it succeeds. The command's group determines their class in
+/// `notify-keyspace-events`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Events {
     /// The command sends no events of its own.

@@ -18,7 +18,7 @@ use ringdove_store::{EntryView, Keyspace, Value};
 pub struct Request<'a> {
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
-    /// The map that contains the command's keys.
+    /// The map (a database or a named map) that contains the command's keys.
     pub map: MapId,
     /// How the reply is encoded.
     pub proto: Proto,
@@ -191,8 +191,8 @@ pub(super) fn string_at<'k>(
     keys.get(key).map(|view| StringEntry::of(&view)).transpose()
 }
 
-/// Refuses if the value at `key` is guarded, which means that only the commands for its kind may change it, as with a
-/// lock. Otherwise returns whether the key exists.
+/// Returns whether `key` exists. Fails if its value is *guarded*, which means that only the commands for that type of
+/// value may change it. A lock is such a value.
 #[inline]
 pub(super) fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, CommandError> {
     match keys.peek(key) {

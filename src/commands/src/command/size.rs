@@ -9,7 +9,8 @@ use ringdove_store::elements::packed::OVERHEAD_BYTES_MAX;
 pub type Size = fn(args: &[&[u8]], stored: usize) -> usize;
 
 /// An upper bound on the number of stored elements per key that a write command returns or rewrites. It lets a
-/// transaction change a few elements of a collection that is itself larger than a transaction may be.
+/// transaction change a few elements of a collection even if the whole collection exceeds the size limit of
+/// transactions.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ElementBound {
     /// The command may use the whole value. This is the default, and is always safe.

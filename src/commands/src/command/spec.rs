@@ -54,8 +54,8 @@ pub struct CommandSpec {
     pub collection_read: Option<&'static CollectionRead>,
     /// How many stored elements count toward the size of the command in a transaction.
     pub(super) elements: ElementBound,
-    /// The keyspace events that the command sends. The table does not compile if a command writes at a partition and
-    /// leaves this field `None`.
+    /// The keyspace events that the command sends. Every command that writes at a partition must set this field, or the
+    /// command table does not compile.
     pub(super) events: Option<Events>,
     /// The keys for which the command sends `keymiss`.
     pub(super) misses: Misses,
@@ -104,7 +104,8 @@ impl Flags {
     pub const NOSCRIPT: Flags = Flags(1 << 6);
     /// The command is answered even while the cluster has no quorum.
     pub const STALE: Flags = Flags(1 << 7);
-    /// A read that doesn't rely on clocks: all replicas confirm the primary before the read is answered.
+    /// A read that doesn't rely on time-based leases. Before the primary answers, all replicas confirm that it is still
+    /// the primary.
     pub const FENCED: Flags = Flags(1 << 8);
 
     /// If its only argument is one key, the command just replies with the string at that key. A multi-key command wraps
@@ -199,7 +200,7 @@ pub enum Route {
     PerPartition(Gathering),
 }
 
-/// How the replies of the parts are combined.
+/// How the replies are combined when a command is split into parts, one per key or per partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gathering {
     /// The parts reply with integers, which are added up.
@@ -308,7 +309,8 @@ pub enum SessionOp {
     Watch,
 }
 
-/// The properties that a group of related commands shares. A family may define its group in its own directory.
+/// The properties that a group of related commands shares. A family of commands, such as the geospatial ones, may
+/// define its group in its own directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The name that COMMAND DOCS shows.

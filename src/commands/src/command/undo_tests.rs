@@ -303,7 +303,7 @@ impl Primary {
                 &["SET", "{t}expired", "7", "EX", "100"],
                 &["HSET", "{t}hash", "n", "5", "a", "1.5"],
                 &["HSET", "{t}large-hash", "n", "5", "b", &hashed, "c", &hashed, "d", &hashed, "e", &hashed],
-                // Of these, `x` still expires, and `a` and `c` have expired.
+                // When the tests run, the fields `a` and `c` have expired, and `x` has an expiry in the future.
                 &["HSETEX", "{t}fading-hash", "EX", "900", "FIELDS", "1", "x", "7"],
                 &["HSET", "{t}fading-hash", "n", "5"],
                 &["HSETEX", "{t}fading-hash", "EX", "100", "FIELDS", "2", "a", "1", "c", "2"],
@@ -571,7 +571,7 @@ fn many_changes_are_rolled_back_in_order() {
             }
             undo_log = keys.pause_transaction();
             assert_eq!(primary.log.count(), 0, "nothing leaves before the end");
-            // Housekeeping continues.
+            // Background cleanup of the store runs while the undo log is open.
             primary.shard.tidy(&mut primary.arena, 1_000);
         }
         if let Some(undo_log) = undo_log {
@@ -580,7 +580,7 @@ fn many_changes_are_rolled_back_in_order() {
             keys.roll_back();
         }
         let mut after = primary.state();
-        // The arena's bookkeeping has grown with its blocks.
+        // Ignore the node's memory total, because the arena's bookkeeping does not shrink after a rollback.
         after.bytes[1] = before.bytes[1];
         assert_eq!(after, before, "round {round}");
     }

@@ -38,7 +38,7 @@ pub(super) enum Answer {
     Close,
     /// The reply comes after this many microseconds.
     Sleep(u64),
-    /// Reply once all nodes have the change to the partition table that this node has requested.
+    /// The local node has requested a change to the partition table. Reply once all nodes have that change.
     AwaitTable,
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
@@ -220,7 +220,7 @@ fn swap(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result
     Ok(Answer::Swap(databases))
 }
 
-/// Every acknowledged write is already on every in-sync replica, so there is nothing to wait for.
+/// Answers WAIT. Every acknowledged write is already on every in-sync replica, so there is nothing to wait for.
 fn wait(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
     parse_integer(args[1]).ok_or(CommandError::NotInteger)?;
     match parse_integer(args[2]) {

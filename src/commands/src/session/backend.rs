@@ -11,7 +11,7 @@ use ringdove_core::pubsub::Publication;
 pub trait Backend {
     /// How many partitions there are.
     fn partition_count(&self) -> u16;
-    /// The protocol level that all members of the cluster support.
+    /// The protocol level (a numbered set of protocol features) that all members of the cluster support.
     fn level(&self) -> Level;
     /// Runs an operation at its partition, here or at another node.
     ///
@@ -19,7 +19,7 @@ pub trait Backend {
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
     /// or more) of that reply may be in `op.large` instead.
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
-    /// Sends a message to all subscribers in the cluster. The reply is their number, and arrives as for
+    /// Sends a message to all subscribers in the cluster. The reply is the number of subscribers, and arrives as for
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
@@ -28,7 +28,8 @@ pub trait Backend {
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
     /// Finds the likely positions of elements in large collections, and stores them as hints in the lookups.
     fn find_hints(&self, _lookups: &mut [Option<Lookup<'_>>]) {}
-    /// Applies the hint of the next command, and prefetches the element of the command after it.
+    /// Passes the likely position of the next command's element (from `find_hints`) to the store, and prefetches the
+    /// element of the command after that.
     fn use_hints(&self, _next: Option<&Lookup<'_>>, _later: Option<&Lookup<'_>>) {}
     /// Cancels the blocked operations (such as BLPOP) of a client that has disconnected.
     fn stop_waiting(&mut self) {}

@@ -24,7 +24,8 @@ pub(super) type Key = (PartitionId, u64);
 
 /// A decoded command that has not run yet.
 pub(super) struct DecodedCommand {
-    /// `None` if the command is refused. Resolve it again to get the reason.
+    /// The command's row in the command table, or `None` if its name or its number of arguments is invalid. Call
+    /// `resolve` again to get the error.
     pub spec: Option<&'static CommandSpec>,
     /// The range of the command's arguments in [`Batch::args`].
     args_at: u32,
@@ -128,7 +129,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Looks up the command that was decoded last, and locates its key.
+    /// Looks up the command that was decoded last, and computes the partition and the hash of its key.
     #[inline(always)]
     fn look_ahead(&mut self, args_at: usize, is_same: bool, end: usize, spread: Spread) {
         let spec = self.spec_of(args_at, is_same);
@@ -209,7 +210,7 @@ impl<'a> Batch<'a> {
 pub(super) struct Lookups<'a>(ArrayVec<Option<Lookup<'a>>, COMMANDS_MAX>);
 
 impl Lookups<'_> {
-    /// Continues to prefetch, before the command at this index runs.
+    /// Prefetches the elements of upcoming commands. Called just before the command at index `next` runs.
     #[inline(always)]
     pub(super) fn prefetch(&self, next: usize, backend: &impl Backend) {
         if !self.0.is_empty() {

@@ -29,7 +29,7 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 pub(super) struct Command<'a> {
     /// The command's row in the command table.
     pub spec: &'static CommandSpec,
-    /// The map that contains the command's keys.
+    /// The map (a database or a named map) that contains the command's keys.
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,

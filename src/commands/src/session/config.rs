@@ -1,4 +1,5 @@
-//! CONFIG GET and SET. The parameters of the slow log are set here, all others by the node.
+//! CONFIG GET and SET. The parameters of the slow log are set in this module, and all others through
+//! `Host::config_set`.
 
 use super::answer::Answer;
 use super::host::{ConfigSetError, Host, NodeInfo};

@@ -1,5 +1,8 @@
 //! One RESP connection, without the socket. It decodes received bytes into commands, starts those commands, and encodes
 //! their replies in the order of the commands.
+//!
+//! Connections share their thread by running in *turns*, which are short time slices. A command that spans several
+//! partitions is split into *parts*, each of which is a separate operation.
 
 mod completion;
 mod large;
@@ -49,7 +52,7 @@ pub struct ConnectionLimits {
     pub decoder: DecoderLimits,
     /// Maximum number of commands whose replies are not in the output yet. At the limit, no further command begins.
     pub pending_max: usize,
-    /// Maximum bytes of replies. At the limit, no further command begins. One reply may be longer.
+    /// Maximum bytes of unsent replies. At the limit, no further command begins. One reply may be longer.
     pub output_bytes_max: usize,
 }
 
@@ -79,8 +82,8 @@ impl Default for ConnectionLimits {
 pub struct Connection {
     decoder: Decoder,
     input: Vec<u8>,
-    /// A large argument (256 KiB or more) of the command at the front of `input`, in its own buffer. `input` ends
-    /// before it.
+    /// A large argument (256 KiB or more) of the command at the front of `input`, in its own buffer. `input` holds only
+    /// the bytes that precede this argument.
     large: Option<LargeInput>,
     /// The minimum number of bytes that are missing from the command at the front of `input`.
     needed: usize,
@@ -180,7 +183,7 @@ impl Connection {
         self.pipeline.turn_us = 0;
     }
 
-    /// Whether there is input that [`process`](Connection::process) may have left because of a limit.
+    /// Whether there is input that [`process`](Connection::process) may have left unprocessed because of a limit.
     pub fn has_input(&self) -> bool {
         (!self.input.is_empty() && self.large.is_none()) || self.pipeline.split.is_some()
     }
@@ -214,8 +217,8 @@ impl Connection {
         self.pipeline.output_len()
     }
 
-    /// Whether to write the output now. If not, more replies are expected to commands from the same socket read, and
-    /// the output will be sent together with them.
+    /// Whether to write the output now. If not, commands from the same socket read are still pending, and the output
+    /// will be sent together with their replies.
     pub fn output_is_due(&self) -> bool {
         self.pipeline.is_due()
     }
@@ -474,16 +477,18 @@ struct Pipeline {
     large: LargeArgs,
     /// The buffer for replies that don't go directly into `output`.
     scratch: Vec<u8>,
-    /// Commands whose replies are not in `output` yet, in order; the last is number `next - 1`.
+    /// Commands whose replies are not in `output` yet, in order. They have consecutive numbers, which end at
+    /// `next - 1`.
     pending: VecDeque<Pending>,
     next: u64,
     /// The number of the latest socket read. Commands with the same number were received together.
     read: u64,
-    /// The read to which the last reply in `output` belongs.
+    /// The number of the socket read whose command produced the last reply in `output`.
     output_read: u64,
-    /// Whether the output is due without waiting for other replies.
+    /// Whether the output must be sent now, without waiting for other replies.
     is_due: bool,
-    /// Bytes of the replies in `pending`, including those that the node still holds back.
+    /// The total size of the replies to the commands in `pending`. It includes replies that the engine holds until a
+    /// write is committed.
     pending_bytes: usize,
     /// Whether the last command in `pending` must end before another begins.
     barrier: bool,
@@ -508,7 +513,7 @@ struct Pipeline {
 #[derive(Debug)]
 struct Pending {
     state: State,
-    /// The read in which the command was received.
+    /// The number of the socket read in which the command was received.
     read: u64,
     /// Whether the client wants the reply (see CLIENT REPLY).
     wants_reply: bool,
@@ -524,7 +529,7 @@ enum State {
     Waiting(usize),
     /// Waits for the replies of parts.
     Gathering(FanOut),
-    /// Waits for the versions of this many keys.
+    /// WATCH waits for the versions of this many keys.
     Watching(usize),
     /// Waits for the reply of a transaction, then publishes the transaction's messages. The node already holds this
     /// many bytes of the reply.
@@ -549,9 +554,9 @@ impl Pipeline {
         host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
     }
 
-    /// Updates the map of the client's database, which changes when databases are swapped. Returns false if the map has
-    /// changed but earlier commands are still pending, because later commands would go to another partition and could
-    /// overtake them.
+    /// Updates the map of the client's database, which changes when databases are swapped. Returns false if the update
+    /// has to wait for pending commands. New commands would go to another partition, and could overtake the pending
+    /// ones.
     #[cold]
     fn follow_database(&mut self, host: &impl Host) -> bool {
         let info = &mut self.session.info;
@@ -570,7 +575,7 @@ impl Pipeline {
     /// Must be called before the reply to a command from socket read number `read` is put into the output.
     fn reply_of(&mut self, read: u64) {
         if read != self.output_read {
-            // Output that is due doesn't wait for replies of another read.
+            // If the output is ready to be sent, keep it so. It must not wait for commands from a later socket read.
             self.is_due = self.is_due();
             self.output_read = read;
         }
@@ -722,8 +727,8 @@ impl Pipeline {
         let large = Some(&self.large);
         let op = Op { key_hash, large, ..Op::new(spec, partition, self.session.info.map, proto, args) };
         let submitted = host.backend().submit(op_id, op, out);
-        // Always call `take`, because it also keeps the next operation from storing a value unless that is allowed
-        // again.
+        // Call `take` even if the reply has no large value. It also closes `large`, so that the next operation cannot
+        // store a value there by accident.
         let splice = self.large.take();
         match submitted {
             Submitted::Pending(bytes) => {

@@ -11,7 +11,7 @@ use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
 
-/// The number of a connection at its node. It is unique while the node runs.
+/// The ID of a connection at its node. It is unique while the node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -53,8 +53,8 @@ pub trait NodeInfo {
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo));
     /// Calls `visit` for every link to another node.
     fn links(&self, _visit: &mut dyn FnMut(&LinkInfo)) {}
-    /// The approximate wall-clock time at which a member's process started; `None` if this node has not heard from that
-    /// member.
+    /// The approximate wall-clock time at which a member's process started; `None` if the local node has not heard from
+    /// that member.
     fn began_ms(&self, _node: NodeId) -> Option<u64> {
         None
     }
@@ -94,8 +94,8 @@ pub trait Host: NodeInfo {
     fn kill(&mut self, connection: ConnectionId);
     /// Completes the operation `op_id` with `+OK` after `us` microseconds.
     fn sleep(&mut self, op_id: OpId, us: u64);
-    /// Completes the operation `op_id` with `+OK` once all nodes have the change to the partition table that this node
-    /// has requested.
+    /// Completes the operation `op_id` with `+OK` once all nodes have the change to the partition table that the local
+    /// node has requested.
     fn await_agreement(&mut self, op_id: OpId);
     /// Exchanges the keys of two databases. Completes the operation `op_id` with `+OK` once that is done, or with an
     /// error.
@@ -260,7 +260,7 @@ pub struct Stats {
     pub cpu_system_us: u64,
     /// Keys of the partitions that this node is primary of, in all databases.
     pub keys: u64,
-    /// How many of these keys are in each database.
+    /// The count in `keys`, broken down by database.
     pub databases: [u64; DATABASES as usize],
     /// How many keys of each database have an expiry time.
     pub expiring: [u64; DATABASES as usize],

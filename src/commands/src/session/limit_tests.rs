@@ -4,7 +4,8 @@ use super::testing::{TestNode, command, sent};
 use super::{Connection, ConnectionLimits};
 use ringdove_core::resp::DecoderLimits;
 
-/// Sends `bytes` between two PINGs, in two pieces that are cut at about 200 different places.
+/// Sends `bytes` between two PINGs, and checks the replies. The input is split in two, and the test is repeated for
+/// about 200 split positions.
 fn check(limits: DecoderLimits, password: Option<&[u8]>, bytes: &[u8], expected: &str) {
     let whole = [b"PING\r\n", bytes, b"*1\r\n$4\r\nPING\r\n"].concat();
     let step = (whole.len() / 200).max(1);
@@ -101,7 +102,8 @@ fn huge_or_malformed_input_closes_the_connection() {
             bytes.escape_ascii()
         );
     }
-    // A web page could hide a command behind a long line.
+    // A web page can make a browser send an HTTP request to this port, with a command after a long line. That command
+    // must not run.
     for start in ["POST /", " post /", "Host: "] {
         let bytes = format!("{start}{}\r\nFLUSHALL\r\n", "x".repeat(100_000));
         assert_eq!(

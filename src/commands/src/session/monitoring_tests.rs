@@ -130,7 +130,7 @@ fn slow_commands_are_kept() {
     node.advance_ms(1_000);
     let entry = format!("*6 :0 :{seconds} :20000 *2 $3 GET $1 k $13 10.0.0.9:5000 $2 me");
     script_on(&mut node, &mut connection, &format!("SLOWLOG GET => *1 {entry}"));
-    // For a command that waits for other nodes, the time until their replies counts.
+    // The duration of a command includes the time that it waits for other nodes.
     node.deferring = true;
     connection.receive(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200\r\n", &mut node);
     connection.receive(&[b'v'; 200], &mut node);
@@ -174,7 +174,7 @@ fn calls_errors_and_latencies_are_counted() {
     let mut node = TestNode::new(4);
     let mut connection = node.connect();
     node.takes_us = 20;
-    // Commands that are read together have equal shares of the time.
+    // Commands from one socket read are timed together, and the time is divided equally among them.
     connection.receive(b"SET k v\r\nGET k\r\nGET k\r\n", &mut node);
     node.takes_us = 0;
     node.advance_ms(10);

@@ -4,8 +4,9 @@
 //! every build knows to the key's partition, and translates the replies. So Olric's commands work while a cluster is
 //! upgraded, and Redis and Rust clients can read the values that they write.
 //!
-//! Some commands have no equivalent that runs in one step. For those, this node reads the value, computes the new
-//! one, and writes it if the key's version is still the same. If it isn't, the node starts again.
+//! Some commands have no equivalent that runs in one step. For such a command, the receiving node reads the value,
+//! computes the new one, and writes it if the key's version is still the same. If the version has changed, the node
+//! starts again.
 //!
 //! - `arguments.rs`: numbers, times and options as Olric parses them; `words.rs`: commands for partitions.
 //! - `work.rs`: the steps of each command; `scan.rs`: those of `DM.SCAN`.

@@ -4,7 +4,7 @@ use super::testing::{TestNode, script, script_on, sent};
 use super::{Connection, ConnectionLimits};
 use ringdove_core::pubsub::{NAME_BYTES_MAX, Publication, SUBSCRIPTIONS_MAX};
 
-/// Publishes as another client, and passes messages to the connection as long as it takes them.
+/// Publishes as another client, and passes messages to the connection while the connection accepts them.
 fn publish(node: &mut TestNode, connection: &mut Connection, sharded: bool, channel: &str, payload: &str) {
     let (channel, payload) = (channel.as_bytes(), payload.as_bytes());
     let TestNode { registry, messages, .. } = node;

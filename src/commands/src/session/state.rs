@@ -60,7 +60,7 @@ impl Session {
         now: Now,
         password: Option<&[u8]>,
     ) -> Session {
-        // An IPv4 client of an IPv6 socket is shown with its IPv4 address. No address is shown with its scope.
+        // An IPv4 client of an IPv6 socket is shown with its IPv4 address. IPv6 scope ids are omitted.
         let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
         let info = ClientInfo {
             id,

@@ -132,7 +132,7 @@ impl TestNode {
         self.now = self.now.plus_us(ms * 1_000);
     }
 
-    /// Defines the maps that were asked for.
+    /// Creates the maps in `opening`, and completes the operations that wait for them.
     pub fn open_maps(&mut self, connection: &mut Connection) {
         for (op_id, name) in std::mem::take(&mut self.opening) {
             if self.table.map_id(&name).is_none() {
@@ -142,7 +142,7 @@ impl TestNode {
         }
     }
 
-    /// Continues a connection that has only paused to let others have their turns.
+    /// Resumes a connection that has paused only to yield to other connections.
     pub fn take_turns(&mut self, connection: &mut Connection) {
         while let Some((op_id, _)) = self.slept.pop_if(|(_, us)| *us == 0) {
             connection.complete(op_id, b"+OK\r\n", self);

@@ -83,7 +83,8 @@ fn authentication() {
     );
 }
 
-/// Regression: commands of one read share the lookup by their name, and the second subcommand ran as the first.
+/// Regression: consecutive commands with the same name shared one lookup in the command table, so a second subcommand
+/// ran as if it were the first.
 #[test]
 fn subcommands_in_one_read() {
     let mut node = TestNode::new(16);
@@ -582,7 +583,7 @@ fn replies_to_commands_that_came_together_leave_together() {
     assert!(!connection.output().is_empty() && !connection.output_is_due(), "two more are to come");
     node.release(1, &mut connection);
     assert!(!connection.output_is_due());
-    // Replies to commands of a later read are not waited for.
+    // The output does not wait for commands from a later socket read.
     connection.receive(b"INCR k\r\nINCR k\r\n", &mut node);
     connection.receive(b"INCR k\r\n", &mut node);
     node.release(0, &mut connection);
@@ -596,7 +597,7 @@ fn replies_to_commands_that_came_together_leave_together() {
     connection.output_written();
     node.release(0, &mut connection);
     assert!(connection.output_is_due());
-    // Replies that are due don't wait for those of the next read, which arrived meanwhile.
+    // Output that is ready to be sent does not wait for commands that have arrived meanwhile.
     connection.output_written();
     connection.receive(b"INCR k\r\nINCR k\r\n", &mut node);
     node.release(0, &mut connection);
@@ -665,7 +666,8 @@ fn every_split_of_a_pipeline_gives_the_same_replies() {
     }
 }
 
-/// A client of a single server would have lost its connection.
+/// If the outcome of a blocking pop is unknown, the connection is closed. Clients expect that, because it is what they
+/// see when a single Redis server dies.
 #[test]
 fn a_blocking_pop_in_doubt_closes_the_connection() {
     for (command, is_closed) in [("BLPOP a b 0", true), ("BZPOPMIN a 0", true), ("LPOP a", false)] {

@@ -140,7 +140,7 @@ impl Session {
         Ok(())
     }
 
-    /// Notes that a command was refused. If it belongs to a transaction, EXEC runs none of its commands.
+    /// Notes that a command was refused. If the client is in a transaction, EXEC will run none of the queued commands.
     #[cold]
     pub(super) fn abort_transaction(&mut self) {
         if self.access == Access::Transaction {

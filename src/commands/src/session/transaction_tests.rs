@@ -195,7 +195,8 @@ fn keys_go_to_another_database_in_the_same_partition() {
     );
 }
 
-/// The keys of all commands in one socket read are located before the first command runs.
+/// The partitions of all keys in one socket read are computed before the first command runs. A SELECT among those
+/// commands must still apply to the commands after it.
 #[test]
 fn a_database_is_selected_for_the_commands_after_it() {
     let mut node = TestNode::new(16);
@@ -279,7 +280,7 @@ fn keys_of_several_slots_are_refused_unless_it_may_be_split() {
         connection.receive(format!("MULTI\r\n{}\r\nEXEC\r\n", commands.join("\r\n")).as_bytes(), &mut node);
         assert_eq!(sent(&mut connection), format!("+OK {}{REFUSED}", "+QUEUED ".repeat(commands.len())));
     }
-    // Tags don't help commands that have no keys.
+    // The error doesn't suggest hash tags for commands that have no keys.
     const WHOLE: &str = "works on the keys of all slots, not of one: send it without MULTI and EXEC";
     const SPLIT: &str =
         ", or let transactions run one command after the other with CONFIG SET split-transactions yes";
@@ -498,7 +499,7 @@ fn an_oversized_transaction_is_refused_before_it_runs() {
     assert_eq!(run("INCRBYFLOAT long{k} 1e4000", 3)[..10], *"*3 $4000 9");
     assert_eq!(run("STRLEN k", 80), format!("*80 {}", ":1000001 ".repeat(5))[..40]);
     assert_eq!(run("DEL k", 80), format!("*80 :1 {}", ":0 ".repeat(20))[..40]);
-    // An option that is not UTF-8 gets longer when it is quoted.
+    // An option that is not UTF-8 gets longer when an error message quotes it.
     let option = [0xff; 1_000];
     connection.receive(b"MULTI\r\n*4\r\n$6\r\nEXPIRE\r\n$1\r\nk\r\n$1\r\n1\r\n$1000\r\n", &mut node);
     connection.receive(&[&option[..], b"\r\nEXEC\r\n"].concat(), &mut node);
@@ -636,14 +637,14 @@ fn many_commands_on_few_elements_of_large_collections_fit() {
         "a pop's reply is never cut"
     );
     assert_eq!(run("SCARD s", 1), "*1 :1900");
-    // The copies have all items that were moved.
+    // The size estimate of each COPY must include the items that earlier commands of the transaction moved.
     let moves = "RPOPLPUSH {k}l {k}m\r\n".repeat(1_000) + &"COPY {k}m {k}n REPLACE\r\n".repeat(150);
     run(&format!("RPUSH {{k}}l {long}"), 1_000);
     assert!(run(moves.trim_end(), 1).starts_with("-ERR the transaction is too large"));
 }
 
-/// Regression: the estimates of the sources were multiplied with each command, and those of LINSERT were the whole
-/// list.
+/// Regression: the size estimate of the source keys was multiplied with each command that stores a result, and the
+/// estimate of each LINSERT counted the whole list.
 #[test]
 fn many_commands_that_store_or_insert_fit() {
     let mut node = TestNode::new(16);
@@ -665,7 +666,7 @@ fn many_commands_that_store_or_insert_fit() {
         let reply = run(command, 100);
         assert!(reply.starts_with("*100 ") && !reply.contains("-ERR"), "{command}: {reply:.80}");
     }
-    // Later commands are counted with the stored members.
+    // The size estimates of later commands include the members that an earlier command has stored.
     let popped = run("ZUNIONSTORE {k}h 1 {k}s WEIGHTS 0.123456789e-100\r\nZPOPMIN {k}h 100", 1);
     assert!(popped.starts_with("*2 :100 *200 "), "{popped:.80}");
     run(&format!("SADD {{k}}long {}", "x".repeat(60_000)), 1);
@@ -674,7 +675,7 @@ fn many_commands_that_store_or_insert_fit() {
     );
 }
 
-/// The estimates don't know which values SORT will find.
+/// The size of SORT's reply can't be estimated in advance, because its GET option reads other keys.
 #[test]
 fn an_unbounded_reply_may_use_the_remaining_size_budget() {
     let (mut node, sort) = (TestNode::new(16), "SORT {t}l BY nosort GET {t}*");

@@ -1,4 +1,6 @@
 //! A connection runs for a limited time before it yields to other connections, and later resumes without new input.
+//!
+//! Each such time slice is called a *turn*.
 
 use super::Connection;
 use super::testing::{TestNode, command, sent};
@@ -64,7 +66,7 @@ fn reads_without_a_pause_share_a_turn() {
     assert_eq!(finish(&mut node, &mut connection), (":4".to_owned(), 2));
 }
 
-/// The replies of other nodes come later, but the work is done here.
+/// A command uses up time of the turn when it is submitted, even if its reply arrives later.
 #[test]
 fn commands_that_wait_for_their_replies_take_turns_too() {
     let mut node = TestNode::new(1);
@@ -74,7 +76,7 @@ fn commands_that_wait_for_their_replies_take_turns_too() {
         (0..10).flat_map(|_| command(&[b"LINSERT", b"l", b"BEFORE", b"a", b"b"])).collect();
     connection.receive(&[&commands[..], b"INCR k\r\n"].concat(), &mut node);
     assert_eq!(node.waiting.len(), 3);
-    // A reply doesn't let further commands begin before others have had their turns.
+    // The arrival of a reply doesn't start a new turn, so no further command begins yet.
     node.release(0, &mut connection);
     assert_eq!((sent(&mut connection).as_str(), node.waiting.len()), (":0", 2));
     assert_eq!(finish(&mut node, &mut connection), (String::new(), 4));

@@ -1,5 +1,9 @@
 //! Invariant (c): every in-sync replica and every attached learner has every committed write. Invariant (d): a new
 //! primary has every committed write.
+//!
+//! A learner is a replica that is still being built. It is *attached* once the primary waits for its acknowledgements.
+//! Commits are tracked per *incarnation*, a generation of the cluster that begins when survivors continue without a
+//! majority.
 
 use super::{Finding, Observation};
 use crate::cluster::Cluster;
@@ -14,7 +18,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Committed {
     pub(super) sequence: Sequence,
-    /// A reading of the partition's clock that is covered by the commit.
+    /// A reading of the partition's clock from no later than the commit. A new primary's clock must not be behind it.
     pub(super) version: Version,
 }
 
@@ -148,8 +152,8 @@ impl Commits {
     }
 }
 
-/// Every attached learner has every committed write, too: if all in-sync replicas are lost, the learners'
-/// records decide whether an eligible replica is complete.
+/// Checks that every attached learner has every committed write. If all in-sync replicas are lost, recovery uses the
+/// learners' records to decide whether an eligible (formerly in-sync) replica is complete.
 fn learners_hold(seen: Observation<'_>, primary: &Primary, replica: &Replica) -> Finding {
     let Observation { cluster, node, incarnation, partition, .. } = seen;
     for learner in
@@ -161,7 +165,8 @@ fn learners_hold(seen: Observation<'_>, primary: &Primary, replica: &Replica) ->
         {
             continue;
         }
-        // Skip a replica of a later attempt, because the primary has yet to be notified of that attempt.
+        // Only check a replica from the build attempt that the primary knows of. The learner may already have begun a
+        // later attempt.
         let staged =
             other.staging.as_ref().filter(|it| it.attempt() == learner.attempt).map(|it| &it.replica);
         let complete =

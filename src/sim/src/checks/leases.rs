@@ -1,7 +1,7 @@
 //! Invariant (j): once a write of a later epoch is committed, no earlier primary may still have valid read leases.
 //!
-//! Clients notice a stale read only if one of them reads the right key at the right moment. This checks the
-//! leases themselves.
+//! Clients notice a stale read only if one of them reads the right key at the right moment. This module therefore
+//! checks the leases themselves.
 
 use super::{Finding, Observation};
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
@@ -24,8 +24,8 @@ impl Leases {
         if (began.0, began.1) < (now.0, now.1) {
             *began = now;
         }
-        // After a handover, the old primary may serve reads until the first write of the new one, which
-        // needs its acknowledgement.
+        // After a handover, the old primary may serve reads until the new primary commits its first write. That is safe
+        // because the old primary has to acknowledge the write.
         if (began.0, began.1) != (now.0, now.1) || replica.commit <= began.2 {
             return Ok(());
         }
@@ -47,8 +47,9 @@ fn alone(seen: Observation<'_>, committed: Sequence) -> Finding {
         // A paused process may resume at any moment, so check its clock even though it is not running.
         let now_us = cluster.now_at(other).mono_us;
         let mut followers = primary.followers.iter().filter(|follower| follower.is_attached()).peekable();
-        // The other side of a split may read its own replica, but not with a lease from the survivor that took over
-        // without it. A learner that is not attached grants no lease.
+        // After a split, a primary on the other side may serve reads from its own replica. However, it must not rely on
+        // a lease from the survivor (the node that continued the cluster without that primary). A learner that does not
+        // acknowledge writes yet grants no lease.
         let survivor = cluster.engine(node).table().carried_by;
         let is_split = their_incarnation != incarnation
             && !followers.clone().any(|follower| Some(follower.node) == survivor);

@@ -1,9 +1,10 @@
-//! Checks for clusters whose members run different builds.
+//! Checks for clusters whose members run different builds. Each build supports a range of *levels*, which are numbered
+//! sets of protocol features.
 
 use super::Finding;
 use crate::cluster::Cluster;
 
-/// No member is in a cluster whose level its build doesn't support.
+/// Checks that the build of every member supports the level of the member's cluster.
 pub(super) fn supported(cluster: &Cluster) -> Finding {
     let live = cluster.live();
     for &node in &live {

@@ -59,8 +59,8 @@ pub(crate) struct Observation<'c> {
     pub(crate) engine: &'c Engine,
     pub(crate) incarnation: Incarnation,
     pub(crate) partition: &'c Partition,
-    /// The partition tables that the node has had since the last check. At least some of its lanes
-    /// already use the latest.
+    /// The partition tables that the node has had since the last check. At least some of its lanes (groups of
+    /// partitions) already use the latest table.
     pub(crate) tables: &'c [Arc<Table>],
 }
 

@@ -1,6 +1,8 @@
 //! Invariant (b): the epoch that a node has promised never decreases. A node that has promised a later epoch also
 //! grants the deposed primary no lease until the node has the partition table of that epoch. The other safeguards for
 //! reads rely on this.
+//!
+//! By *promising* an epoch, a node agrees to accept no more records of earlier epochs.
 
 use super::{Finding, Observation};
 use crate::cluster::Cluster;
@@ -12,8 +14,8 @@ use std::collections::BTreeMap;
 pub(super) struct Promises {
     latest: BTreeMap<(NodeId, PartitionId), (Incarnation, Epoch, Epoch)>,
     sealed: BTreeMap<(NodeId, PartitionId), Sealed>,
-    /// Epochs promised in an earlier incarnation. A controller does not rely on such a promise until it has asked
-    /// again.
+    /// Epochs that were promised in an earlier incarnation (generation) of the cluster. A controller does not rely on
+    /// such a promise until it has asked the node to repeat it.
     inherited: BTreeMap<(NodeId, PartitionId), Epoch>,
 }
 

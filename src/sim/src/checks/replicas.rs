@@ -31,12 +31,14 @@ impl Replicas {
         }
         let committed = commits.until(partition.id, (incarnation, partition.epoch)).sequence;
         if committed.0 == 0 {
-            // Nothing is committed, so nodes that have not yet learned that they are replicas will be just as complete.
+            // Nothing is committed, so an empty replica is complete. That includes the replicas of nodes that have not
+            // learned of their assignment yet.
             return Ok(());
         }
-        // Count the replicas on all nodes, because this node's partition table may be old and replicas may have moved.
-        // Also count a replica that has since been removed from the in-sync set. Either it failed, which the cluster
-        // did not cause, or it was dropped without relying on this node's replica, which was checked at that time.
+        // Count the replicas on all nodes, because the partition table of `node` may be old and replicas may have
+        // moved. Also count a replica that has since been removed from the in-sync set, which has two possible causes.
+        // The replica may have failed, which is not the cluster's fault. Or it was dropped, and the check at that time
+        // found enough replicas without the one on `node`.
         let lists = |table: &Table, other| {
             table.assignment(partition.id).is_some_and(|assignment| assignment.isr.contains(&other))
         };
@@ -48,7 +50,8 @@ impl Replicas {
         let listed = |other| tables.iter().any(|table| lists(table, other));
         let counted_out =
             |other| listed(other) && cluster.agreed().is_some_and(|now| !lists(now, other)) && !relied(other);
-        // Also count a replica whose node dropped it for a later incarnation that this node does not know yet.
+        // Also count a replica whose holder dropped it to join a later incarnation (generation) of the cluster, which
+        // `node` does not know of yet.
         let moved = |other, engine: &Engine| listed(other) && engine.table().incarnation > incarnation;
         let others = || cluster.nodes.iter().filter(|(other, _)| **other != node);
         let last = |engine: &Engine| {

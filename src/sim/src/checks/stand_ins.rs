@@ -1,12 +1,14 @@
-//! Invariant (k): a stand-in's snapshot may be deferred, in the hope that an eligible replica returns, only while the
-//! stand-in still has all committed records that it received. Those records are the second copy of the writes.
+//! Invariant (k): while a stand-in's snapshot is deferred, the stand-in must keep all committed records that it has
+//! received, because they are the second copy of those writes. A *stand-in* is a new replica that receives writes in
+//! place of an absent member. Its snapshot is deferred in the hope that the member returns.
 
 use super::{Finding, Observation};
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
 
-/// A learner's attachment, and the eligible replica for which it stands in.
+/// Identifies a stand-in. The last three fields are its node, the table version at which it was added, and the absent
+/// member.
 type StandIn = (Incarnation, PartitionId, NodeId, TableVersion, NodeId);
 
 /// The stand-ins that were seen with committed records.

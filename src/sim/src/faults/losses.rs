@@ -1,6 +1,7 @@
 //! Faults for runs with consecutive losses. Nodes die before all replicas are rebuilt, two nodes die at once, and
-//! primaries die when only an eligible replica could take over. Each acknowledged write must be recovered, or its
-//! partition must be reported as offline. Partitions with a live in-sync replica must stay available.
+//! primaries die when only an *eligible* replica (one that was removed from the in-sync set, but may still be complete)
+//! could take over. Each acknowledged write must be recovered, or its partition must be reported as offline. Partitions
+//! with a live in-sync replica must stay available.
 
 use super::{Faults, NODES_MAX, NOTICED_US, has_majority_without, is_writable_without};
 use crate::cluster::Cluster;
@@ -28,7 +29,7 @@ impl Faults {
             return POLL_US;
         }
         let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
-        // A node that leaves also takes a voter away, so further losses at the same time could leave too few voters.
+        // A leaving node may be a voter, so killing other nodes at the same time could leave too few voters.
         let leaving = live.iter().any(|&node| cluster.engine(node).is_leaving());
         if leaving {
             self.minor_fault(cluster, &live);

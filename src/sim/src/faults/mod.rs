@@ -26,7 +26,7 @@ counts! {
         pub power_cuts: u64,
         /// Times that two processes were killed at once.
         pub double_crashes: u64,
-        /// Primaries killed while only an eligible replica could take over from them.
+        /// Primaries killed while only an eligible (formerly in-sync) replica could take over from them.
         pub ambushes: u64,
         /// Processes started again on the machine of a killed one.
         pub restarts: u64,
@@ -40,7 +40,7 @@ counts! {
         pub cuts: u64,
         /// Connections cut in one direction: a node could only send or only receive.
         pub one_way_cuts: u64,
-        /// Cuts after which only one node reached both halves.
+        /// Splits of the cluster into two halves, with a single node that could still reach both.
         pub bridges: u64,
         /// Nodes with a long delay in both directions.
         pub slow_nodes: u64,
@@ -147,7 +147,8 @@ impl Faults {
         let now_us = cluster.now().mono_us;
         let live = cluster.live();
         let left_us = self.end_us.saturating_sub(now_us);
-        // Below three members, a survivor takes over alone: a pause or a cut would make two clusters.
+        // In a cluster that has never had three members, a node continues alone when it loses its peer. A pause or a
+        // cut would therefore create two separate clusters.
         let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
         // A paused or unreachable node may be declared down: together with a crash, that would be two
         // losses.
@@ -155,8 +156,8 @@ impl Faults {
         // A leaving node that finds itself alone may stop although it has the only replicas.
         let leaving = live.iter().any(|&node| cluster.engine(node).is_leaving());
         match cluster.random.below(100) {
-            // If the Raft log is slow, wait until the last crash has been noticed: a decision that was made before that
-            // crash and commits late may rely on the dead node.
+            // If the Raft log is slow, wait until the last crash has been noticed. Otherwise, a decision that relies on
+            // the dead node could still commit, having been proposed before the crash.
             0..22 if now_us >= self.calm_from_us && (crash_noticed || self.terms.log.slow_us_max == 0) => {
                 self.crash(cluster, &live);
             }
@@ -299,7 +300,7 @@ impl Faults {
         };
         let Some(table) = cluster.agreed() else { return };
         let standing = |status| live.iter().filter(|node| status_of(table, **node) == Some(status)).count();
-        // A witness has no data: two other members with data must remain.
+        // Two other members that hold data must remain. Witnesses don't count, because they hold no data.
         let successors = table.owners().filter(|member| member.node != node && live.contains(&member.node));
         if standing(MemberStatus::Leaving) > 0 || standing(MemberStatus::Up) < 3 || successors.count() < 2 {
             return;
@@ -374,7 +375,8 @@ fn status_of(table: &Table, node: NodeId) -> Option<MemberStatus> {
 }
 
 /// Whether the cluster promises to survive the loss of `victims` now. Every partition must have all its replicas, at
-/// least one of them on a surviving node, and the voters must keep a majority unless the cluster has never needed one.
+/// least one of them on a surviving node. A majority of the voters must also survive, except in a two-node cluster
+/// whose survivor can continue alone.
 fn may_lose(cluster: &Cluster, victims: &[NodeId]) -> bool {
     let Some(log) = cluster.latest_log() else { return false };
     let table = &log.table;

@@ -24,11 +24,11 @@ const STOP_US_MAX: u64 = 3 * SECOND_US;
 /// The duration of one step of a [`RollingOutage`]. It is long enough for the cluster to continue without the node
 /// that went down.
 const TURN_US: u64 = 8 * SECOND_US;
-/// How often the operator checks whether all partitions are served again, so as to cause the second loss while replicas
-/// are still being rebuilt.
+/// How often the operator checks whether all partitions are served again. The interval is short so that a `SecondLoss`
+/// happens while replicas are still being rebuilt.
 const POLL_US: u64 = 2_000;
-/// The minimum age of a backup that is restored. A power cut may destroy the most recent records that distinguish the
-/// backup from the original.
+/// The minimum age of a backup that is restored. A younger backup could be indistinguishable from the original
+/// directory, because a power cut may destroy the most recent records.
 const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
 
 /// The faults that the operator has in progress.
@@ -65,7 +65,7 @@ struct RollingOutage {
 enum Turn {
     /// The node that just went down restarts.
     Restart,
-    /// The node that went down before this one returns.
+    /// The node that went down in the previous step restarts.
     Return,
     /// A new node joins.
     Join,
@@ -134,7 +134,8 @@ impl Faults {
         let now_us = cluster.now().mono_us;
         let live = cluster.live();
         let left_us = self.end_us.saturating_sub(now_us);
-        // Below three members, a survivor takes over alone: a pause or a cut would make two clusters.
+        // In a cluster that has never had three members, a node continues alone when it loses its peer. A pause or a
+        // cut would therefore create two separate clusters.
         let by_majority = !live.is_empty()
             && cluster.agreed().is_some_and(|table| table.ever_three)
             && live.iter().all(|&node| cluster.engine(node).table().ever_three);
@@ -163,7 +164,8 @@ impl Faults {
             }
             0..42 => self.end_some(cluster, &live),
             42..52 => self.swap_addresses(cluster),
-            // While a pair is split or about to take over, a third node may join either side.
+            // Add no node to a two-node cluster that is split or about to split, because the node could join either
+            // side.
             52..62 if live.len() + self.restarts.len() < MACHINES_MAX && (by_majority || is_calm) => {
                 let node = self.start(cluster);
                 self.counts.joins += 1;
@@ -313,7 +315,8 @@ impl Faults {
         }
     }
 
-    /// Takes the next step towards a second loss. Returns the time until the following step.
+    /// Takes the next step towards destroying a second node's directory while the first node is away. Returns the time
+    /// until the following step.
     fn approach_second_loss(&mut self, cluster: &mut Cluster, second: SecondLoss) -> u64 {
         let live = cluster.live();
         let (Some(one), Some(other)) = (cluster.random.pick(&live), cluster.random.pick(&live)) else {
@@ -330,7 +333,8 @@ impl Faults {
         }
         if second.steps > 0 {
             self.operator.second_loss = Some(SecondLoss { steps: second.steps - 1, ..second });
-            // The nodes reconnect at once, which makes the learners attach again.
+            // The nodes reconnect at once, which makes the replicas that are being built attach to their primaries
+            // again.
             if one != other {
                 cluster.break_link(one, other);
             }
@@ -372,8 +376,8 @@ impl Faults {
     }
 }
 
-/// Whether `node` has resumed a partition with a write that was in flight at the outage and that no other replica
-/// received. Clients may have read that write since. Losing its only copy therefore needs an operator: see
+/// Whether `node` has the only copy of a write, which was in flight during the outage and became visible when `node`
+/// resumed the partition. Clients may have read that write since, so an operator would have to accept its loss: see
 /// "Partitions that stay offline" in `docs/recovery.md`.
 fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
     let Some(table) = cluster.agreed() else { return false };

@@ -1,5 +1,5 @@
 //! Faults for a cluster that never has three members. A network split turns it into two clusters, and the survivor of a
-//! kill takes over alone. When two such clusters meet again, one of them starts over.
+//! kill takes over alone. When two such clusters meet again, one of them discards its data and joins the other.
 
 use super::{Faults, may_lose};
 use crate::cluster::Cluster;
@@ -12,7 +12,8 @@ impl Faults {
         let live = cluster.live();
         let left_us = self.end_us.saturating_sub(now_us);
         let calm = now_us >= self.calm_from_us && is_one(cluster, &live);
-        // After a split, a side may not have declared the other down: a new node would be its third member.
+        // Add a node only if fewer than two members count as up. After a split, one side may not have declared the
+        // other down yet, and a new node would become the third member.
         let up = |table: &ringdove_core::table::Table| {
             table.members.values().filter(|member| member.status != MemberStatus::Down).count()
         };

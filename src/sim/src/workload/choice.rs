@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The percentage of commands with several keys.
 const MULTI_KEY_PERCENT: u64 = 10;
-/// The percentage of commands that build or read the hashes of the rename test.
+/// The percentage of commands that build or read the hashes with which `staged_hash.rs` checks `RENAME` and `COPY`.
 const BUILT_PERCENT: u64 = 6;
 /// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
@@ -58,7 +58,7 @@ impl Workload {
             return pending;
         }
         let has_hashes = cluster.earlier_builds.is_none();
-        // With splits or eviction, a hash could vanish before it is moved.
+        // With splits or eviction, a hash could vanish before the client renames or copies it.
         let may_build = has_hashes && !self.config.splits && !self.config.evicts;
         if may_build && let Some(pending) = self.choose_built(cluster, index, node, &fresh) {
             return pending;

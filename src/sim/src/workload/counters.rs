@@ -1,4 +1,6 @@
 //! Counters: every acknowledged increment counts once, and every increment in doubt at most once.
+//!
+//! An increment is *in doubt* if its client never learned the outcome.
 
 use crate::branches::Mark;
 use ringdove_core::ids::Incarnation;
@@ -13,8 +15,8 @@ pub(super) struct Counter {
 }
 
 impl Counter {
-    /// Records an acknowledged increment. Fails if another increment returned the same `value` in the same
-    /// incarnation.
+    /// Records an acknowledged increment. Fails if another increment returned the same `value` in the same incarnation
+    /// (generation) of the cluster.
     pub(super) fn acknowledged(&mut self, key: &str, value: i64, mark: Mark) -> Result<(), String> {
         self.acknowledged.push(mark);
         match self.seen.insert((mark.incarnation, value)) {

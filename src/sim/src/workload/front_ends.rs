@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 /// How a command is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
-    /// As a call, which is answered as soon as it is done.
+    /// Through `Calls`, as from a QUIC client or an embedding program. The reply does not wait for earlier commands.
     Call,
     /// In a RESP pipeline.
     Pipeline,
@@ -34,7 +34,8 @@ impl Transport {
     }
 }
 
-/// The sink id in the request ids of client commands. All commands share it, and differ only in their number.
+/// The `sink` field (the recipient of the reply) in the request ids of client commands. All commands use this value, so
+/// their ids differ only in the `number` field.
 const CLIENTS: u64 = 0;
 
 /// The front ends of all nodes.
@@ -83,7 +84,8 @@ impl FrontEnds {
         reply
     }
 
-    /// Takes the reply to an operation. Returns the numbers of the commands that it answers, and their replies.
+    /// Passes the engine's reply to an operation to the node's front end. Returns the request id and the reply of each
+    /// client command that is now complete.
     pub(super) fn take(
         &mut self,
         cluster: &mut Cluster,

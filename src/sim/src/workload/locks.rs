@@ -3,7 +3,8 @@
 use ringdove_core::ids::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
-/// A fencing token: incarnation, epoch, sequence.
+/// A fencing token, which consists of the cluster's incarnation (generation), the partition's epoch and a sequence
+/// number.
 pub(super) type Token = [u64; 3];
 
 /// A lock's history.
@@ -29,9 +30,9 @@ impl Locks {
     }
 
     #[allow(clippy::too_many_arguments)] // Each is a different fact of one grant.
-    /// Records that a lock was granted; `latest` is the latest token that was known at the request.
-    /// Where the cluster `splits`, holders in different incarnations may overlap, and their tokens
-    /// decide which of them counts.
+    /// Records that a lock was granted. `latest` is the highest token that was known when the lock was requested. If
+    /// `splits` is true, clients on both sides of a split may hold the lock at once, and the higher token takes
+    /// precedence.
     pub(super) fn granted(
         &mut self,
         key: &str,

@@ -113,7 +113,7 @@ struct Pending {
     intent: Intent,
 }
 
-/// Whether any partition was ever recovered from an eligible replica.
+/// Whether any partition was ever recovered from an eligible (formerly in-sync) replica.
 fn has_recovered(cluster: &Cluster) -> bool {
     cluster.nodes.values().any(|node| node.engine.stats().recovered > 0)
 }
@@ -191,7 +191,7 @@ pub struct Workload {
     expiring_keys: Vec<ExpiringKey>,
     locks: Locks,
     front_ends: FrontEnds,
-    /// The incarnations of a split cluster, and which operations each of them must have.
+    /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
     branches: Branches,
     /// Where the writes and the deletes of unique keys were acknowledged.
     stored: BTreeMap<String, Mark>,
@@ -248,7 +248,7 @@ impl Workload {
         self.stopping = true;
     }
 
-    /// Notes the incarnations of a split cluster.
+    /// Records which side of a split each node is on, and which replicas are in sync.
     pub fn observe(&mut self, cluster: &Cluster) {
         if self.config.splits {
             self.branches.observe(cluster);
@@ -376,7 +376,7 @@ impl Workload {
     fn submit(&mut self, cluster: &mut Cluster, index: usize, pending: Pending) -> Result<(), Violation> {
         self.next_number += 1;
         let number = self.next_number;
-        // Only calls support exactly-once tags; Redis connections do not.
+        // Only `Transport::Call` supports exactly-once tags; Redis connections do not.
         let is_redis = self.clients[index].is_redis && !matches!(pending.intent, Intent::CountOnce { .. });
         let transport = if is_redis { Transport::Pipeline } else { Transport::Call };
         match self.front_ends.send(cluster, number, &pending, transport) {
@@ -424,7 +424,7 @@ impl Workload {
         })
     }
 
-    /// Where an operation on `key` was acknowledged.
+    /// Records and returns when, and on which side of a split, an operation on `key` was acknowledged.
     fn mark(&mut self, cluster: &Cluster, pending: &Pending, key: &str) -> Mark {
         let partition = partition_of(key, cluster.settings().partitions);
         match self.config.splits {

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 #[derive(Debug)]
 pub(super) struct RedisConnection {
     connection: Connection,
-    /// The commands in flight.
+    /// The request ids of the commands in flight, oldest first.
     asked: VecDeque<u64>,
 }
 
@@ -31,7 +31,7 @@ impl RedisConnection {
         RedisConnection { connection, asked: VecDeque::new() }
     }
 
-    /// Sends a command. Returns its reply if it came at once; then all earlier commands have been
+    /// Sends a command. Returns its reply if the reply came at once, which implies that all earlier commands have been
     /// answered.
     pub(super) fn ask(&mut self, number: u64, args: &[&[u8]], node: TrackedEngine<'_>) -> Option<Reply> {
         let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
@@ -49,7 +49,8 @@ impl RedisConnection {
         Some(reply)
     }
 
-    /// Takes the reply to an operation. Returns the commands that are answered by it.
+    /// Passes the engine's reply to an operation to the connection. Returns the commands that are now complete, with
+    /// their replies.
     pub(super) fn take(
         &mut self,
         operation: u64,
@@ -72,8 +73,8 @@ impl RedisConnection {
             };
             let (reply, behind) = rest.split_at(length);
             rest = behind;
-            // A reply without a command gets number 0, which no command has, so that `PendingRequests` reports it
-            // as an error.
+            // A reply without a command gets the request id 0, which no command has, so that `PendingRequests` reports
+            // it as an error.
             let number = self.asked.pop_front().unwrap_or_default();
             answered.push((number, Reply::by_its_code(reply)));
         }

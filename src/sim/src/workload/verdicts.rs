@@ -209,7 +209,8 @@ impl Workload {
             (Intent::Count(key), Reply::InDoubt) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }
-            // Only a primary that was recovered from an eligible replica may have forgotten its replies.
+            // A primary may have lost the stored replies of exactly-once writes only if the partition was recovered
+            // from an eligible (formerly in-sync) replica.
             (Intent::CountOnce { key, .. }, Reply::Forgotten) if has_recovered(cluster) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }

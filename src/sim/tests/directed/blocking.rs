@@ -116,7 +116,7 @@ fn the_next_primary_serves_those_who_wait() {
             });
             assert!(served, "seed {seed}: {waiting:?} wait");
             let (_, request_id, granted) = cluster.replies.remove(0);
-            // A write in flight when its node died is in doubt.
+            // The waiting client must get the lock, not an INDOUBT error, although the first primary is gone.
             assert!(granted.starts_with(b"*3"), "seed {seed}: {}", granted.escape_ascii());
             waiting.retain(|owner| *owner != request_id.number);
             holder = request_id.number;

@@ -93,7 +93,8 @@ struct Swaps {
 }
 
 impl Swaps {
-    /// Checks a read of the key in `database` that began when `seen` swaps had to be seen.
+    /// Checks the reply to a read of the key in `database`. `seen` is the value that `self.seen` had when the read
+    /// began.
     fn check(&mut self, database: u16, seen: u64, reply: &[u8]) {
         if reply.starts_with(b"-") {
             return;
@@ -125,7 +126,7 @@ fn databases_are_never_seen_half_swapped() {
             assert_eq!(reply, "+OK\r\n");
         }
         let (mut swaps, mut asked) = (Swaps::default(), None);
-        // The reads in progress: the database, and the swaps that had to be seen when they began.
+        // The reads in progress, each with its database and the number of swaps that it must reflect.
         let mut reads: BTreeMap<u64, (u16, u64)> = BTreeMap::new();
         for round in 0..1_500u64 {
             if [400, 900].contains(&round) {

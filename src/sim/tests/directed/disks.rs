@@ -24,7 +24,7 @@ pub(super) fn cluster(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
 }
 
 pub(super) fn empty_cluster(seed: u64, replicas: u8, mutation: Mutation) -> Cluster {
-    // With small frames, operations span several frames, and a power cut can interrupt one.
+    // With small journal frames, an operation spans several frames, so a power cut can leave it partly written.
     let config = EngineConfig { mutation, journal_frame_bytes_max: 512, ..EngineConfig::default() };
     let settings =
         ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
@@ -103,7 +103,7 @@ fn a_node_that_returns_fetches_only_the_difference() {
     assert!(sent < 40_000, "{sent} bytes were sent again");
 }
 
-/// Regression: once an entry had changed meanwhile, the second attempt sent everything.
+/// Regression: if an entry changed after an interrupted resynchronization, the second attempt sent all entries.
 #[test]
 fn a_node_that_is_interrupted_fetches_only_the_difference() {
     for seed in 0..5 {
@@ -152,9 +152,9 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
     sent_bytes(&cluster) - before
 }
 
-/// Regression: the other nodes rebuilt a dead node's replicas at full speed between its removal from the in-sync
-/// sets and its being declared down. If only one link is cut, the node is never declared down, and the rebuild
-/// starts after a short delay.
+/// Regression: the other nodes rebuilt a dead node's replicas at full speed after removing it from the in-sync sets,
+/// until they declared it down. The test cuts a single link to reproduce that state. The node is then never declared
+/// down, and the rebuild must start after a short delay.
 #[test]
 fn the_replicas_of_a_node_that_may_return_are_not_rebuilt_at_once() {
     for seed in 0..5 {
@@ -254,8 +254,8 @@ fn writes_without_the_first(seed: u64, count: u16, mutation: Mutation) -> (Clust
     (cluster, nodes)
 }
 
-/// A node restarts after its cluster has accepted more writes. Meanwhile another node is lost, which had the only
-/// complete replicas of some partitions. Returns how many of the later writes are missing.
+/// A node restarts after its cluster has accepted more writes. Meanwhile, the node with the only complete replicas of
+/// some partitions is lost. Returns how many of the later writes are missing.
 fn another_is_lost_meanwhile(seed: u64, count: u16, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = writes_without_the_first(seed, count, mutation);
     cluster.crash(nodes[1]);
@@ -331,8 +331,8 @@ fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
     }
 }
 
-/// The disks of [`three_disks`] in the first build that wrote items of kind 19. Never regenerate this file, because
-/// it proves that newer builds can read old disks.
+/// The disks of [`three_disks`] as written by the first build that had the journal item `UNLEARNED`. Never regenerate
+/// this file, because it proves that newer builds can read old disks.
 const DISKS: &[u8] = include_bytes!("three-nodes.disks");
 
 /// Creates three nodes that were restarted and then killed. Two of their disks must be combined to recover all
@@ -371,7 +371,8 @@ fn the_disks_of_an_earlier_build_are_read() {
             // Connect the nodes, as dialling a seed would.
             cluster.connect(nodes[0], nodes[1]);
             cluster.run(45 * SECOND_US);
-            // Without Raft logs, only the node that the newest table lists as down is known to have no newer table.
+            // The old disks have no Raft logs, so the missing node could have a newer partition table, and the others
+            // wait for it. The exception is node 0, which the newest table lists as down.
             if !is_durable && missing != 0 {
                 assert!(cluster.engine(nodes[0]).is_loading());
                 let last = cluster.start_on(node_spec(missing));
@@ -383,7 +384,7 @@ fn the_disks_of_an_earlier_build_are_read() {
     }
 }
 
-/// Two of four nodes die, and the others soon after the cluster has begun to replace the lost replicas.
+/// Two of four nodes die. The other two die soon after the cluster has begun to replace the lost replicas.
 #[test]
 fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
     let mut without_primary = 0;
@@ -392,8 +393,8 @@ fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
         [0, 2].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
         cluster.run(SECOND_US + seed * 150_000);
         [1, 3].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
-        // Once a learner has been removed, nothing shows what it had acknowledged, and the partition waits for its
-        // primary.
+        // Once a learner (a replica that is being built) has been removed, nothing shows which writes it had
+        // acknowledged. The partition must then wait for its primary to return.
         let table = cluster.agreed().expect("a table");
         let needs_primary =
             table.partitions.iter().any(|held| held.isr == [nodes[1]] && held.eligible.is_empty());
@@ -408,8 +409,8 @@ fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
     assert!(without_primary >= 15, "{without_primary}");
 }
 
-/// With one replica per partition, all nodes are killed as soon as a third node has received its share. Returns how
-/// many keys are missing.
+/// With one replica per partition, all nodes are killed as soon as a third node has received its share of the
+/// partitions. Returns how many keys are missing.
 fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 2, 1, mutation);
     // These values take longer to write to disk than to send over the network.
@@ -570,7 +571,7 @@ fn a_failed_sync_ends_the_node_and_loses_nothing() {
         for i in 0..KEYS {
             let key = format!("k{i}");
             let mut set = |number| call(&mut cluster, nodes[1], number + i, &[b"SET", key.as_bytes(), b"v1"]);
-            // The node may end while a write waits for it.
+            // The node with the failing disk may exit while a write waits for its acknowledgement.
             let reply = set(1_000_000);
             let reply = if reply.starts_with(b"-INDOUBT") { set(1_100_000) } else { reply };
             assert_eq!(reply, b"+OK\r\n", "seed {seed}");
@@ -613,7 +614,7 @@ fn a_cluster_serves_within_15_s_after_a_restart_of_all_nodes() {
     }
 }
 
-/// The missing directory may have later writes, so it is waited for first.
+/// The missing directory may have later writes, so the cluster waits a while for it before serving.
 #[test]
 fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_directory_missing() {
     for seed in 0..3 {
@@ -647,7 +648,7 @@ fn the_mutants_lose_writes() {
     assert!(loses(killed_right_after_copying, Mutant::ReportUnsaved));
     assert!(loses(a_directory_is_lost, Mutant::ForgetReceived));
     assert!(loses(an_old_directory_returns, Mutant::TrustReplicas));
-    // The bug also counts as detected if the replay notices the hole and fails.
+    // The bug also counts as detected if the replay notices the gap in the journal and fails.
     let past_hole =
         |seed| std::panic::catch_unwind(|| writes_behind_a_hole(seed, Mutation::of(Mutant::ReplayPastHole)));
     assert!((0..20).any(|seed| !matches!(past_hole(seed), Ok(0))));

@@ -30,8 +30,9 @@ fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
     (cluster, nodes)
 }
 
-/// Regression: two nodes held the same partitions. The node that was full first kept evicting the keys of its own
-/// primaries to fit the other node's keys, until it had nothing left to evict and refused all writes.
+/// Regression: two nodes held the same partitions. The node that was full first kept evicting keys from the partitions
+/// of which it was the primary, to make room for the other node's keys, until it had nothing left to evict and refused
+/// all writes.
 #[test]
 fn nodes_with_the_same_partitions_share_the_eviction() {
     let (mut cluster, nodes) = filled(63, 2, 0);
@@ -146,7 +147,7 @@ fn fill(cluster: &mut Cluster, node: NodeId, label: &str, options: &[&[u8]]) -> 
 /// deleted. So writes were refused although the memory was unused.
 #[test]
 fn cleared_and_expired_entries_count_as_free_at_once() {
-    // Housekeeping is practically disabled.
+    // Almost disable the background sweep that frees cleared and expired entries.
     let config = EngineConfig { bytes_max: 8 << 20, sweep_budget: 1, ..EngineConfig::default() };
     let settings = ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
     let (mut cluster, nodes) = formed_with(64, config, settings, 1);
@@ -219,7 +220,7 @@ fn collections_are_evicted_whole() {
     assert_eq!(digests(nodes[0]), digests(nodes[1]));
 }
 
-/// Regression: the memory of a range delete counted as free, and once more as memory that eviction could free.
+/// Regression: the memory of elements removed by a range delete was counted twice, both as free and as evictable.
 #[test]
 fn a_value_that_cannot_fit_evicts_nothing_after_a_range_delete() {
     let (mut cluster, _) = filled(64, 2, 3_600);

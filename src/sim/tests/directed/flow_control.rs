@@ -24,8 +24,8 @@ fn pair(seed: u64) -> (Cluster, NodeId, NodeId) {
     (cluster, primary, other)
 }
 
-/// Regression: all replies to one batch of operations were sent in one frame, which was too large
-/// for any link, and were never sent again.
+/// Regression: all replies to one batch of operations were sent in one frame, which was too large for any link. The
+/// lost replies were never sent again.
 #[test]
 fn a_pipeline_of_large_values_is_answered_by_way_of_another_node() {
     let (mut cluster, _, other) = pair(1);
@@ -102,8 +102,8 @@ fn a_numbered_write_that_may_have_run_is_in_doubt() {
     assert!(reply.starts_with(b"-INDOUBT "), "{}", reply.escape_ascii());
 }
 
-/// Regression: remembered replies were only removed by the next exactly-once write to the same
-/// partition, which may never come.
+/// Regression: the replies stored for retries were only removed by the next exactly-once write to the same partition,
+/// which may never come.
 #[test]
 fn replies_are_forgotten_without_further_writes() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };

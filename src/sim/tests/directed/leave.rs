@@ -105,8 +105,8 @@ fn nodes_that_are_all_replaced_at_once_hand_their_keys_over() {
     }
 }
 
-/// Regression: a node without keys ended before the table showed that it was leaving. The other node considered it
-/// dead, and waited for its return.
+/// Regression: a node without keys exited before the partition table showed that it was leaving. The other node
+/// considered it dead, and waited for its return.
 #[test]
 fn a_node_without_keys_tells_the_others_before_it_leaves() {
     let settings = ClusterSettings { partitions: 256, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -128,8 +128,8 @@ fn a_node_without_keys_tells_the_others_before_it_leaves() {
     }
 }
 
-/// Regression: the node without keys ended while it still held empty partitions, so the table listed it as down.
-/// The other node then waited for its return.
+/// Regression: the node without keys exited while it still held empty partitions, so the table listed it as down. The
+/// other node then waited for its return.
 #[test]
 fn a_leaving_node_does_not_wait_for_one_that_has_left_at_the_same_time() {
     let settings = ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Auto };

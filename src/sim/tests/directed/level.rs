@@ -1,4 +1,5 @@
-//! Tests clusters that mix two builds, and raising the level once the last node of the older build is gone.
+//! Tests clusters that mix two builds. The cluster's *level* (the numbered set of protocol features in use) must rise
+//! only once the last node of the older build is gone.
 
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -99,8 +100,9 @@ fn the_level_waits_for_earlier_members_that_are_away() {
     expect_keys(&mut cluster);
 }
 
-/// The lanes of the leader install the partition table that raises the level some time after the controller has it.
-/// Regression: a node of the earlier build that had asked to join before became a member meanwhile.
+/// The leader's lanes (groups of partitions) install the partition table that raises the level later than its
+/// controller does. Regression: in that interval, the leader admitted a node of the older build whose join request was
+/// pending.
 #[test]
 fn no_earlier_node_joins_while_the_level_rises() {
     let rising = || {

@@ -131,7 +131,7 @@ fn a_majority_that_was_given_up_by_mistake_keeps_apart_and_loses_nothing() {
     }
 }
 
-/// Most members are alive, but only a minority of the voters: no decision is possible.
+/// Most members are alive, but only a minority of the voters: the Raft log can commit nothing.
 #[test]
 fn the_loss_of_most_voters_can_be_accepted_where_most_members_are_left() {
     for seed in 20..30 {
@@ -141,7 +141,7 @@ fn the_loss_of_most_voters_can_be_accepted_where_most_members_are_left() {
         let voters = cluster.latest_log().expect("a log").voters.clone();
         let (lost, _) = voters.split_at(3);
         let left: Vec<NodeId> = nodes.iter().copied().filter(|node| !lost.contains(node)).collect();
-        // One survivor is away when the decision is taken, and must come back by itself.
+        // One survivor is away when the loss is accepted, and must rejoin by itself.
         let (decides, others) = first_of(&left);
         let away = others[2];
         lost.iter().for_each(|&node| cluster.crash(node));
@@ -194,8 +194,8 @@ fn with_availability_first_the_survivors_continue_by_themselves_and_nobody_befor
     }
 }
 
-/// Regression: a node installed a late partition table of the incarnation that it had just abandoned, before the
-/// table of the next incarnation. Partitions with higher epochs in the late table were never served again.
+/// Regression: a node had just left one incarnation (generation) of the cluster for the next, and then installed a
+/// delayed partition table of the old one. Partitions with higher epochs in the delayed table were never served again.
 #[test]
 fn a_table_that_comes_too_late_changes_nothing() {
     let settings =

@@ -217,15 +217,15 @@ impl Model {
     }
 }
 
-/// The number of a command, and its reply if that came at once.
+/// The request id of a command, and its reply if that came at once.
 type Sent = (u64, Option<Vec<u8>>);
 
 struct Run {
     cluster: Cluster,
     random: Random,
     models: Vec<Model>,
-    /// The node that will crash or leave next. It gets no commands, because the test could not tell when those
-    /// writes have finished.
+    /// The node that will crash or leave next. It gets no commands, because the test could not tell when writes sent
+    /// through that node have finished.
     victim: NodeId,
     number: u64,
     in_doubt: u64,
@@ -343,8 +343,8 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
     assert!(in_doubt > 0, "no write was in flight when its node died");
 }
 
-/// The journals are compacted continuously and their oldest segments are removed, so range deletes are replayed on
-/// partial collections.
+/// The journals are compacted continuously and their oldest files are removed, so range deletes are replayed on partial
+/// collections.
 #[test]
 fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
     for seed in 0..4 {

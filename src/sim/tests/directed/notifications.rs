@@ -43,7 +43,7 @@ impl Keys {
     fn notify(&mut self, letters: &str) {
         let classes = Classes::parse(letters).expect("letters");
         let node = self.cluster.live()[0];
-        // A new leader needs a moment until it can decide.
+        // Retry, because a new leader needs a moment before it accepts changes to the settings.
         let is_taken =
             |cluster: &mut Cluster| cluster.input(node, |engine, _| engine.set_notifications(classes));
         assert!((0..100).any(|_| {
@@ -56,7 +56,7 @@ impl Keys {
         assert!(self.cluster.run_until(10 * SECOND_US, has_it));
     }
 
-    /// Writes the key of this number at some node, and lets a moment pass.
+    /// Writes the key named `number` through one of the live nodes, and runs the simulation briefly.
     fn write(&mut self, number: u64) {
         let live = self.cluster.live();
         let (node, key) = (live[number as usize % live.len()], number.to_string());

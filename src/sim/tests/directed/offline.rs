@@ -13,7 +13,7 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The maximum time for the reply to a request that has nothing to wait for.
 const AT_ONCE_US: u64 = 100_000;
-/// The time until a lost link is noticed, and operations have waited as long as they may.
+/// Long enough for the nodes to notice a lost link, and for the waiting operations to time out.
 const GIVEN_UP_US: u64 = 13 * SECOND_US;
 
 /// Regression: each request for an offline partition waited for 8 s, so a client with one request in flight got
@@ -65,7 +65,8 @@ fn requests_wait_for_a_failover() {
     }
 }
 
-/// The cluster has two data nodes and a witness. One data node dies, so no node can hold the second replica.
+/// The cluster has two data nodes and a witness (a member that holds no data). One data node dies, so no node can hold
+/// the second replica.
 #[test]
 fn writes_that_lack_a_replica_are_refused_at_once_and_reads_served() {
     let mut cluster = Cluster::new(3, NetworkConfig::default(), EngineConfig::default(), SETTINGS);

@@ -16,7 +16,8 @@ fn recovers(cluster: &mut Cluster, seed: u64) {
     assert!(cluster.run_until(15 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
 }
 
-/// Regression: the other node took over, and began the leader's partitions empty.
+/// Regression: while the leader was down, the other node took over and recreated the leader's partitions without their
+/// data.
 #[test]
 fn the_only_replicas_return_with_the_leader_of_two() {
     for seed in 0..5 {
@@ -95,7 +96,7 @@ fn a_directory_copied_while_the_peer_was_down_replaces_nothing() {
         cluster.crash(nodes[1]);
         let restored = cluster.disks.entry(0).insert_entry(old).into_mut();
         restored.is_copy = true;
-        // Each start may begin another incarnation.
+        // Each restart may begin a new incarnation (generation) of the cluster, which makes the old copy look newer.
         for _ in 0..4 {
             let node = cluster.start_on(node_spec(0));
             cluster.run(10 * SECOND_US);
@@ -107,8 +108,8 @@ fn a_directory_copied_while_the_peer_was_down_replaces_nothing() {
     }
 }
 
-/// Regression: after several restarts, an old copy of a directory had a higher incarnation than the other nodes,
-/// which then adopted its stale data.
+/// Regression: after several restarts, an old copy of a directory had a higher incarnation (cluster generation) than
+/// the other nodes, which then adopted its stale data.
 #[test]
 fn a_directory_copied_while_the_node_was_alone_replaces_nothing() {
     for seed in 0..5 {

@@ -8,7 +8,7 @@ use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, arrived, call, formed, submit, whole};
 use std::collections::BTreeMap;
 
-/// Writes at all nodes, one per millisecond, and how long each took.
+/// Sends one write per millisecond through the nodes, and records the latencies.
 struct Load {
     number: u64,
     open_us: BTreeMap<u64, u64>,
@@ -63,8 +63,8 @@ fn joins_and_leaves_pause_no_write_for_long() {
     assert!(longest <= 200_000 && p99 <= 50_000, "p99 {p99} µs, longest {longest} µs");
 }
 
-/// A partition must be able to move under constant writes, which requires a learner to attach while writes are in
-/// flight.
+/// A partition must be able to move under constant writes. The new replica (a learner) must therefore be able to
+/// attach, that is, to start acknowledging writes, while writes are in flight.
 #[test]
 fn a_partition_under_constant_writes_moves() {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

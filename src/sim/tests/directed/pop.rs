@@ -35,7 +35,7 @@ impl Run {
         Run { cluster, number: 0, primary: assignment.primary, others }
     }
 
-    /// Sends a command whose reply doesn't come at once, and returns its number.
+    /// Sends a command whose reply doesn't come at once, and returns its request id.
     fn send(&mut self, node: NodeId, command: &str) -> u64 {
         assert_eq!(self.submit(node, command), None, "{command}");
         self.number
@@ -47,7 +47,7 @@ impl Run {
         submit(&mut self.cluster, node, self.number, &args).map(|reply| text(&reply))
     }
 
-    /// As [`Run::send`], and lets the command arrive.
+    /// As [`Run::send`], and runs the simulation until the command has reached the primary.
     fn wait(&mut self, node: NodeId, command: &str) -> u64 {
         let number = self.send(node, command);
         self.cluster.run(SECOND_US / 10);
@@ -75,7 +75,8 @@ impl Run {
     }
 }
 
-/// Regression: until the link to a dead node was given up, elements were popped for its clients, and lost.
+/// Regression: until the link to a dead node timed out, the primary popped elements for that node's clients, and those
+/// elements were lost.
 #[test]
 fn nothing_is_popped_for_the_clients_of_a_dead_node() {
     let mut run = Run::new(1, 4);
@@ -166,7 +167,8 @@ fn a_value_of_another_type_ends_no_wait() {
     }
 }
 
-/// Regression: a client took from the first of its keys that had an element, ahead of earlier clients.
+/// Regression: a woken client popped from the first of its keys that had an element, even if other clients had waited
+/// longer for that key.
 #[test]
 fn a_client_takes_from_the_key_that_woke_it() {
     const B_THEN_A: &str = "RD.EXEC GROW 0 0 3 RPUSH b 1 3 RPUSH a 2";
@@ -192,12 +194,13 @@ fn a_move_does_not_wait_for_its_destination() {
     assert!(run.still_waits(moving));
 }
 
-/// Regression: a cancelled pop that the old primary returned after a handover was forwarded to the new primary.
+/// Regression: after a handover, the old primary sent a waiting pop back to the client's node. That node forwarded the
+/// pop to the new primary although the client had cancelled it.
 #[test]
 fn a_pop_that_is_cancelled_during_a_handover_ends() {
     let mut run = Run::new(8, 4);
     let (primary, node) = (run.primary, run.others[0]);
-    // Each client leaves a millisecond after the one before.
+    // Each client disconnects a millisecond after the one before.
     let clients = 1_000..1_400;
     for sink in clients.clone() {
         run.cluster.input(node, |engine, now| {

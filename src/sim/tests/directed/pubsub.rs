@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
-/// The subscribers of a node: one to the channel, one to a pattern.
+/// The connection ids of each node's two subscribers. One subscribes to the channel, and the other to a pattern.
 const SUBSCRIBERS: [u64; 2] = [10, 11];
 /// The maximum time that a publisher waits for a node that died: a second of silence, and the tick that notices it.
 const ANSWER_US: u64 = SECOND_US + 100_000;
@@ -59,7 +59,8 @@ impl Channel {
         None
     }
 
-    /// Lets time pass, and takes messages and replies. Returns the counts of receivers.
+    /// Runs the simulation for `us` microseconds, and collects messages and replies. Returns the number of receivers
+    /// from each reply.
     fn pass(&mut self, us: u64) -> Vec<u64> {
         self.cluster.run(us);
         for (node, sink, message) in std::mem::take(&mut self.cluster.messages) {

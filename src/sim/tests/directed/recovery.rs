@@ -1,5 +1,6 @@
-//! Tests a primary that dies after its only other replica was removed from the in-sync set. Either all acknowledged
-//! writes are recovered with that eligible replica, or the partition stays offline.
+//! Tests a primary that dies after its only other replica was removed from the in-sync set. The removed replica is
+//! called *eligible*, because it may still be used for recovery. Either all acknowledged writes are recovered with its
+//! help, or the partition stays offline.
 
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::loss::Loss;
@@ -15,7 +16,7 @@ const KEYS: u64 = 800;
 const CHUNK_BYTES: usize = 512;
 const WINDOW_BYTES: usize = 1_024;
 
-/// Clients that write all the time, and the results that they know.
+/// Clients that write continuously, and what they know about the outcomes of their writes.
 struct Writers {
     number: u64,
     /// The key and the value of each write in flight.
@@ -179,7 +180,8 @@ impl Stage {
     }
 }
 
-/// A node that doesn't vote, and a voter that doesn't lead: if two voters died, no decision would be possible.
+/// Picks two nodes to fail: a non-voter, and a voter that is not the leader. If two voters failed, the Raft log could
+/// commit nothing.
 fn pairs(stage: &Stage) -> Option<(NodeId, NodeId)> {
     let log = stage.cluster.latest_log()?;
     let bystander = stage.nodes.iter().find(|node| !log.voters.contains(node))?;
@@ -194,7 +196,8 @@ fn recovers(seeds: std::ops::Range<u64>, writes: bool) -> usize {
         let Some((bystander, voter)) = pairs(&stage) else { continue };
         let (away, dies) = if seed % 2 == 0 { (bystander, voter) } else { (voter, bystander) };
         dead += stage.lose_both(away, dies, writes);
-        // To each of two other nodes, a part is sent as long as the window has room.
+        // A node sends missing writes to at most two other nodes. It sends another chunk whenever the flow control
+        // window is not full, so each window may be exceeded slightly.
         let bound = 2 * (WINDOW_BYTES + 2 * CHUNK_BYTES);
         assert!(stage.deltas_bytes_max <= bound, "{} bytes at once", stage.deltas_bytes_max);
     }
@@ -216,7 +219,8 @@ fn an_accepted_loss_recovers_the_best_remaining_replica() {
     let mut stage = Stage::new(3);
     let (away, dies) = pairs(&stage).expect("four nodes have a bystander");
     let at = stage.bystander(&[away, dies]);
-    // The learners lose their records when the primary dies: it is unknown which writes they had.
+    // The test destroys the records of the learners (the replicas being built) when the primary dies, so that recovery
+    // cannot tell which writes the paused node has missed.
     stage.cluster.pause(away, 25 * SECOND_US);
     let alone = |cluster: &Cluster| -> Vec<PartitionId> {
         let Some(table) = cluster.agreed() else { return Vec::new() };

@@ -30,7 +30,7 @@ fn fill(cluster: &mut Cluster, node: NodeId) {
     }
 }
 
-/// A backup, its primary, a third node, and a partition of theirs.
+/// A partition with its primary, its backup and a third node.
 struct Roles {
     partition: PartitionId,
     epoch: Epoch,
@@ -55,7 +55,7 @@ fn refused(cluster: &Cluster, node: NodeId) -> Refused {
     cluster.engine(node).stats().refused
 }
 
-/// Passes messages to `to` as if they came from `from`. Returns by how much each count grew.
+/// Passes messages to `to` as if they came from `from`. Returns by how much each counter of refused messages grew.
 fn forge(
     cluster: &mut Cluster,
     from: NodeId,
@@ -200,7 +200,8 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
     assert_eq!(call(&mut cluster, third, 2_000, &[b"GET", b"forged"]), b"$-1\r\n");
 }
 
-/// Accepting such a verdict would mark a learner as complete although it lacks entries.
+/// A verdict is the receiver's answer to a finished snapshot. Accepting one early would mark the new replica as
+/// complete although it lacks entries.
 #[test]
 fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
     let (mut cluster, nodes) = cluster(16, 2, Survival::Auto);
@@ -215,7 +216,7 @@ fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
             })
         })
     };
-    // The learner attaches within a round trip: check often.
+    // Poll often, because the snapshot begins within one round trip.
     let begun = (0..300_000).find_map(|_| {
         cluster.run(100);
         sending(&cluster)
@@ -286,7 +287,7 @@ fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
         replica.shard.apply(&mut lane.memory.arena, &effect, now);
     });
     assert!(!whole(&cluster), "it differs");
-    // Writes continue all the time: anti-entropy doesn't wait for an idle partition.
+    // Writes continue all the time: the comparison of the replicas' digests must not wait for an idle partition.
     for i in 0..4_000u64 {
         let key = format!("k{}", i % 64);
         call(&mut cluster, primary, 10_000 + i, &[b"SET", key.as_bytes(), b"w"]);
@@ -399,7 +400,8 @@ fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
     }
 }
 
-/// The last survivor is a node that the old primary never had as a follower.
+/// While the old primary is cut off, its peer takes over, and is later succeeded by a new node. The old primary must
+/// count its lost writes, although it never had that new node as a follower.
 #[test]
 fn divergent_writes_are_counted_from_the_first_of_several_takeovers() {
     let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);

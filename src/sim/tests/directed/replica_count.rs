@@ -26,8 +26,8 @@ fn a_running_cluster_gets_more_replicas_and_fewer() {
     for (number, key) in (100..).zip(&keys) {
         assert_eq!(call(&mut cluster, nodes[2], number, &[b"GET", key.as_bytes()]), b"$1\r\nv\r\n", "{key}");
     }
-    // A change that is reverted at once. Regression: the second request was ignored, as it asks for
-    // the value that is still in force.
+    // A change that is reverted at once. Regression: the second request was ignored, because it asked for the value
+    // that was still in force.
     for replicas in [4, 3] {
         let held_replicas = CopyCounts { replicas, min_copies: 2 };
         assert!(cluster.input(nodes[3], |engine, _| engine.set_replicas(held_replicas)));

@@ -18,9 +18,9 @@ fn is_copying(cluster: &Cluster) -> bool {
     cluster.agreed().is_some_and(|table| !table.partitions[0].learners.is_empty())
 }
 
-/// While the only backup is away, a hash is renamed and copied, and ranges are deleted from a list and a sorted
-/// set. A learner acknowledges these writes, but has not received the hash when the primary dies. The partition
-/// must be recovered from the backup's replica and the learner's records.
+/// While the only backup is away, a hash is renamed and copied, and ranges are deleted from a list and a sorted set. A
+/// learner (a replica that is being built) acknowledges these writes, but has not received the hash when the primary
+/// dies. The partition must be recovered from the backup's replica and the learner's records.
 #[test]
 fn a_rename_while_the_backup_is_away_survives_the_primary() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };

@@ -7,8 +7,8 @@ use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, call, formed, reply, submit, whole};
 
-/// Longer than it takes to notice a lost link and to fail over, and longer than the timeout of a
-/// minority.
+/// Longer than it takes to notice a lost link and to fail over, and longer than the operation timeout on the minority
+/// side.
 const SOON_US: u64 = 8 * SECOND_US;
 
 fn cluster(seed: u64) -> (Cluster, Vec<NodeId>) {
@@ -94,8 +94,8 @@ fn a_minority_serves_nothing_even_where_it_holds_all_replicas() {
     assert_eq!(call(&mut cluster, few[0], 5, &[b"GET", key.as_bytes()]), b"$6\r\nbefore\r\n");
 }
 
-/// Regression: on the smaller side of a split, a primary with the only replica kept answering fenced
-/// reads, as there was no replica that had to confirm its epoch.
+/// Regression: on the smaller side of a split, a primary with the only replica kept answering `RD.GETFENCED`, as there
+/// was no replica that had to confirm its epoch.
 #[test]
 fn a_minority_reads_nothing_fenced_even_where_it_holds_the_only_replica() {
     let settings = ClusterSettings { partitions: 32, replicas: 1, min_copies: 1, survival: Survival::Auto };
@@ -115,8 +115,8 @@ fn a_minority_reads_nothing_fenced_even_where_it_holds_the_only_replica() {
     assert!(refused.starts_with(b"-CLUSTERDOWN"), "{}", refused.escape_ascii());
 }
 
-/// Regression: a client got INDOUBT for a write that its primary refused at the end of its timeout,
-/// as the node that had forwarded the write gave up a moment before.
+/// Regression: the primary refused a forwarded write when the write timed out. The forwarding node had given up a
+/// moment earlier, so the client got INDOUBT instead of the refusal.
 #[test]
 fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     let (mut cluster, nodes) = cluster(10);
@@ -131,7 +131,7 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     let origin = nodes.iter().copied().find(|node| !assignment.isr.contains(node)).expect("five nodes");
     let (key, _) = key(&cluster, primary, |_| true).expect("such a key");
     assert_eq!(table.partition_of(Slot::of(key.as_bytes())), partition);
-    // Make the primary drain for a handover while the Raft log can commit neither the handover nor its
+    // Make the primary hold back new writes for a handover while the Raft log can commit neither the handover nor its
     // cancellation.
     let until_us = cluster.now().mono_us + 30 * SECOND_US;
     cluster.log_config.unavailable_until_us = until_us;

@@ -1,5 +1,9 @@
 //! Tests that acknowledged writes stay replicated while a member with a data directory is away and learners stand
 //! in for it.
+//!
+//! A *stand-in* is a learner (a new replica) that receives the writes which the absent member misses. It gets no
+//! snapshot while the member is expected to return. A stand-in is *attached* while the primary waits for its
+//! acknowledgements, and has to attach again after a broken link or a new epoch.
 
 use crate::disks::{KEYS, audit, empty_cluster, node_spec, write};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -41,7 +45,8 @@ impl Absence {
         absence
     }
 
-    /// The partitions of which the absent node is an eligible replica.
+    /// The partitions that list the absent node as an eligible replica: no longer in sync, but still usable for
+    /// recovery.
     fn short(&self) -> Vec<(PartitionId, Arc<Assignment>)> {
         let table = self.cluster.agreed().expect("a table");
         let all = table.partition_ids().zip(table.partitions.iter().cloned());
@@ -81,7 +86,7 @@ impl Absence {
         assert!(short.iter().all(|(id, held)| table.partitions[id.index()].epoch > held.epoch));
     }
 
-    /// Replaces the link between two nodes.
+    /// Breaks the link between two nodes, and opens a new one.
     fn relink(&mut self, one: NodeId, other: NodeId) {
         self.cluster.network.unlink(one, other);
         self.cluster.input(one, |engine, now| engine.link_down(now, other));
@@ -126,7 +131,7 @@ impl Absence {
         audit(&mut self.cluster, reader, round);
     }
 
-    /// Asserts that all partitions have their replicas again long before the delay of a rebuild is over.
+    /// Asserts that all partitions have their replicas again long before `rebuild_after_us` has passed.
     fn assert_rebuilt_at_once(&mut self) {
         assert!(self.cluster.run_until(20 * SECOND_US, whole), "{:?}", self.cluster.agreed());
         assert!(self.cluster.now().mono_us < self.since_us + EngineConfig::default().rebuild_after_us);
@@ -188,7 +193,8 @@ fn a_stand_in_keeps_its_records_after_a_failover() {
     }
 }
 
-/// With two stand-ins, a write has enough replicas without one of them.
+/// With two stand-ins, a write would have enough replicas without the one that is reattaching. The primary must still
+/// wait for both.
 #[test]
 fn nothing_is_committed_without_a_stand_in_that_is_attached_again() {
     for seed in 0..SEEDS {
@@ -214,7 +220,7 @@ fn nothing_is_committed_without_a_stand_in_that_is_attached_again() {
     }
 }
 
-/// The journal of the stand-in has the records of all attempts as one sequence.
+/// A stand-in attaches several times. Its journal must hold the records from all of those attachments as one sequence.
 #[test]
 fn the_records_of_several_attempts_survive_an_outage() {
     for seed in 0..SEEDS {
@@ -317,7 +323,8 @@ fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
         let mut absence = Absence::new(seed, 3, 2);
         let (learner, before) = (absence.nodes[2], absence.short().len());
         absence.cluster.input(learner, |engine, _| {
-            // Compaction passes over all partitions, and only those with a learner's records still need old segments.
+            // Compact all partitions. Afterwards, only the partitions with a stand-in's records still need the old
+            // journal files.
             for step in 0..1_000 {
                 engine.rewrite(Position(u64::MAX / 2 + step), 1 << 20);
             }

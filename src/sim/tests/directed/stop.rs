@@ -37,8 +37,9 @@ impl Writers {
     }
 }
 
-/// Regression: a node stopped as soon as its own table no longer listed it as a primary. Other nodes were still
-/// forwarding writes to it, a new leader handed partitions back to it, and new primaries waited for its leases.
+/// Regression: a node stopped as soon as its own table no longer listed it as a primary. That was too early: other
+/// nodes still forwarded writes to the stopped node, a new leader handed partitions back to that node, and new
+/// primaries waited for its read leases to expire.
 #[test]
 fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
     for (seed, count) in (0..12).flat_map(|seed| [(seed, 2), (seed, 3)]) {

@@ -1,4 +1,6 @@
 //! Tests which nodes continue a cluster after an outage of all or most of them.
+//!
+//! A node *continues* a cluster when it puts the cluster back into service from the surviving data.
 
 use crate::disks::{KEYS, audit, cluster, empty_cluster, missing, node_spec, write};
 use ringdove_core::ids::NodeId;
@@ -280,8 +282,8 @@ fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
     }
 }
 
-/// A data node and a witness continue without two other members, together with a replaced or new node. Then all
-/// nodes stop, and the two outdated members restart first.
+/// Two members die. The remaining data node and a witness (a member without data) continue the cluster with a third
+/// node, which is either new or a former member. Then all nodes stop, and the two outdated members restart first.
 #[test]
 fn a_witness_and_one_node_may_have_continued() {
     let mut continued = 0;

@@ -12,8 +12,8 @@ use ringdove_engine::peers::PeerConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
 
-/// Creates three nodes with one partition. A group is full after one record and often has its own frame, so a dying
-/// primary has usually sent only some of its records.
+/// Creates three nodes with one partition. Records are replicated in the smallest possible groups, often one group per
+/// frame, so a dying primary has usually sent only some of its records.
 fn stage(seed: u64, mutation: Mutation) -> Cluster {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let peers = match seed.is_multiple_of(4) {
@@ -153,7 +153,7 @@ fn a_transaction_is_never_seen_in_part() {
     }
 }
 
-/// Reads in transactions count like other reads; writes don't count.
+/// Reads in transactions count toward the keyspace hits and misses like other reads. Writes don't count.
 #[test]
 fn hits_and_misses_in_transactions_are_counted() {
     let mut cluster = stage(1, Mutation::default());
@@ -165,7 +165,8 @@ fn hits_and_misses_in_transactions_are_counted() {
     assert_eq!((stats.hits, stats.misses), (2, 2));
 }
 
-/// Reads are served where writes are refused, except reads that would delete an expired key.
+/// A partition with too few replicas refuses writes, but still serves read-only transactions. The exception is a read
+/// of an expired key, because it would delete the key.
 #[test]
 fn transactions_read_unexpired_keys_without_enough_replicas() {
     let settings = ClusterSettings { partitions: 1, replicas: 3, min_copies: 3, survival: Survival::Auto };
@@ -189,7 +190,7 @@ fn transactions_read_unexpired_keys_without_enough_replicas() {
     assert!(ask(5, b"WRITE", &[b"DEL", b"{t}a"]).starts_with("-NOREPLICAS"));
 }
 
-/// The test above notices the bug that it is meant to find.
+/// Checks that `are_seen_apart` detects the injected bug of replicating one operation's records separately.
 #[cfg(feature = "mutants")]
 #[test]
 fn groups_that_are_split_in_an_operation_are_noticed() {

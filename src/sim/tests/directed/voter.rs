@@ -1,5 +1,5 @@
-//! Tests voters with data directories. They keep their votes across restarts, a majority of them can continue, and
-//! stale directories don't count.
+//! Tests voters with data directories. Voters keep their Raft state across restarts, so a majority of them can resume
+//! the cluster. A voter with an outdated directory must not count toward that majority.
 
 use crate::disks::{audit, cluster, empty_cluster, missing, node_spec, write};
 use ringdove_core::ids::{Level, NodeId, VoterId};
@@ -92,7 +92,8 @@ fn three_of_five_voters_elect_a_leader_and_two_do_not() {
     }
 }
 
-/// Regression: a restart left one voter, which continued with a new node, and the two stale nodes later overrode both.
+/// Regression: after a restart, the cluster had a single voter, which continued with a new node. The two nodes with
+/// stale directories later replaced the newer data of the voter and the new node.
 #[test]
 fn stale_directories_that_return_first_override_nothing() {
     for seed in 0..6 {
@@ -205,7 +206,8 @@ fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
     }
 }
 
-/// Regression: the voter dropped its writes without a warning, unless it had begun its incarnation itself.
+/// Regression: a returning voter silently dropped the writes that only it had. It preserved them for the operator only
+/// if it had itself begun its incarnation (generation) of the cluster.
 #[test]
 fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
     for seed in 0..6 {
@@ -299,7 +301,7 @@ fn members_with_directories_replace_voters_without() {
     }
 }
 
-/// Three nodes with directories and some keys, which keep the cluster at the oldest level.
+/// Creates three nodes with data directories and some keys. The nodes keep the cluster at the oldest protocol level.
 fn held(seed: u64) -> (Cluster, Vec<NodeId>) {
     let mut cluster = empty_cluster(seed, 2, Mutation::default());
     cluster.holds_level = true;
@@ -352,7 +354,8 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
     }
 }
 
-/// Regression: a node that had moved counted as displaced by itself, so its emptied directory was expected back.
+/// Regression: a node that had changed its address counted as having been displaced by another node, although that node
+/// was itself. After its directory was emptied, the cluster kept waiting for the old directory to return.
 #[test]
 fn an_emptied_directory_is_given_up_after_its_node_had_moved() {
     for seed in 0..6 {

@@ -69,7 +69,7 @@ pub struct Gather {
 enum Parts {
     /// A fixed number of independent parts.
     Fixed { total: u32, per_key: bool, aggregate: Aggregate },
-    /// The partitions are queried in waves until one replies with a value.
+    /// The partitions are queried in waves (batches of concurrent requests) until one replies with a value.
     FirstValue { wave: Wave, value: Option<Vec<u8>> },
     /// The partitions are queried in waves until enough entries have been visited.
     Scan { wave: Wave, scan: Box<Scan> },
@@ -121,7 +121,7 @@ impl Gather {
         }
     }
 
-    /// One part per key.
+    /// Splits a command into one part per key.
     pub(super) fn per_key(
         spec: &'static CommandSpec,
         gathering: Gathering,
@@ -134,7 +134,8 @@ impl Gather {
         Gather::new(spec, args, proto, partition_count, parts)
     }
 
-    /// One part per key that copies its value, and a second part for each value that is too long for the first attempt.
+    /// Splits a read into one part per key, which fetches the key's value. A value that is too long for the first
+    /// attempt gets a second part.
     pub(super) fn of_copies(
         spec: &'static CommandSpec,
         args: &[&[u8]],
@@ -170,8 +171,8 @@ impl Gather {
         gather
     }
 
-    /// One part per partition, or waves of partitions until the reply is complete. If the map is stored in a single
-    /// partition, only that partition is queried.
+    /// Splits a command into one part per partition. SCAN and RANDOMKEY query the partitions in batches, and stop once
+    /// the reply is complete. If the map is stored in a single partition, only that partition is queried.
     pub(super) fn per_partition(
         spec: &'static CommandSpec,
         gathering: Gathering,
@@ -297,7 +298,7 @@ impl Gather {
             || !matches!(self.parts, Parts::Fixed { .. })
     }
 
-    /// Takes the encoded reply of part `index`.
+    /// Handles the encoded reply of part `index`, and returns what the caller must do next.
     pub fn on_reply(&mut self, index: u32, reply: &[u8]) -> Step {
         self.replied += 1;
         if reply.first().is_none_or(|&kind| kind == b'-') {
@@ -394,7 +395,7 @@ pub struct InlineGather {
 }
 
 impl InlineGather {
-    /// Begins the reply of `total` parts.
+    /// Begins the combined reply to a command that has `total` parts.
     pub fn begin(gathering: Gathering, total: usize, proto: Proto, out: &mut Vec<u8>) -> InlineGather {
         if gathering == Gathering::Concat {
             ReplyWriter::new(out, proto).array(total);
@@ -457,7 +458,7 @@ impl Aggregate {
         }
     }
 
-    /// Takes a part's reply.
+    /// Adds a part's reply to the combined result.
     fn take(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
         match self {
             Aggregate::Sum(sum) => match number_of(reply, b':') {

@@ -61,8 +61,8 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Appends the wave's replies in order, up to and including the first partition that has more entries to scan, and
-    /// prepares the next wave. `partitions_end` is the number after the last partition. Returns `None` if a reply is
-    /// malformed.
+    /// prepares the next wave. `partitions_end` is one more than the id of the last partition. Returns `None` if a
+    /// reply is malformed.
     ///
     /// The replies of later partitions are dropped, and those partitions are queried again. Waves grow while the
     /// partitions are empty, so that scanning a sparse keyspace takes few round trips.

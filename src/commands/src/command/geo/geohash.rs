@@ -210,7 +210,7 @@ impl Shape {
         }
         let cell = cell_at(steps);
         let sides = cell.sides();
-        // With fewer than two steps, a cell may be its own neighbour, so keep all cells.
+        // In a grid of at most 2 by 2 cells, a cell may be its own neighbour, so keep all cells.
         let is_needed = |&(x, y): &(i32, i32)| {
             steps < 2
                 || !((y < 0 && sides.1 < south)

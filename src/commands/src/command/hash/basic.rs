@@ -58,7 +58,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hrandfield", -2, READ, |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
 ];
 
-/// The size bound of HINCRBY, whose result has at most 20 characters.
+/// An upper bound on the bytes that HINCRBY writes. Its result has at most 20 characters.
 fn integer(args: &[&[u8]], _: usize) -> usize {
     arguments(args, 0) + 20
 }
@@ -168,7 +168,7 @@ fn hstrlen(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Replaces the value of a field by one that is computed from it. The field keeps its expiry.
+/// Replaces the value of a field by the result of `compute` for the old value. The field keeps its expiry.
 fn update(
     e: &mut Execution<'_, '_>,
     compute: impl FnOnce(Option<&[u8]>) -> Result<String, CommandError>,

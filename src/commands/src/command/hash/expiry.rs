@@ -58,7 +58,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_elements(ElementBound::Named),
 ];
 
-/// The size bound of HSETEX, which may store an expiry with each field in addition to its name and value.
+/// An upper bound on the bytes that HSETEX writes. The command may store an expiry with each field in addition to its
+/// name and value.
 fn fields_with_expiry(args: &[&[u8]], _: usize) -> usize {
     arguments(args, 0) + args.len() * packed::OVERHEAD_BYTES_MAX
 }

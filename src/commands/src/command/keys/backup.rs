@@ -1,5 +1,5 @@
-//! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all maps page by page, and RD.PIECE reads a
-//! large collection in pieces.
+//! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all databases and named maps page by page,
+//! and RD.PIECE reads a large collection in pieces.
 
 use super::scan::{ScanArgs, per_partition, reply_page};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};

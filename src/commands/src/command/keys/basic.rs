@@ -180,7 +180,8 @@ fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Refers to `key` in the database with this number. Refuses if the key may be in another partition there.
+/// Returns a reference to `key` in the database `number`. Fails if that database may store the key in a different
+/// partition than the one in which the command runs.
 fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<KeyRef<'a>, CommandError> {
     let (number, context) = (database(number)?, e.keys.context());
     let map = context.places.map_of(number);

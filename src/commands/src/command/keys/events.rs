@@ -1,4 +1,4 @@
-//! Keyspace events of the generic commands that need more than an event name in their rows.
+//! Keyspace events of the generic commands that need more than an event name in the command table.
 
 use crate::command::events::Notifier;
 use ringdove_core::notifications::Classes;

@@ -31,8 +31,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT."),
 ];
 
-/// The size bound of SORT. Stored as list items, the elements take up to five times their current size, once for each
-/// GET option. The bound doesn't include values that are read from other keys.
+/// An upper bound on the bytes that SORT writes. Stored as list items, the elements take up to five times their current
+/// size, once for each GET option. The bound doesn't include values that are read from other keys.
 fn sorted(args: &[&[u8]], stored: usize) -> usize {
     let gets = args.iter().filter(|arg| arg.eq_ignore_ascii_case(b"GET")).count();
     arguments(args, 0) + stored.saturating_mul(5 * gets.max(1))
@@ -177,7 +177,7 @@ impl<'a> Options<'a> {
         Ok(ranked.into_iter().map(|(_, element)| element).collect())
     }
 
-    /// The positions that LIMIT selects among `len`.
+    /// The positions that LIMIT selects among `len` elements.
     fn limit(&self, len: usize) -> Range<usize> {
         let from = usize::try_from(self.offset.max(0)).unwrap_or(usize::MAX).min(len);
         from..from + usize::try_from(self.count).unwrap_or(usize::MAX).min(len - from)

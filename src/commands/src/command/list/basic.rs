@@ -247,8 +247,8 @@ fn take(
     remove_range(e, key, List, taken).map(|()| true)
 }
 
-/// Pops items from the first list that exists among the arguments at the indices `keys`, and replies with its key and
-/// the items. Returns false and writes nothing if there is no such list.
+/// Pops items from the first list that exists, and replies with its key and the items. `keys` holds the indices of the
+/// arguments that name the lists. Returns false and writes nothing if none of the lists exists.
 fn take_first(
     e: &mut Execution<'_, '_>,
     keys: Range<usize>,
@@ -462,7 +462,7 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         let wanted = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
         let found = end.items(list).filter(|(_, item)| item.value == e.args[3]).take(wanted);
         let mut names: Vec<&[u8]> = found.map(|(_, item)| item.name).collect();
-        // Sort the names, so that adjacent items are removed together.
+        // Sort the items' ordinals, so that adjacent items are removed together.
         names.sort_unstable();
         names.into_iter().for_each(|name| changes.remove(name));
     }

@@ -1,4 +1,4 @@
-//! Keyspace events of the list commands that need more than an event name in their rows.
+//! Keyspace events of the list commands that need more than an event name in the command table.
 
 use crate::command::events::{Events, Notifier};
 

@@ -142,7 +142,7 @@ pub fn write_keys(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), Com
     Ok(())
 }
 
-/// HELP of a container: the usage of each of its subcommands.
+/// Writes the reply to HELP for a command with subcommands, such as CLIENT. It shows the usage of each subcommand.
 pub fn write_help(reply: &mut ReplyWriter<'_>, container: &CommandSpec) {
     let name = container.name.to_ascii_uppercase();
     reply.array(container.subcommands.len() * 2 + 1);

@@ -11,7 +11,7 @@ const O: Group = Group::untyped("olric", Some("@keyspace"));
 const K: Group = Group::CLUSTER;
 const S: Group = Group::SERVER;
 
-/// An operation on a map, named after its command.
+/// An operation on a DMap (Olric's term for a named map). Each variant is named after its `DM.*` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each is the command of its name")]
 pub enum DMapOp {

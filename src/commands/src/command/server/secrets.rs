@@ -11,7 +11,7 @@ pub(super) fn hello(args: &[&[u8]], at: usize) -> bool {
     args[..at].iter().any(|arg| arg.eq_ignore_ascii_case(b"AUTH"))
 }
 
-/// ACL SETUSER is not supported and has no row, but a client may still send it with a password.
+/// ACL SETUSER is not supported and is not in the command table, but a client may still send it with a password.
 pub(super) fn acl(args: &[&[u8]], at: usize) -> bool {
     at > 0 && args[1].eq_ignore_ascii_case(b"SETUSER")
 }

@@ -74,7 +74,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 /// Parses a score from a client. Hexadecimal numbers are not supported.
 pub(in crate::command) fn parse_score(text: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    // Refuse a number that overflowed to infinity or underflowed to 0, which its nonzero digits reveal.
+    // Refuse a number that overflowed to infinity or underflowed to 0. In both cases, the text has a nonzero digit
+    // before the exponent.
     let digits = text.split(|byte| byte.eq_ignore_ascii_case(&b'e')).next().unwrap_or_default();
     let is_lost =
         (number.is_infinite() || number == 0.0) && digits.iter().any(|byte| (b'1'..=b'9').contains(byte));
@@ -93,7 +94,7 @@ pub(super) fn write_member(reply: &mut ReplyWriter<'_>, member: &Element<'_>, wi
     }
 }
 
-/// The length of the array for this number of members.
+/// The length of the reply array for this many members. In RESP2, each score is a separate array element.
 pub(super) fn array_len(reply: &ReplyWriter<'_>, members: usize, with_scores: bool) -> usize {
     if with_scores && reply.proto == Proto::Resp2 { members * 2 } else { members }
 }

@@ -100,7 +100,7 @@ impl<'k> Weighted<'k> {
         Weighted { set, is_sorted: value.is_some_and(|value| value.kind() == SortedSet), weight }
     }
 
-    /// The weighted score of one of its members; NaN for 0 times infinity.
+    /// The weighted score of a member of this set; NaN for 0 times infinity.
     fn score(&self, member: &Element<'_>) -> f64 {
         self.weight * if self.is_sorted { Score::of_member(member).number() } else { 1.0 }
     }

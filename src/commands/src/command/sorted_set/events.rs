@@ -1,4 +1,4 @@
-//! Keyspace events of the sorted set commands that need more than an event name in their rows.
+//! Keyspace events of the sorted set commands that need more than an event name in the command table.
 
 use super::basic::AddOptions;
 use crate::command::events::{Events, Notifier};

@@ -30,7 +30,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Stored("set")),
 ];
 
-/// The size bound of SETBIT, which pads the string with zeros up to its offset.
+/// An upper bound on the bytes that SETBIT writes. The command pads the string with zeros up to its offset.
 fn up_to_offset(args: &[&[u8]], stored: usize) -> usize {
     let end = args.get(2).and_then(|text| offset(parse_integer(text), VALUE_BYTES_MAX as usize).ok());
     arguments(args, 0) + stored.max(end.map_or(0, |offset| offset / 8 + 1))

@@ -1,4 +1,4 @@
-//! Keyspace events of the string commands that need more than an event name in their rows.
+//! Keyspace events of the string commands that need more than an event name in the command table.
 
 use super::options::unit_of;
 use crate::command::events::Notifier;

@@ -130,7 +130,7 @@ fn round(value: u128, inexact: bool, exponent: i64) -> Option<Extended> {
         return finite((value as u64) << shift, exponent - i64::from(shift));
     }
     let shift = bits - 64;
-    // A remainder below `value` matters only to break a tie.
+    // The bits that were lost below the lowest bit of `value` only matter for breaking a tie in the rounding.
     let value = if inexact { value | 1 } else { value };
     let rounded = shift_right_rounding(value, shift);
     match u64::try_from(rounded) {

@@ -26,11 +26,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Changed("setrange")),
 ];
 
-/// The size bound of SETRANGE, which pads the string with zeros up to its offset.
+/// An upper bound on the bytes that SETRANGE writes. The command pads the string with zeros up to its offset.
 fn patched(args: &[&[u8]], stored: usize) -> usize {
     let offset = args.get(2).and_then(|offset| parse_integer(offset));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    // Ignore a larger offset, because the command refuses it.
+    // Ignore an offset beyond the maximum length of a value, because the command refuses it.
     let offset = offset.filter(|&offset| offset <= VALUE_BYTES_MAX as usize).unwrap_or_default();
     stored_and_arguments(args, stored.max(offset))
 }

@@ -141,7 +141,8 @@ pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
 fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (slot, context) = (slot_argument(e.args)?, e.keys.context());
     let spread = Spread { map: e.map, partitions: context.partition_count };
-    // The slot of a database may have changed since the transaction was sent.
+    // If the database is stored in a single slot, use its current slot, which SWAPDB may have changed since the
+    // transaction was sent.
     let slot = spread.together().unwrap_or(slot);
     if slot.partition(spread.partitions) != context.partition {
         return Err(CommandError::err(
@@ -161,7 +162,8 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             Locality::Slot(_) | Locality::CrossSlot => return Err(CommandError::CrossSlot),
         }
         let missing = [Flags::WRITE, Flags::DENYOOM].into_iter().any(|flag| {
-            // The primary has only checked the preconditions for the flags of the transaction's mode.
+            // A command may only have flags that the transaction's mode has too, because the primary has checked
+            // preconditions such as free memory only for the mode's flags.
             spec.flags.has(flag) && !e.spec.flags.has(flag)
         });
         if missing {
@@ -190,8 +192,8 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (mut unbounded, mut is_full) = (Size::default(), false);
     for part in parts {
         let before = (e.reply.out.len(), e.keys.logged_bytes());
-        // Once a reply has been too long, skip the remaining measured reads, as their replies would probably be
-        // discarded too.
+        // Once a reply has been too long, skip the remaining reads whose size was not estimated in advance. Their
+        // replies would probably be discarded too.
         let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
         if !is_skipped {
             run_part(e, part.spec, part.args);

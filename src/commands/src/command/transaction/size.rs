@@ -1,5 +1,6 @@
 //! Computes upper bounds on the bytes that a transaction writes and on the size of its reply, before any command runs.
-//! The reply must fit in one message. At `Level::FIRST`, so must the records that are sent to the replicas.
+//! The reply must fit in one message. While the cluster uses the protocol of the first release (`Level::FIRST`), the
+//! records for the replicas must also fit in one message.
 //!
 //! The bounds exclude reads of collections, because most such reads return only a small part of the collection.
 //! Instead, their replies are [measured](Part::is_measured) after they have run.
@@ -119,7 +120,8 @@ fn note_stored<'k>(
     let mut length_of = |key: &KeyRef<'_>| *lengths.entry(key.hash).or_insert_with(|| keys.reply_len(key));
     let (old, mut new) = (length_of(&to), ReplyLen::default());
     for key in named {
-        // Count other keys twice, because their members may gain scores in the destination.
+        // Count a source twice if it is not also the destination, because their members may gain scores in the
+        // destination.
         let (source, times) = (length_of(&key), if key.key == to.key { 1 } else { 2 });
         new.whole = (new.whole + times * source.whole).min(LEN_MAX);
         new.element = new.element.max(source.element + OVERHEAD_BYTES).min(LEN_MAX);

@@ -1,4 +1,6 @@
-//! Calls that are answered in the order of completion: those of QUIC clients and embedding programs.
+//! Runs the commands of QUIC clients and embedding programs. Such a command is known as a *call*, and is answered as
+//! soon as it completes, regardless of the order of arrival. A call that spans several partitions is split into
+//! *parts*.
 
 use super::{Command, Dispatch, FanOut};
 use crate::command::{CommandError, SessionOp, resolve};
@@ -12,8 +14,7 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// How replies are encoded.
 const PROTO: Proto = Proto::Resp3;
-/// This bit is set in the operation IDs of parts. The operation ID of a call with a single operation is the number of
-/// the call.
+/// This bit is set in the operation IDs of parts. A call that is not split uses `Call::number` as its operation ID.
 const PART: u64 = 1 << 63;
 /// The number of low bits in a part's operation ID that hold the index of the part. The bits above them identify the
 /// call.
@@ -90,7 +91,7 @@ impl Calls {
         Ok(Submitted::of(outcome))
     }
 
-    /// Takes the reply of an operation. If that completes a call, returns the call and its reply.
+    /// Handles the reply to an operation. If that completes a call, returns the call's `number` and its reply.
     pub fn reply(
         &mut self,
         operation: u64,

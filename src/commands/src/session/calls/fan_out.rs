@@ -17,7 +17,8 @@ use smallvec::SmallVec;
 /// Number of keys that are prefetched together, so that their cache misses overlap.
 const PREFETCH_KEYS: usize = 64;
 
-/// Replaces the `-` before the error of a part if other parts succeeded, or may have run.
+/// The prefix for the error of a write that failed in one part, while other parts succeeded or may have run. It
+/// replaces the error's leading `-`.
 const PARTIAL_WRITE_PREFIX: &[u8] = b"-INDOUBT Not done for all keys: ";
 
 /// A command that is split into parts, some of which have not replied yet.
@@ -109,7 +110,7 @@ impl FanOut {
         self.gather.has_more()
     }
 
-    /// Takes the reply of a part, and submits the parts that can be submitted now. When all have replied, appends the
+    /// Handles the reply to a part, and submits the parts that can be submitted now. When all have replied, appends the
     /// whole reply to `out` and returns its outcome.
     pub(in crate::session) fn take(
         &mut self,

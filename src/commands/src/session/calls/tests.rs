@@ -1,4 +1,4 @@
-//! Commands that are answered in any order, at a node whose partitions answer when the test says.
+//! Tests commands that are answered in any order. Each test controls when the partitions reply.
 
 use super::{Call, Calls};
 use crate::op::{Failure, IN_DOUBT, ReplyBytes, Submitted};
@@ -34,7 +34,7 @@ impl Client {
         submitted.outcome().map(|outcome| (outcome, shown(&out)))
     }
 
-    /// Begins a command whose parts will reply when they are released.
+    /// Begins a command whose parts will reply when the test calls `release`.
     fn defer(&mut self, command: &[&str]) -> u64 {
         self.node.deferring = true;
         assert_eq!(self.begin(command), None, "{command:?}");
@@ -84,7 +84,7 @@ fn replies_come_in_any_order_and_go_where_they_belong() {
     let first = client.defer(&["MGET", "a", "b"]);
     let second = client.defer(&["GET", "c"]);
     let third = client.defer(&["MGET", "d", "c", "a"]);
-    // The waiting operations are a, b; c; d, c, a.
+    // The waiting operations are for the keys a and b (first call), c (second call), and d, c and a (third call).
     assert_eq!(client.release(5, None), None);
     assert_eq!(client.release(1, None), None);
     assert_eq!(client.release(1, None), Some((second, OpOutcome::Answered, "$1 3".into())));
@@ -93,7 +93,7 @@ fn replies_come_in_any_order_and_go_where_they_belong() {
     assert_eq!(client.release(0, None), Some((third, OpOutcome::Answered, "*3 $1 4 $1 3 $1 1".into())));
 }
 
-/// SCAN finds the key of a node, however many round trips that takes.
+/// SCAN finds the only stored key, however many partitions it has to query.
 #[test]
 fn a_scan_goes_from_partition_to_partition() {
     let mut client = Client::new();

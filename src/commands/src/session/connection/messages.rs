@@ -22,7 +22,7 @@ impl Connection {
             && !pipeline.closing
     }
 
-    /// Puts a message into the output, and makes the output due.
+    /// Appends a pub/sub message to the output, and marks the output to be sent at once.
     pub fn put_message(&mut self, message: &Delivery) {
         let Pipeline { session, output, large_output, is_due, .. } = &mut self.pipeline;
         let Delivery { kind, pattern, channel, payload } = message;

@@ -34,8 +34,8 @@ pub(super) fn is_olric_command(command: &[u8]) -> bool {
 }
 
 impl Pipeline {
-    /// Begins an Olric command on a map. The first use of a map defines it for the whole cluster. Even a read does so,
-    /// because the map may already exist without this node knowing it yet.
+    /// Begins an Olric command on a map. The first use of a map creates the map for the whole cluster. Even a read
+    /// requests the creation, because the map may already exist although the local partition table doesn't list it yet.
     pub(super) fn translate(
         &mut self,
         op: DMapOp,
@@ -83,9 +83,9 @@ impl Pipeline {
 }
 
 impl Connection {
-    /// Whether a command is in progress that may take long: it waits for a key, or empties a map. If the client
-    /// disconnects meanwhile, the driver has to call [`Connection::give_up`], as it does when it closes the
-    /// connection.
+    /// Whether a command is in progress that may take long, because it waits for a key or empties a map. The driver
+    /// must call [`Connection::give_up`] if the client disconnects during such a command, and also when the driver
+    /// itself closes the connection.
     pub fn runs_long(&self) -> bool {
         match self.pipeline.pending.back() {
             Some(Pending { state: State::Translating(_, translated), .. }) => {
@@ -112,7 +112,7 @@ impl Connection {
 }
 
 impl Translated {
-    /// Takes the reply to the last request, and continues.
+    /// Handles the reply to the command's latest request, and runs the command's next step.
     pub(super) fn take(
         &mut self,
         answer: (OpId, OpOutcome, &[u8]),

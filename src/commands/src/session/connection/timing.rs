@@ -1,4 +1,7 @@
 //! Measures the time from commands to their replies, and selects the commands for the slow log.
+//!
+//! Reading the clock is costly, so consecutive short commands are timed together, as one *lap*. The time also counts
+//! toward the connection's *turn*, the time slice after which it yields to other connections.
 
 use super::Pipeline;
 use crate::command::{CommandError, CommandSpec, Flags};
@@ -93,8 +96,8 @@ pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8
 }
 
 impl Pipeline {
-    /// Ends the lap before the command at index `to`, and attributes an equal share of its time to each of its
-    /// commands. `has_more` is true if more commands may follow, in which case the time must also be charged to the
+    /// Ends the lap before the command at index `to`, and attributes an equal share of the elapsed time to each command
+    /// in the lap. `has_more` is true if more commands may follow, in which case the time must also be charged to the
     /// turn.
     #[inline(never)]
     pub(super) fn end_lap(
@@ -140,7 +143,7 @@ impl Pipeline {
         us
     }
 
-    /// Counts the last command if it has replied.
+    /// Measures the time of the last command, and adds the command to the statistics if it has replied.
     pub(super) fn end_call(&mut self, args: &[&[u8]], has_reply: bool, host: &impl Host) {
         let us = self.lap_us(host);
         if !has_reply {
@@ -152,7 +155,7 @@ impl Pipeline {
         }
     }
 
-    /// Keeps the first bytes of the last command, which waits for its reply.
+    /// Saves the first bytes of the last pending command, in case they are needed for the slow log.
     #[inline]
     pub(super) fn save_prefix(&mut self, command: &[u8]) {
         if let Some(pending) = self.pending.back_mut() {
@@ -174,7 +177,7 @@ impl Pipeline {
         self.save_prefix(&text);
     }
 
-    /// Counts the command `pending[at]`, whose reply has come.
+    /// Adds the command `pending[at]`, whose reply has arrived, to the statistics.
     #[inline]
     pub(super) fn end_wait(&mut self, at: usize, reply: &[u8], now: Now) {
         let pending = &self.pending[at];

@@ -12,7 +12,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::ids::Level;
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 
-/// The error for keys in several slots, with the alternatives.
+/// The error for a transaction with keys in several slots. Its text suggests ways to avoid the error.
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, \
                              like {user1}, use a database from 1 to 15, or let transactions run one command after \
                              the other, not atomically, with CONFIG SET split-transactions yes";
@@ -158,7 +158,7 @@ impl Pipeline {
 
     /// Publishes the messages of a transaction after its other commands have taken effect. Returns the reply to EXEC,
     /// in which each PUBLISH has its number of subscribers. If the full number would require answers from other nodes,
-    /// only this node's subscribers are counted.
+    /// only the local node's subscribers are counted.
     pub(super) fn publish_all(&self, commands: &CommandList, reply: &[u8], host: &mut impl Host) -> Vec<u8> {
         let head = reply.iter().position(|&byte| byte == b'\n').map_or(reply.len(), |at| at + 1);
         // An error, or null because a watched key has changed: nothing took effect.
@@ -188,7 +188,8 @@ impl Pipeline {
         whole
     }
 
-    /// Begins commands of a split transaction, as far as the limits allow. Returns whether none is left.
+    /// Begins the next commands of a transaction that runs non-atomically, as far as the connection's limits allow.
+    /// Returns true if all of its commands have begun.
     pub(super) fn resume_split(&mut self, host: &mut impl Host) -> bool {
         let Some(mut split) = self.split.take() else { return true };
         while self.may_begin() {

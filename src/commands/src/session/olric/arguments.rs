@@ -82,7 +82,8 @@ impl PutOptions {
                 rest = tail;
             }
         }
-        // Zero means none. If several are given, the first in this order applies.
+        // A time of zero counts as not given. If several expiry options are given, the first in the order of `EXPIRIES`
+        // applies.
         let given = times.iter().enumerate().find(|(_, time)| **time != 0);
         options.expiry = match given {
             None => Expiry::Default,

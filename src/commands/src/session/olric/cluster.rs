@@ -14,7 +14,7 @@ use ringdove_core::table::{Assignment, Member};
 
 /// How many low bits of a member's start time (in nanoseconds) are taken from its node id. These bits span 18 minutes.
 /// Clients use the start time as the member's id and may ask a different node each time, so all nodes must report the
-/// same number, although they know each other's start only to within seconds.
+/// same value. Nodes know each other's start times only to within seconds, so the real low bits would differ.
 const BIRTH_BITS: u32 = 40;
 
 /// A member's name in Olric: the address for its clients.
@@ -62,7 +62,8 @@ fn answers(node_info: &impl NodeInfo, node: NodeId) -> bool {
     node_info.table().is_live(node) && node_info.answers_olric(node)
 }
 
-/// The owner to list for a partition: its primary, or another member if the primary doesn't answer these clients.
+/// The owner to list for a partition: its primary, or another member if the primary is down or doesn't support Olric's
+/// commands.
 fn owner<'f>(node_info: &'f impl NodeInfo, assignment: &Assignment) -> Option<&'f Member> {
     let replicas = [assignment.primary].into_iter().chain(assignment.isr.iter().copied());
     let mut candidates = replicas.chain([node_info.me()]);

@@ -11,8 +11,8 @@ use ringdove_core::resp::{Reply, ReplyWriter};
 /// Number of entries visited for a reply: default and maximum.
 const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 10_000;
-/// The maximum if there is a MATCH expression. It is lower because matching takes time, during which other clients
-/// wait.
+/// The maximum number of entries visited for a reply if there is a MATCH expression. It is lower because matching takes
+/// time, during which other clients wait.
 const MATCHED_MAX: usize = 500;
 /// The maximum length of an expression, and the maximum memory of its compiled form, in bytes.
 const EXPRESSION_BYTES_MAX: usize = 1 << 10;
@@ -85,7 +85,7 @@ impl Scan {
         Next::Send(Words::of("SCAN").number(self.cursor).and(b"COUNT").number(self.count))
     }
 
-    /// Takes the partition's reply, `[next cursor, entries visited, keys]`. If the page has no matching keys and the
+    /// Handles the partition's reply, `[next cursor, entries visited, keys]`. If the page has no matching keys and the
     /// scan is not finished, requests a larger page, up to the maximum count. Empty pages are common, because the
     /// entries of all maps are interleaved.
     pub fn take<'a>(&mut self, answer: Reply, reply: &mut ReplyWriter<'_>) -> Next<'a> {

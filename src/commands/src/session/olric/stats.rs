@@ -11,8 +11,8 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;
 use serde_json::{Map, Value, json};
 
-/// The lengths of maps are shown per partition, up to this many in total: a thousand maps in as many partitions would
-/// take megabytes.
+/// The maximum number of map lengths in a reply. Each map's length is listed per partition, so a thousand maps in a
+/// thousand partitions would otherwise take megabytes.
 const MAPS_SHOWN_MAX: usize = 4_096;
 
 /// Writes the reply to STATS.

@@ -173,7 +173,7 @@ fn locks() {
     else {
         panic!("the lock is free")
     };
-    // Its token can be read like a value.
+    // The lock's token can be read like a value.
     let Reply::Bulk(kept) = send(&mut node, &mut connection, &[b"DM.GET", b"m", b"l"]) else {
         panic!("a token")
     };
@@ -422,7 +422,7 @@ fn nothing_overtakes_a_command_that_waits_for_a_lock() {
     assert_eq!(sent(&mut waiter), "-LOCKNOTACQUIRED lock not acquired +PONG");
 }
 
-/// Regression: a lock was never released if its client had disconnected before it was taken.
+/// Regression: a lock was never released if it was granted to a client that had already disconnected.
 #[test]
 fn a_disconnected_client_gets_no_lock() {
     let (mut node, mut holder) = node();

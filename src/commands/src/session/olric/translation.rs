@@ -133,7 +133,7 @@ impl Translation {
         self.resume(next, map, args, large, backend, out)
     }
 
-    /// Takes a reply, and sends the next request if there is one.
+    /// Handles a partition's reply, and sends the next request if there is one.
     pub fn take(
         &mut self,
         map: MapId,

@@ -73,10 +73,10 @@ pub(super) enum Work {
 pub(super) enum AddStep {
     /// The partition adds the amount with INCRBY or DECRBY. This is nearly always the only step.
     AtPartition,
-    /// The value is not a number, or the sum overflows 64 bits, so this node is reading the value to compute the sum
-    /// itself.
+    /// The value is not a number, or the sum overflows 64 bits, so the client's node is reading the value to compute
+    /// the sum itself.
     Reading,
-    /// This node is replacing the value with this sum.
+    /// The client's node is replacing the value with this sum.
     Writing(i64),
 }
 
@@ -155,7 +155,8 @@ impl Work {
         Ok(Work::Lock { lease_ms: lease(ms), token, wait_ms: wait_ms.max(0), is_cancelled: false })
     }
 
-    /// The partition to send requests to, if the command selects one itself instead of by its key.
+    /// The partition to send requests to, for commands that address a partition directly. `None` if the key determines
+    /// the partition.
     pub fn partition(&self) -> Option<PartitionId> {
         match self {
             Work::Scan(scan) => Some(scan.partition()),
@@ -233,7 +234,7 @@ impl Work {
         })
     }
 
-    /// Takes the reply to the last request.
+    /// Handles the partition's reply to the latest request, and returns the next step.
     pub fn take<'a>(&mut self, args: &[&'a [u8]], answer: Reply, reply: &mut ReplyWriter<'_>) -> Next<'a> {
         let key = args.get(KEY).copied().unwrap_or_default();
         match (self, answer) {
@@ -383,7 +384,7 @@ fn error_in(parts: &[Reply]) -> Option<String> {
     parts.iter().find_map(Reply::error).map(str::to_owned)
 }
 
-/// The entry in the replies to [`read_entry`], which may be followed by others.
+/// Extracts the entry from the replies to the commands of [`read_entry`]. Any further replies in `parts` are ignored.
 fn entry_of(parts: Vec<Reply>) -> Result<Option<Entry>, String> {
     if let Some(error) = error_in(&parts) {
         return Err(error);
@@ -492,7 +493,8 @@ fn versioned(answer: Reply) -> (Option<Vec<u8>>, i64) {
     }
 }
 
-/// Olric adds in 64 bits and writes the shortest digits that represent the sum. Redis's command does neither.
+/// Runs a step of `DM.INCRBYFLOAT`. Olric adds 64-bit floats, and stores the shortest decimal text that represents the
+/// sum. Redis's INCRBYFLOAT does neither, so the sum is computed here.
 fn add_float<'a>(
     key: &'a [u8],
     amount: f64,

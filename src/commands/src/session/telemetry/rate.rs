@@ -8,7 +8,8 @@ const PARTS: usize = 16;
 /// Counts events in each of the latest slices of time.
 #[derive(Debug, Default)]
 pub(super) struct Rate {
-    /// The number of a slice and its count. The index is the number modulo the length.
+    /// A ring buffer that holds the sequence number and the event count of each slice. A slice's index is its sequence
+    /// number modulo the buffer's length.
     parts: [(u64, u64); PARTS + 1],
 }
 
