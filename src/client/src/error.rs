@@ -16,7 +16,7 @@ pub enum Error {
     #[error("the partition has fewer live replicas than a write needs")]
     NoReplicas,
     /// The cluster has no quorum, or the key's partition has no primary. An offline partition also causes this error,
-    /// unless the client [asks for a separate one](crate::ClientConfig::tell_offline).
+    /// unless the client [asks for a separate error](crate::ClientConfig::tell_offline).
     #[error(
         "the cluster is down: it has no majority, or the key's partition has no primary or is offline (see `ringdove status`)"
     )]

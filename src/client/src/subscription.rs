@@ -46,8 +46,8 @@ pub enum Event {
     Message(Message),
     /// Messages published before this event may have been lost. This happens if the subscription's node failed and
     /// another node took over, if nodes could not reach each other for a while, or if the program read messages too
-    /// slowly. A program that derives state from messages should reload that state; the gap doesn't extend past this
-    /// event.
+    /// slowly. A program that derives state from messages should reload that state. The loss doesn't affect messages
+    /// that are published after this event.
     MayHaveMissed,
 }
 

@@ -57,8 +57,8 @@ impl DatabaseMaps {
         self.0.iter().position(|&place| u16::from(place) == number).map(|number| number as u16)
     }
 
-    /// Converts a storage map id to a logical id that SWAPDB doesn't change: the unswapped map id of the database that
-    /// `map` currently stores. Other map ids are returned unchanged.
+    /// Converts the id of the map that stores a database to the database's logical id, which SWAPDB doesn't change. The
+    /// logical id is the map id that the database has if nothing is swapped. Other map ids are returned unchanged.
     #[inline]
     pub fn name_of(&self, map: MapId) -> MapId {
         if map.0 <= BEFORE_FIRST { map } else { self.number_of(map).map_or(map, MapId::of_database) }

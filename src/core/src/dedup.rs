@@ -21,8 +21,8 @@
 //! minus an age that the client measures. No two machines' clocks are compared.
 //!
 //! The hybrid clock may jump forward, for example when a frozen machine resumes. A jump doesn't count as idle time:
-//! idle timeouts restart after it. One gap remains: if a client is forgotten because the table is full, a jump can make
-//! its old requests look newer than the forgetting time.
+//! idle timeouts restart after it. One weakness remains: if a client is forgotten because the table is full, a jump can
+//! make its old requests look newer than the forgetting time.
 //!
 //! A forgotten request is answered as in doubt, and is never executed again.
 
@@ -124,7 +124,8 @@ pub struct DedupTable {
     forgot_ms: Option<u64>,
     /// The latest reading of the clock.
     latest_ms: u64,
-    /// The clock reading after the latest jump, on this or another replica. Idle time counts from here at the earliest.
+    /// The clock reading after the latest jump, on this or another replica. Time before this reading doesn't count as
+    /// idle time.
     jumped_ms: u64,
 }
 
@@ -134,9 +135,9 @@ struct Window {
     /// When the table began to track this client. Every request that ran since then is in `ran` or below `floor`.
     since_ms: u64,
     used_ms: u64,
-    /// The client's key in `by_use`: a time of use at most [`LISTED_EVERY_MS`] before `used_ms`.
+    /// The time under which the client is listed in `by_use`. It lags `used_ms` by at most [`LISTED_EVERY_MS`].
     listed_ms: u64,
-    /// Requests below this are forgotten.
+    /// Requests with lower numbers are forgotten.
     floor: u64,
     /// The requests that ran, ascending, all at or above `floor`.
     ran: Vec<(u64, Reply)>,
@@ -202,8 +203,8 @@ impl DedupTable {
         self.bytes = self.bytes.saturating_add_signed(grown);
     }
 
-    /// Forgets all replies, but remembers that their requests ran. A retry is then in doubt until the state of another
-    /// replica that has the reply is [merged](DedupTable::merge).
+    /// Forgets all replies, but remembers that their requests ran. Retries are then answered as in doubt.
+    /// [Merging](DedupTable::merge) the table of another replica restores the replies that it has.
     pub fn forget_replies(&mut self) {
         for (_, reply) in self.clients.values_mut().flat_map(|window| &mut window.ran) {
             self.bytes -= reply.len();
@@ -317,7 +318,8 @@ impl DedupTable {
         if rest.0.is_empty() { Ok(table) } else { Err(DedupDecodeError) }
     }
 
-    /// Makes sure that a client is known since `since_ms` and was used at `at_ms`.
+    /// Returns the state of a client, creating it if necessary. Records that the client has been tracked since
+    /// `since_ms`, and was used at `at_ms`.
     fn touch(&mut self, client: ClientId, since_ms: u64, at_ms: u64) -> &mut Window {
         // The update may come from a replica whose clock has not jumped yet.
         if at_ms.saturating_add(JUMP_MS) < self.latest_ms {
@@ -404,7 +406,7 @@ impl Window {
 }
 
 impl<'a> DedupUpdate<'a> {
-    /// The update of a write that just ran. A reply that is too long to keep isn't sent either.
+    /// The update of a write that just ran. A reply that is too long to keep is left out of the update.
     pub fn of(tag: &RequestTag, at_ms: u64, reply: &'a [u8]) -> DedupUpdate<'a> {
         DedupUpdate {
             client: tag.client,
@@ -488,7 +490,7 @@ mod tests {
         table.record(&DedupUpdate::of(&tag(client, request), at_ms, reply));
     }
 
-    /// Lets time pass without a jump; returns how many clients are forgotten.
+    /// Advances the time in steps that are too small to count as clock jumps. Returns how many clients were forgotten.
     fn wait(table: &mut DedupTable, from_ms: u64, until_ms: u64) -> usize {
         (from_ms..until_ms).step_by(10_000).chain([until_ms]).map(|ms| table.forget_idle(ms, 10)).sum()
     }

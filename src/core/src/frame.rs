@@ -11,7 +11,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub enum Class {
     /// Replication, leases, forwarded commands and their replies.
     Hot,
-    /// Small messages that must not wait behind the others: partition tables, orders, reports.
+    /// Small messages that must not wait behind the others: partition tables, the Raft leader's orders to nodes, and
+    /// the nodes' reports.
     Control,
     /// Snapshots and repairs, which can wait.
     Bulk,
@@ -148,7 +149,7 @@ impl FrameDecoder {
         Ok(())
     }
 
-    /// Whether the stream may end here: no frame has begun.
+    /// Whether the stream may end here, because no frame is partly received.
     pub fn is_at_boundary(&self) -> bool {
         self.partial.is_empty()
     }

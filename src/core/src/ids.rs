@@ -27,16 +27,16 @@ macro_rules! id {
 id! {
     /// Identifies one ringdove process. It is chosen at random at startup and never reused.
     ///
-    /// Leases, promises and replicas in memory end with the process, so a restarted node is a new member. Its data
-    /// directory keeps a [`VoterId`] across processes.
+    /// A process loses its leases, its promises to other nodes and its in-memory replicas when it ends, so a restarted
+    /// node is a new member. Its data directory keeps a [`VoterId`] across processes.
     NodeId(u64), "{:016x}"
 }
 id! {
     /// The identity under which a node takes part in Raft.
     ///
-    /// It equals the node id of the process that first used it. Later processes inherit it from the data directory, as
-    /// long as the directory holds everything that was acknowledged under this id. Without a data directory, the id
-    /// ends with the process.
+    /// It equals the node id of the process that first used it. A restarted node takes the id over from its data
+    /// directory, provided that the directory still holds everything that was acknowledged under this id. A node
+    /// without a data directory gets a new voter id at every start.
     VoterId(u64), "{:016x}"
 }
 id! {
@@ -52,7 +52,8 @@ id! {
     PartitionId(u16), "p{}"
 }
 id! {
-    /// The term of a partition's primary. It increases with every change of primary, and when a handover is cancelled.
+    /// The term of a partition's primary. It increases with every change of primary, and when a planned change (a
+    /// handover) is cancelled.
     Epoch(u64), "e{}"
 }
 id! {
@@ -69,7 +70,8 @@ id! {
     Level(u16), "{}"
 }
 id! {
-    /// One incarnation of a cluster. Survivors that continue without a majority start the next one.
+    /// The identity of a cluster, together with a generation. Surviving nodes that continue without a majority start a
+    /// new incarnation.
     Incarnation(u64), "i{}"
 }
 id! {
@@ -106,7 +108,7 @@ impl From<u64> for VoterId {
 }
 
 impl VoterId {
-    /// The process that first used this id.
+    /// The node id of the process that first used this voter id.
     pub fn first_process(self) -> NodeId {
         NodeId(self.0)
     }
@@ -151,13 +153,14 @@ impl PartitionId {
 impl Incarnation {
     /// The first incarnation of a new cluster. The upper 32 bits are the cluster id (29 of them random), and the next
     /// 16 are the generation. The last 16 distinguish equal generations that different survivors started. The value is
-    /// below 2⁶³, so that it fits a signed integer in replies, and leaves room for [offshoots](Incarnation::offshoot).
+    /// below 2⁶³, so that it fits a signed integer in replies, and leaves room for the higher ids of
+    /// [clusters that split off](Incarnation::offshoot).
     pub fn first(entropy: u64) -> Incarnation {
         Incarnation((entropy >> 1 | 1 << 62) & !(1 << 61) & !0xFFFF_FFFF)
     }
 
-    /// The next generation of the same cluster, started by `survivor`. An unreachable survivor may start its own at the
-    /// same time; the two incarnations then differ, except in 1 of 65,536 cases.
+    /// The next generation of the same cluster, started by `survivor`. Another survivor that is cut off may also start
+    /// a generation at the same time; the two incarnations then differ, except in 1 of 65,536 cases.
     pub fn successor(self, survivor: NodeId) -> Incarnation {
         let by = survivor.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 48;
         Incarnation((((self.0 >> 16) + 1) << 16) | by)
@@ -169,7 +172,7 @@ impl Incarnation {
     }
 
     /// The incarnation that `survivor` starts on an operator's command. It skips 64 generations, so that it outranks
-    /// those that other nodes may have started automatically in the meantime.
+    /// any incarnations that other nodes may have started automatically in the meantime.
     pub fn decided_by(self, survivor: NodeId) -> Incarnation {
         const GENERATIONS: u64 = 64;
         Incarnation(self.0 + (GENERATIONS << 16)).successor(survivor)
@@ -186,7 +189,8 @@ impl Incarnation {
     pub fn offshoot(self, survivor: NodeId) -> Incarnation {
         const LINEAGE_MAX: u64 = (1 << 31) - 1;
         let by = self.successor(survivor).0 & 0xFFFF;
-        // Clusters formed by 0.1.0 may have ids close to the maximum. The offshoot's id must still be higher.
+        // Clusters formed by 0.1.0 may have ids close to the maximum. The new cluster id must still be higher than the
+        // old one.
         let room = (LINEAGE_MAX - (self.0 >> 32)).max(1);
         let lineage = (self.0 >> 32) + 1 + by % room;
         Incarnation(lineage << 32).successor(survivor)
@@ -325,7 +329,8 @@ mod tests {
         assert!(one.max(other) < one.min(other).successor(NodeId(9)));
         assert!(one.is_begun_by(NodeId(7)) && !one.is_begun_by(NodeId(8)));
         assert!(first.same_lineage(one.successor(NodeId(8))) && !first.same_lineage(Incarnation::first(3)));
-        // An offshoot must be higher than its origin even near the maximum, or no node would follow it.
+        // A cluster that splits off must get a higher incarnation than the original cluster, even near the maximum.
+        // Otherwise no node would accept its partition table.
         let lives =
             [Incarnation::first(7 << 40), Incarnation::first(u64::MAX), Incarnation(0x7FFF_FFF0 << 32)];
         for life in lives {

@@ -21,7 +21,7 @@ impl<'a> KeyRef<'a> {
         KeyRef { map, key, hash: xxh3_64_with_seed(key, u64::from(map.0)) }
     }
 
-    /// The hash prefix that orders the index and the scan cursor.
+    /// The upper 32 bits of the hash. The index is sorted by this prefix, and scans use it as their cursor.
     #[inline]
     pub fn prefix(&self) -> u32 {
         (self.hash >> 32) as u32

@@ -1,9 +1,9 @@
 //! Feature levels, which let members that run different builds work in one cluster.
 //!
-//! A build states in its hello which levels it supports, and a node sends each peer only messages that the peer can
-//! read. The partition table stores the level of the cluster. The table, the Raft log and the partitions use only the
-//! features of that level. The Raft leader raises the level once every member supports the next one (see
-//! `node/upgrade.rs` in the engine). The level never falls.
+//! A level is a numbered set of protocol features. When a node connects, it states which levels its build supports. A
+//! node sends each peer only messages that the peer can read. The partition table stores the level of the cluster. The
+//! table, the Raft log and the partitions use only the features of that level. The Raft leader raises the level once
+//! every member supports the next one (see `node/upgrade.rs` in the engine). The level never falls.
 
 use crate::ids::Level;
 
@@ -17,11 +17,13 @@ impl Level {
     pub const TIME: Level = Level(3);
     /// From this level on, databases other than 0 exist.
     pub const DATABASES: Level = Level(3);
-    /// From this level on, nodes answer Olric's clients.
+    /// From this level on, nodes answer clients that speak the protocol of Olric, another distributed cache.
     pub const OLRIC: Level = Level(3);
     /// From this level on, voters with a data directory keep their Raft log on disk.
     pub const DURABLE: Level = Level(4);
-    /// From this level on, a learner that is attached again keeps its records, or asks for its snapshot at once.
+    /// From this level on, a learner that its primary attaches a second time either keeps the records that it has
+    /// received, or asks for its snapshot at once. Stand-ins (learners that receive new writes in place of an absent
+    /// member) rely on this.
     pub const STAND_INS: Level = Level(4);
 
     /// The next level.

@@ -1,4 +1,4 @@
-//! The request of an operator to accept a loss (`RD.ACCEPTLOSS`), and the reasons for refusing it.
+//! The request of an operator to give up lost data or lost members (`RD.ACCEPTLOSS`), and the reasons for refusing it.
 
 use std::net::SocketAddr;
 
@@ -29,15 +29,15 @@ pub enum AcceptLossError {
     NoMajority,
     /// There is a working leader, which replaces dead members without an operator.
     Majority,
-    /// The situation hasn't settled: for example, a silent member answered a moment ago, or another survivor has a
-    /// newer partition table.
+    /// It is too early to decide. For example, a missing member was still answering a moment ago, or another survivor
+    /// has a newer partition table.
     TooEarly,
     /// This node is not a member, and has no link to one.
     NoMember,
     /// The operator must ask the member at these addresses. Only one member may decide, so that the survivors don't
-    /// start several incarnations.
+    /// continue as several separate clusters.
     Another {
-        /// The member's address for Redis clients, if this node knows the address.
+        /// The member's address for Redis clients, if the local node knows the address.
         resp: Option<SocketAddr>,
         /// The member's address for QUIC clients.
         quic: SocketAddr,

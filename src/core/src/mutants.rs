@@ -6,7 +6,8 @@
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A learner drops the records that it has received whenever it is attached again, and does not ask for a snapshot.
+    /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
+    /// it), and does not ask for a snapshot.
     StandInForgets,
     /// A follower accepts records of any epoch, from any node.
     SkipEpochCheck,
@@ -18,11 +19,12 @@ pub enum Mutant {
     WipeOnReattach,
     /// Followers delete expired entries by their own clocks.
     BackupsExpire,
-    /// The source of a handover drops its replica before the new epoch is committed to the Raft log.
+    /// In a planned change of primary (a handover), the old primary drops its replica before the new epoch is committed
+    /// to the Raft log.
     DropSourceEarly,
     /// Retried requests are executed again.
     NoDedup,
-    /// The queue of operations that wait for a handover loses its last one.
+    /// The last of the operations that are queued during a handover is lost.
     LoseLastQueued,
     /// The survivor with the fewest records becomes primary.
     PromoteLowest,
@@ -32,9 +34,9 @@ pub enum Mutant {
     LeaseDespiteSeal,
     /// A snapshot lacks a chunk, but counts as complete because its entry count and digest are not checked.
     CompleteTooEarly,
-    /// Acks for an earlier attempt to attach a learner count for the current one.
+    /// A learner's acknowledgements from an earlier attachment to its primary are counted for the current attachment.
     CountStaleAcks,
-    /// A node whose seeds don't answer forms a cluster that serves at once.
+    /// A node whose seed nodes don't answer forms its own cluster, and serves clients at once.
     FormUnanswered,
     /// A leaving node considers its data safe even if the only other replicas are on nodes that are also leaving.
     RelyOnLeavers,
@@ -44,10 +46,11 @@ pub enum Mutant {
     CountMembersForVoters,
     /// A node that joins a cluster keeps the wall clock of its own machine.
     KeepOwnTime,
-    /// The records of one multi-key operation may be split over several groups. Random runs hardly ever catch this bug,
-    /// because the groups usually travel in one frame, but `src/sim/tests/directed/transaction.rs` does.
+    /// The records of one multi-key operation may be split over several groups, which followers apply separately.
+    /// Random runs hardly ever catch this bug, because the groups usually travel in one frame, but
+    /// `src/sim/tests/directed/transaction.rs` does.
     SplitOperations,
-    /// A node announces a new partition table before all its lanes use it.
+    /// A node announces a new partition table before all its lanes (groups of partitions) use it.
     AnnounceTableEarly,
     /// Every request for an unavailable partition waits for the full timeout, instead of failing at once when the
     /// outage has already lasted that long.
@@ -56,18 +59,18 @@ pub enum Mutant {
     SwapParts,
     /// A connection assigns each reply to its oldest pending command, whichever command the reply belongs to.
     AnswerFirst,
-    /// The cluster's level is raised even if some members do not support the new level.
+    /// The cluster's feature level is raised even if some members do not support the new level.
     RaiseUnasked,
     /// The record of a renamed or copied collection refers to the source key instead of carrying the elements, even
     /// though a learner may lack that key.
     ShareWithLearners,
-    /// Operations are never relayed, so they only reach primaries to which their node has a direct link. This mutant
-    /// and the next are for `src/sim/src/partial.rs`.
+    /// Operations are never relayed through a third node, so they need a direct link to the primary. This mutant and
+    /// the next are for `src/sim/src/partial.rs`.
     NoRelays,
-    /// A follower without a link counts as lagging only once a write waits for it.
+    /// A follower that has no link to its primary is not treated as lagging until a write waits for that follower.
     IdleReplicasStay,
-    /// A node that returns with its data directory continues the cluster, no matter which members are missing. This
-    /// mutant and the next two are for `src/sim/tests/directed/disks.rs`.
+    /// A node that restarts with its data directory puts the cluster back into service, no matter which members are
+    /// missing. This mutant and the next two are for `src/sim/tests/directed/disks.rs`.
     ReturnAlone,
     /// A learner reports its replica as complete before the replica is on disk.
     ReportUnsaved,
@@ -81,24 +84,25 @@ pub enum Mutant {
     /// Replay at startup continues past a hole that a power cut left in the journal. This bug is in the simulated
     /// driver.
     ReplayPastHole,
-    /// A returning node promises a later epoch while leases granted by its previous process may still be valid. Random
-    /// runs do not catch this bug, because those leases expire before a member is declared down, but a test in the
-    /// engine's `interface/seals.rs` does.
+    /// A restarted node promises a later epoch while leases that it granted before the restart may still be valid.
+    /// Random runs do not catch this bug, because those leases expire before a member is declared down, but a test in
+    /// the engine's `interface/seals.rs` does.
     ForgetEarlierLeases,
     /// Writes may fill all memory, leaving no reserve for rebuilding the replicas of a lost node.
     NoReserve,
-    /// A partition that continues after an outage doesn't keep its absent in-sync replicas as eligible replicas.
+    /// When a partition resumes after an outage, its absent in-sync replicas are not kept as eligible replicas, from
+    /// which the partition could later be recovered.
     ForgetAbsent,
-    /// Returning nodes ignore their Raft logs, and continue without one member that their partition table lists as
-    /// live.
+    /// Restarted nodes ignore their Raft logs. They resume the cluster even if one of the members that their partition
+    /// table lists as live is still missing.
     ContinueWithoutOne,
-    /// Returning nodes ignore their Raft logs, and count a member as present if a directory that once had that member's
-    /// address has returned.
+    /// Restarted nodes ignore their Raft logs. They count a member as present if any node has returned whose data
+    /// directory was once used at that member's address.
     CountAddresses,
 }
 
 impl Mutant {
-    /// The mutants that the simulator's clients have to catch.
+    /// The mutants that random simulations must detect from the replies that clients receive.
     pub const ALL: [Mutant; 25] = [
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -127,7 +131,7 @@ impl Mutant {
         Mutant::ReplyUnsynced,
     ];
 
-    /// The mutants that the random outages of nodes with data directories have to catch.
+    /// The mutants that must be detected by simulating random outages of nodes with data directories.
     pub const OF_OUTAGES: [Mutant; 5] = [
         Mutant::ContinueWithoutOne,
         Mutant::CountAddresses,

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A driver's id for an operation in progress; the engine returns it with the reply.
+/// The id that the engine's caller (the driver) gives an operation in progress. The engine returns it with the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
-    /// The driver's number for the connection.
+    /// The id that the driver has given the connection.
     pub sink: u64,
     /// The number of the operation on that connection.
     pub number: u64,

@@ -1,8 +1,8 @@
 //! Publish and subscribe: the subscriptions at this node, and the publications in progress.
 //!
 //! Messages are not stored, so publishing needs neither a partition nor a quorum. The publishing node sends a message
-//! to every member to which it has a link. Each member delivers the message to its own subscribers and reports their
-//! number, and the publisher receives the sum. The engine's `node/pubsub.rs` implements this exchange.
+//! to every member to which it has a link. Each member delivers the message to its own subscribers and reports how many
+//! there are, and the publisher receives the sum. The engine's `node/pubsub.rs` implements this exchange.
 
 mod in_flight;
 mod registry;

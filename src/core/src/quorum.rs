@@ -4,7 +4,8 @@ use crate::ids::{Incarnation, NodeId, VoterId};
 
 /// The Raft voters. While they change, there are two sets, and a decision needs a majority of each.
 ///
-/// Raft names voters by [`VoterId`]; the engine [maps](Voters::map) them to the processes that hold these ids.
+/// Raft names voters by [`VoterId`]; the engine [maps](Voters::map) each voter id to the node id of the process that
+/// uses it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters<Id = NodeId> {
     sets: Vec<Vec<Id>>,
@@ -15,11 +16,13 @@ pub struct Voters<Id = NodeId> {
 /// A leader that is cut off from its voters still appears here until it learns of its successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The incarnation that the Raft group serves; 0 if this node is in no group.
+    /// The incarnation (cluster id and generation) that the Raft group belongs to; 0 if the local node is in no group.
     pub incarnation: Incarnation,
-    /// The current term. Terms grow within a group and start again in another.
+    /// The current Raft term. Terms of different Raft groups are not comparable, because each group counts from the
+    /// start.
     pub term: u64,
-    /// The last known leader of the current term. This node is only named while it acts as the leader.
+    /// The last known leader of the current term. If that is the local node, the field is only set while the node is
+    /// still acting as the leader.
     pub leader: Option<VoterId>,
     /// The voters of the latest configuration in the log.
     pub voters: Voters<VoterId>,
@@ -60,8 +63,8 @@ impl<Id: Copy + PartialEq> Voters<Id> {
         !self.sets.is_empty() && self.sets.iter().all(|set| is_majority(set, &counts))
     }
 
-    /// Whether the voters for which `counts` is true are a majority of any set. They may then form a quorum, if they
-    /// know an earlier or later stage of the configuration change than this node does.
+    /// Whether the voters for which `counts` is true are a majority of any set. Such voters might form a quorum,
+    /// because their Raft logs may be at another stage of the configuration change, at which that set alone decides.
     pub fn may_have_majority(&self, counts: impl Fn(Id) -> bool) -> bool {
         self.sets.iter().any(|set| is_majority(set, &counts))
     }

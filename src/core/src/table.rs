@@ -2,7 +2,9 @@
 //!
 //! A [`Table`] is the state machine behind the Raft log. Entries change the table through [`Table::apply`], which is
 //! deterministic and never fails: it skips a change that no longer applies. Members receive either whole tables or the
-//! changes since the previous version. Of two tables, the one with the higher `(incarnation, version)` wins.
+//! changes since the previous version. Of two tables, the one with the higher `(incarnation, version)` wins. The
+//! incarnation identifies the cluster, and grows when surviving nodes continue without a majority. "Level" means the
+//! cluster's feature level: the numbered set of protocol features that all members support.
 
 mod apply;
 mod checks;
@@ -43,16 +45,17 @@ pub const RETIRED_COUNT_MAX: usize = 256;
 /// The partition table, on which all members agree. See `codec` for its encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
-    /// The incarnation of the cluster.
+    /// The identity of the cluster, with a generation that grows when survivors continue without a majority.
     pub incarnation: Incarnation,
     /// Grows by one with every applied log entry.
     pub version: TableVersion,
     /// Settings of the whole cluster.
     pub settings: ClusterSettings,
-    /// Set when the cluster has three live members, and cleared when members have left on purpose and it has stayed
-    /// smaller for a long time. While it is set, `Survival::Auto` requires a majority to continue after failures.
+    /// Whether the cluster has had three live members. If so, `Survival::Auto` requires a majority to continue after
+    /// failures. The flag is cleared if members leave on purpose and the cluster then stays below three members for a
+    /// long time.
     pub ever_three: bool,
-    /// All members, the `Down` ones included until they are forgotten.
+    /// All members. `Down` members stay listed until they are removed.
     pub members: BTreeMap<NodeId, Member>,
     /// One assignment per partition, indexed by [`PartitionId`]. Successive tables share unchanged assignments.
     pub partitions: Vec<Arc<Assignment>>,
@@ -70,7 +73,7 @@ pub struct Table {
     pub notifications: Classes,
     /// Which map holds the keys of each database. Exists since level 3.
     pub places: DatabaseMaps,
-    /// The number of each member's last applied request to swap databases. Exists since level 3.
+    /// For each member, the serial number of its last request to swap databases that was applied. Exists since level 3.
     pub swaps: BTreeMap<NodeId, u64>,
     /// The data directories of the members. Exists since level 4.
     pub stores: Stores,
@@ -85,7 +88,7 @@ pub struct ClusterSettings {
     pub replicas: u8,
     /// The number of replicas that must have a write before it is acknowledged.
     pub min_copies: u8,
-    /// Which members may continue when others are lost.
+    /// Whether the cluster needs a majority of its members to keep serving after failures.
     pub survival: Survival,
 }
 
@@ -110,12 +113,13 @@ impl ClusterSettings {
     }
 }
 
-/// Which members may continue when others are lost.
+/// Whether the cluster needs a majority of its members to keep serving after failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Survival {
-    /// Any survivor may continue until the cluster has had three members. From then on, a majority is required.
+    /// Behaves like `Takeover` until the cluster has had three members, and like `Majority` from then on.
     Auto,
-    /// A majority is always required. This favors safety: a two-node cluster doesn't survive the loss of its voter.
+    /// A majority is always required. This favors safety: a two-node cluster doesn't survive the loss of the node that
+    /// is its only Raft voter.
     Majority,
     /// Any survivor may always continue. This favors availability: a network split may produce two clusters.
     Takeover,
@@ -172,7 +176,7 @@ pub enum MemberStatus {
     Up,
     /// The member is handing its partitions over before it leaves.
     Leaving,
-    /// The controller has declared the member dead.
+    /// The controller, which runs on the Raft leader, has declared the member dead.
     Down,
 }
 
@@ -191,17 +195,17 @@ pub struct Assignment {
     pub isr: Vec<NodeId>,
     /// Replicas being built: they already acknowledge writes, but are not yet complete.
     pub learners: Vec<NodeId>,
-    /// For each learner, the version of the table that added it. The version identifies the attachment, so that reports
-    /// about an earlier attachment of the same node are ignored.
+    /// For each learner, the version of the table that added it. A node may be added as a learner several times. The
+    /// version identifies the current attempt (the *attachment*), so that reports about earlier attempts are ignored.
     pub since: BTreeMap<NodeId, TableVersion>,
-    /// The eligible replicas. They have left the in-sync set, but their data plus the records that the learners have
-    /// received since may still cover every acknowledged write. While this list is not empty, the primary serves reads
-    /// and commits writes only if a learner takes part.
+    /// The replicas that are eligible for recovery. They have left the in-sync set, but their data plus the records
+    /// that the learners have received since may still cover every acknowledged write. While this list is not empty,
+    /// the primary serves reads and commits writes only if a learner takes part.
     pub eligible: Vec<EligibleReplica>,
 }
 
-/// A replica that was removed from the in-sync set, but from which the partition may be recovered without loss if the
-/// in-sync replicas die before a learner is complete.
+/// A former in-sync replica that is remembered for recovery. If all in-sync replicas die before a learner is complete,
+/// the partition may still be recovered from this replica without loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EligibleReplica {
     /// The node that holds the replica.
@@ -241,8 +245,8 @@ pub enum TableChange {
     PutMember(Member),
     /// Sets a member's status. A `Leaving` member doesn't become `Up` again.
     SetStatus(NodeId, MemberStatus),
-    /// Removes a member that no assignment names any more, or a leaving member whose replicas no other member can take
-    /// over.
+    /// Removes a member that no partition's assignment refers to. A leaving member that still has replicas is also
+    /// removed if no other member can take them over.
     RemoveMember(NodeId),
     /// Assigns a partition for the first time, which takes it from epoch 0 to 1. All its replicas start empty.
     Assign {
@@ -279,7 +283,7 @@ pub enum TableChange {
         epoch: Epoch,
         /// The learner.
         node: NodeId,
-        /// The table version that identifies the learner's attachment; see [`Assignment::since`].
+        /// The table version that added the learner; see [`Assignment::since`].
         since: TableVersion,
     },
     /// Removes an in-sync replica other than the primary, because it is no longer needed or its node is down.
@@ -307,7 +311,8 @@ pub enum TableChange {
         /// [`EligibleReplica`].
         sound: bool,
     },
-    /// The sealed survivors `isr` continue under `primary` at `epoch + 1`. Learners stay attached.
+    /// The surviving replicas `isr`, which have promised to accept no more records of `epoch`, continue under `primary`
+    /// at `epoch + 1`. The partition keeps its learners.
     Failover {
         /// The partition.
         partition: PartitionId,
@@ -317,11 +322,11 @@ pub enum TableChange {
         primary: NodeId,
         /// The in-sync replicas that remain, a subset of the previous ones.
         isr: Vec<NodeId>,
-        /// The last record of the next primary; `u64::MAX` if the primary stays the same.
+        /// The sequence number of the next primary's last record; `u64::MAX` if the primary stays the same.
         last: Sequence,
     },
-    /// Recovers a partition that has no live in-sync replica. `primary`, an eligible replica or a learner that had just
-    /// become complete, takes over at `epoch + 1`.
+    /// Recovers a partition that has no live in-sync replica. `primary` takes over at `epoch + 1`. It is either an
+    /// eligible (formerly in-sync) replica, or a learner that had just become complete.
     ///
     /// Unless an operator `accepted` the loss, the table must still list that node as a learner or an eligible replica.
     Recover {
@@ -366,7 +371,8 @@ pub enum TableChange {
     /// Clears `ever_three`, so that any survivor may continue alone again. Proposed when members have left on purpose
     /// and the cluster has had fewer than three for a long time.
     Shrunk,
-    /// The survivors of a takeover start a new incarnation. The version continues to grow.
+    /// Starts a new incarnation, after survivors have taken over the cluster without a majority. The table's version
+    /// continues to grow.
     NewIncarnation(Incarnation),
     /// Raises the cluster's level to one that all members support. Builds without that level can't decode this entry.
     RaiseLevel(Level),
@@ -377,8 +383,8 @@ pub enum TableChange {
     Admit(Member, Level),
     /// Sets which classes of keyspace notifications are published. Requires level 3.
     Notify(Classes),
-    /// Exchanges the keys of two databases. Both partitions advance to `epoch + 1`, which their primaries have already
-    /// promised. Requires level 3.
+    /// Exchanges the keys of two databases. Both partitions advance to `epoch + 1`. Their primaries have already
+    /// stopped serving in the current epochs. Requires level 3.
     Swap {
         /// The request.
         swap: Swap,
@@ -402,8 +408,8 @@ pub enum TableChange {
     Enter(Member, VoterId),
     /// Records the Raft voters after they have changed, for the members that have no Raft log. Requires level 4.
     NoteVoters(Vec<VoterId>),
-    /// Like [`TableChange::Return`], for returned nodes whose replicas were in sync. The remaining in-sync replicas
-    /// become eligible replicas. Requires level 4.
+    /// Like [`TableChange::Return`], for restarted nodes whose replicas were in sync. The other in-sync replicas leave
+    /// the in-sync set, but stay eligible for a later recovery. Requires level 4.
     Resume {
         /// The partition.
         partition: PartitionId,
@@ -507,8 +513,8 @@ impl Table {
         self.members.values().filter(|member| member.weight > 0 && member.status != MemberStatus::Leaving)
     }
 
-    /// The number of replicas that each partition should have now: `replicas`, or the number of owners if that is
-    /// lower.
+    /// The number of replicas that each partition should have now: `replicas`, or the number of members that may hold
+    /// partitions if that is lower.
     pub fn replicas_wanted(&self) -> usize {
         usize::from(self.settings.replicas).min(self.owners().count())
     }
@@ -522,11 +528,11 @@ impl Table {
         }
     }
 
-    /// The number of replicas that a write needs now: `min_copies`, or the number of members with a weight if that is
-    /// lower. At least 1.
+    /// The number of replicas that a write needs now: `min_copies`, or the number of members with a nonzero weight if
+    /// that is lower. At least 1.
     ///
-    /// `Down` members count in clusters that need a majority to continue; the survivor of a small cluster continues
-    /// alone. `Leaving` members don't count.
+    /// `Down` members count only if the cluster needs a majority to continue, so that the survivor of a small cluster
+    /// can accept writes alone. `Leaving` members never count.
     pub fn replicas_needed(&self) -> usize {
         let by_majority = self.requires_majority();
         let counts = |member: &&Member| match member.status {
@@ -596,7 +602,7 @@ impl Assignment {
         self.isr.contains(&node) || self.learners.contains(&node)
     }
 
-    /// The table version that identifies the attachment of learner `node`; `None` if `node` is not a learner.
+    /// The version of the table that added `node` as a learner; `None` if `node` is not a learner.
     pub fn attachment(&self, node: NodeId) -> Option<TableVersion> {
         self.since.get(&node).copied()
     }

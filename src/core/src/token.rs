@@ -19,7 +19,7 @@ use std::fmt;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FencingToken {
-    /// The incarnation of the cluster.
+    /// The incarnation of the cluster: its id, with a generation that grows when survivors continue without a majority.
     pub incarnation: Incarnation,
     /// The epoch of the primary that granted the lock.
     pub epoch: Epoch,

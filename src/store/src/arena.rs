@@ -1,4 +1,5 @@
-//! The arena: a slab allocator that stores the bytes of all entries. Shards index the entries by `EntryId`.
+//! The arena: a slab allocator that stores the bytes of all entries. The index of each partition (its shard) refers to
+//! entries by `EntryId`.
 //!
 //! A page is 64 KiB, divided into slots of one size. There are 16 slot sizes per doubling, so a slot is on average 3 %
 //! larger than its entry. 32 pages, of any slot sizes, form a block of 2 MiB. Memory is taken from the operating system
@@ -7,7 +8,8 @@
 //! remaining entries elsewhere ([`Shard::tidy`](crate::Shard::tidy)).
 //!
 //! An entry larger than [`SMALL_BYTES_MAX`] has two heap allocations, for its head (header and key) and its value. Its
-//! id refers to a page that lists only such entries and reserves the page numbers of a whole block.
+//! id refers to a special page that lists only such large entries. Each of these pages uses up the page numbers of a
+//! whole block.
 
 use crate::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
 use crate::elements::{Changed, Elements};
@@ -30,7 +32,8 @@ const HUGE_FROM_BYTES: u64 = 16 << 20;
 const SLOT_BITS: u32 = 11;
 const SLOT_COUNT_MAX: usize = 1 << SLOT_BITS;
 const PAGE_COUNT_MAX: usize = 1 << (32 - SLOT_BITS);
-/// Headroom in the range that entry ids can address, because each slot size may open a block for a few entries.
+/// The part of the addressable memory that is not counted as capacity, because each slot size may open a block for only
+/// a few entries.
 const RESERVE_BYTES: u64 = 1 << 30;
 /// The number of bytes that an arena is guaranteed to be able to hold.
 pub const ARENA_BYTES_MAX: u64 = (PAGE_COUNT_MAX * PAGE_BYTES) as u64 - RESERVE_BYTES;
@@ -85,7 +88,7 @@ impl EntryId {
         self.page() / BLOCK_PAGES
     }
 
-    /// Where the slot begins in its block.
+    /// The byte offset of the entry's slot in its block.
     fn start(self, slot_bytes: u16) -> usize {
         self.page() % BLOCK_PAGES * PAGE_BYTES + self.slot() * usize::from(slot_bytes)
     }
@@ -99,7 +102,7 @@ impl EntryId {
 enum Body {
     /// The page is not in use.
     Vacant,
-    /// Slots of equal size, from the page's offset in its block on.
+    /// The page holds slots of equal size, in the memory of its block.
     Slots,
     /// Large entries; `None` is a free slot.
     Large(Vec<Option<Large>>),
@@ -166,7 +169,7 @@ struct Page {
     slot_bytes: u16,
     slot_count: u16,
     used: u16,
-    /// Slots from here on were never used.
+    /// The first slot that has never been used. All later slots are unused too.
     fresh: u16,
     /// The head of the list of free slots below `fresh`. Each free slot stores the number of the next.
     free: u16,
@@ -223,14 +226,15 @@ pub struct Arena {
     spare: Option<Memory>,
     /// A pre-faulted block, used when the arena next needs a block with huge pages.
     prepared: Option<PreparedBlock>,
-    /// By class: pages with a free slot that are not draining. The last list is for large entries.
+    /// For each size class, the pages that have a free slot and are not being drained. The last list is for large
+    /// entries.
     partial_pages: Vec<Vec<u32>>,
     /// The number of bytes in use: slots and allocations of entries.
     entry_bytes: u64,
     large_bytes: u64,
     block_bytes: u64,
     index_bytes: u64,
-    /// The part of the bytes above that was cleared or deleted and is still being freed.
+    /// The part of the byte counts above that belongs to cleared or deleted entries, and is still being freed.
     freeing_bytes: u64,
     /// An estimate of the bytes that range deletes have removed and that are still being freed.
     lazy_free_bytes: u64,
@@ -241,7 +245,7 @@ pub struct Arena {
     /// Free bytes at the last search for blocks to drain.
     free_bytes_at_plan: u64,
     maps: BTreeMap<MapId, u64>,
-    /// Idle times are measured from this wall second at the earliest.
+    /// The wall time, in seconds, at which idle timeouts were last restarted. Earlier time doesn't count as idle time.
     used_since_s: u32,
 }
 
@@ -401,7 +405,8 @@ impl Arena {
         }
     }
 
-    /// Prefetches the part of up to [`PREFETCHED_MAX`] entries that a delete reads, so that the cache misses overlap.
+    /// For up to [`PREFETCHED_MAX`] entries, prefetches the bytes that deleting the entry will read, so that the cache
+    /// misses overlap.
     pub(crate) fn prefetch_heads(&self, ids: impl Iterator<Item = EntryId>) {
         // Compute all addresses first: the fewer instructions between two cache misses, the more misses overlap.
         let mut heads = ArrayVec::<_, PREFETCHED_MAX>::new();
@@ -509,7 +514,8 @@ impl Arena {
         self.needs_lazy_free = needs_lazy_free;
     }
 
-    /// Frees up to `budget` leaves of large collections that were deleted. Returns whether there were any.
+    /// Frees up to `budget` tree leaves of a deleted large collection. Returns false if no collection was waiting to be
+    /// freed.
     pub fn free_some(&mut self, budget: usize) -> bool {
         let Some(deleted) = self.deleted.last_mut() else { return false };
         let before = deleted.bytes();

@@ -233,7 +233,8 @@ impl Keyspace<'_> {
         done
     }
 
-    /// Logs a new entry whose value is a large collection. `source` is another key with the same value, if any.
+    /// Logs a new entry whose value is a large collection. If the value was copied from another key, `source` is that
+    /// key.
     ///
     /// This is the only function that chooses between logging all elements and logging a reference to `source`.
     /// Disabling sharing with [`RecordLog::set_sharing`] forces it to log all elements.
@@ -255,7 +256,7 @@ impl Keyspace<'_> {
 }
 
 impl EntryView<'_> {
-    /// Visits the effects that create this entry: several if it is a large collection.
+    /// Calls `visit` with the effects (log records) that create this entry. A large collection may need several.
     pub fn each_effect(&self, mut visit: impl FnMut(&Effect<'_>)) {
         let EntryView { map, key, expire_at_ms, version, value: Value { kind, elements, .. }, .. } = *self;
         let Some(elements) = elements else { return visit(&self.effect()) };

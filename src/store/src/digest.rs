@@ -1,4 +1,4 @@
-//! Digests, which anti-entropy compares between replicas.
+//! Digests: checksums of a replica's entries. Replicas compare their digests to detect that they have diverged.
 
 use ringdove_core::ids::Version;
 
@@ -23,7 +23,7 @@ impl Digest {
     }
 }
 
-/// The hash of an entry: of its key (by hash), kind, version, expiry and value (by hash).
+/// Hashes an entry by combining its key hash, kind, version, expiry and value hash.
 #[inline]
 pub(crate) fn entry_hash(
     key_hash: u64,

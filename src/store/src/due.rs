@@ -120,8 +120,8 @@ impl Due {
         }
     }
 
-    /// The first slot from `from` on that is due at `now_s`. If there is none and `from` is zero, `next_s` becomes
-    /// exact.
+    /// Returns the first slot at or after `from` that is due at `now_s`. If a search from slot 0 finds none, `next_s`
+    /// is recomputed as the earliest time of any slot.
     pub(crate) fn find(&mut self, from: usize, now_s: u32) -> Option<usize> {
         let rest = self.at_s.get(from..).unwrap_or_default();
         if let Some(distance) = rest.iter().position(|&due_s| due_s <= now_s) {

@@ -30,7 +30,8 @@ const FLAG_KIND: u8 = 0b0000_0111;
 const FLAG_EXPIRES: u8 = 0b0000_1000;
 const FLAG_LARGE: u8 = 0b0001_0000;
 const FLAG_HASHED: u8 = 0b0010_0000;
-/// The lengths of a small entry take two bytes each. Also set for large entries, whose only length takes four.
+/// The key length and the value length take two bytes each. The flag is also set for large entries, which use all four
+/// bytes for the key length.
 const FLAG_WIDE: u8 = 0b0100_0000;
 /// The entry belongs to a named map.
 const FLAG_NAMED: u8 = 0b1000_0000;
@@ -68,8 +69,8 @@ pub(crate) struct Shape {
 }
 
 impl<'a> EntryView<'a> {
-    /// The effect that creates this entry, as the log records it. The value must not be a large collection, which takes
-    /// several effects.
+    /// The effect (log record) that creates this entry. The value must not be a large collection, which takes several
+    /// effects.
     #[inline]
     pub fn effect(&self) -> Effect<'a> {
         let EntryView { map, key, value, expire_at_ms, version, .. } = *self;
@@ -264,7 +265,7 @@ pub fn prefetch(bytes: &[u8]) -> u64 {
     u64::from(lines.iter().fold(first ^ last, |read, line| read ^ line[CACHE_LINE_BYTES - 1]))
 }
 
-/// The bytes that computing the entry's digest reads, assuming a key of typical length. A long value is left out,
+/// The part of an entry that is read to compute its digest, assuming a key of typical length. A long value is left out,
 /// because its hash is in the header.
 pub(crate) fn head(bytes: &[u8]) -> &[u8] {
     /// Enough for the header and a typical key.
@@ -272,7 +273,8 @@ pub(crate) fn head(bytes: &[u8]) -> &[u8] {
     if bytes.len() > HEADER_BYTES_MAX + HASHED_VALUE_BYTES_MIN { &bytes[..HEAD_BYTES] } else { bytes }
 }
 
-/// Decodes an entry from its slot, or the head of a large entry, whose value is then empty.
+/// Decodes an entry from its slot. For a large entry, `bytes` holds only the header and the key, and the returned value
+/// is empty.
 #[inline]
 pub(crate) fn read(bytes: &[u8]) -> EntryView<'_> {
     let (key_at, value_at, end) = spans(bytes);
@@ -357,7 +359,7 @@ pub(crate) fn value_hash(bytes: &[u8]) -> u64 {
     u64_at(bytes, if flags & FLAG_EXPIRES != 0 { expiry_at(flags) + 8 } else { expiry_at(flags) })
 }
 
-/// The hash of the entry for the digests.
+/// The hash that the entry contributes to its replica's digest (checksum).
 #[inline]
 pub(crate) fn digest(bytes: &[u8], key_hash: u64) -> u64 {
     digest_with(bytes, key_hash, value_hash(bytes))
@@ -400,8 +402,8 @@ pub(crate) fn overwrite(slot: &mut [u8], view: &EntryView<'_>, value_hash: u64) 
     true
 }
 
-/// Sets version and expiry in place. Returns false, and changes nothing, if the entry has to gain or lose the room
-/// for an expiry.
+/// Sets version and expiry in place. Returns false, and changes nothing, if the expiry field would have to be added to
+/// the header or removed from it.
 pub(crate) fn set_expiry(bytes: &mut [u8], expire_at_ms: u64, version: Version) -> bool {
     let has_room = bytes[13] & FLAG_EXPIRES != 0;
     // A small entry that stops expiring frees its eight bytes.

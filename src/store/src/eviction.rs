@@ -57,15 +57,15 @@ impl fmt::Display for Eviction {
 }
 
 impl Keyspace<'_> {
-    /// Frees memory until [`Arena::bytes_used`](crate::Arena::bytes_used) is `bytes_goal` lower or
-    /// the policy finds no more entries here, and returns by how much it fell. Each evicted entry
-    /// gets a delete record.
+    /// Evicts entries until [`Arena::bytes_used`](crate::Arena::bytes_used) has fallen by `bytes_goal`, or until the
+    /// policy finds no more candidates in this partition. Returns the number of bytes freed. Each evicted entry gets a
+    /// delete record.
     ///
     /// One call evicts at most a sixteenth of the entries, or 16 if that is more. This spreads eviction over the node's
     /// partitions instead of emptying the first one.
     ///
-    /// Named maps that exceed their own budget are trimmed first, under any policy. With a goal of zero, only this
-    /// trimming happens.
+    /// Named maps that exceed their own memory limit are trimmed first, under any policy. With a goal of zero, only
+    /// this trimming happens.
     pub fn evict(&mut self, policy: Eviction, bytes_goal: u64) -> u64 {
         debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
         let before = self.arena.bytes_used();
@@ -85,13 +85,12 @@ impl Keyspace<'_> {
         before.saturating_sub(self.arena.bytes_used())
     }
 
-    /// Evicts from named maps that take more than their budget on this node, a bounded number of
-    /// entries at a time.
+    /// Evicts from named maps that exceed their memory limit on this node, a bounded number of entries at a time.
     fn trim_maps(&mut self) {
         const VICTIMS_MAX: u64 = 256;
         let maps: Vec<MapId> = self.shard.named_maps().filter(|&map| self.is_over_budget(map)).collect();
         if !maps.is_empty() {
-            // Free cleared entries first, because they count against their map's budget until then.
+            // Free cleared entries first, because they count against their map's memory limit until then.
             self.shard.free_some(self.arena, VICTIMS_MAX as usize);
         }
         for map in maps {
@@ -113,7 +112,7 @@ impl Keyspace<'_> {
         bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.lazy_free_bytes()) > bytes_max
     }
 
-    /// The least recently used entry of a random sample, of one map if given.
+    /// The least recently used entry of a random sample. If `map` is given, only entries of that map are sampled.
     fn least_recent(&self, entropy: u64, map: Option<MapId>) -> Option<IndexPosition> {
         // A map may be a small part of the shard, so allow more draws to find its entries.
         let draws = if map.is_some() { SAMPLES * 16 } else { SAMPLES };

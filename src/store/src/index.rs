@@ -1,5 +1,5 @@
-//! The hash index of a shard. It consists of segments, each of which covers an interval of hash prefixes, and a
-//! directory that finds the segment for a prefix.
+//! The hash index of a shard (one partition's entries). It consists of segments, each of which covers an interval of
+//! hash prefixes, and a directory that finds the segment for a prefix.
 //!
 //! The directory is that of extendible hashing (Fagin et al., 1979): the first bits of a prefix
 //! select a segment; a full segment is split in half, and the directory doubles when the halves
@@ -18,7 +18,7 @@ const SEGMENT_LEN_MAX: usize = 4_096;
 /// segment instead of the directory.
 const DIRECTORY_SLOTS_PER_SEGMENT_MAX: usize = 512;
 const DEPTH_MAX: u8 = 24;
-/// The number of segments searched for due entries per call: about 100 µs of work.
+/// The number of segments searched for expired entries per call: about 100 µs of work.
 const DUE_SEGMENTS_MAX: usize = 64;
 
 /// The position of an entry in the index. Any insert or removal invalidates it.
@@ -187,7 +187,8 @@ impl Index {
     }
 
     /// Splits and grows the segment at `prefix` to fit the entries that `other` has in the same interval. Those entries
-    /// are about to arrive in hash order, and would form one long run if the segment grew only on demand.
+    /// are about to arrive in hash order, and would form one long run of occupied slots if the segment grew only on
+    /// demand.
     pub(crate) fn reserve_for(&mut self, other: &Index, prefix: u32) {
         let Some(theirs) = other.segment_at(prefix) else { return };
         while self.segments[self.segment_of(prefix)].depth() < theirs.depth()
@@ -237,7 +238,7 @@ impl Index {
         id
     }
 
-    /// The current shape of the index and of the segment that covers `prefix`.
+    /// The current shape (layout and capacity) of the index and of the segment that covers `prefix`.
     pub(crate) fn shape(&self, prefix: u32) -> IndexShape {
         IndexShape {
             depth: self.depth,
@@ -254,7 +255,8 @@ impl Index {
             return;
         }
         let IndexShape { depth, segments, capacities: [capacity, directory_capacity], segment } = shape;
-        // Split-off halves are appended: all segments added since then were part of this one.
+        // A split appends its upper half to `segments`, so all segments that were added since `shape` was taken are
+        // parts of the segment that is being restored.
         let first = segment.first_at(prefix);
         let at = self.segment_of(first);
         let mut upper: Vec<Segment> = self.segments.drain(segments as usize..).collect();
@@ -287,8 +289,9 @@ impl Index {
         std::mem::take(self).segments.into_vec()
     }
 
-    /// The first due entry from `from` on, in some order; `None` if there is none or the search would take too long. To
-    /// continue after a removal, pass the position of the removed entry.
+    /// Finds the next entry, starting at `from`, whose expiry of the kind `what` has been reached. The order is
+    /// unspecified. Returns `None` if there is none or the search would take too long. To continue after a removal,
+    /// pass the position of the removed entry.
     pub(crate) fn next_due(
         &mut self,
         what: Expiring,
@@ -321,7 +324,7 @@ impl Index {
         None
     }
 
-    /// Due entries that [`next_due`](Index::next_due) may return next.
+    /// The expired entries that [`next_due`](Index::next_due) may return next.
     pub(crate) fn due_from(
         &self,
         what: Expiring,
@@ -341,7 +344,8 @@ impl Index {
             if bound == NEVER_S {
                 return None;
             }
-            // The bound may be that of a deleted entry; the search corrects it.
+            // `bound` may be the expiry of an entry that has been deleted. The search then finds nothing, and
+            // recomputes the segment's bound.
             if let Some(slot) = self.change(at, |segment| segment.next_due(Expiring::Entry, 0, bound)) {
                 return Some(IndexPosition::of(at, slot));
             }

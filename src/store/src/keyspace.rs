@@ -248,8 +248,8 @@ impl<'a> Keyspace<'a> {
         self.put_at(found, key, value.into(), expire_at_ms, Some(&source))
     }
 
-    /// Like [`put`](Keyspace::put), unless the existing entry is guarded, as locks are. Returns whether the value was
-    /// stored.
+    /// Like [`put`](Keyspace::put), but doesn't replace a guarded entry: one that only the commands of its own kind may
+    /// change, such as a lock. Returns whether the value was stored.
     pub fn put_unless_guarded<'v>(
         &mut self,
         key: KeyRef<'_>,
@@ -343,16 +343,16 @@ impl<'a> Keyspace<'a> {
         self.shard.len_of(map)
     }
 
-    /// Whether a map has no entry here.
+    /// Whether a map has no entry in this partition.
     pub fn is_empty(&self, map: MapId) -> bool {
         self.len(map) == 0
     }
 
-    /// Visits live entries of all maps from a cursor on, about `count` of them, and returns the
-    /// cursor to continue from. 0 is the start and the end; all others are below 2³².
+    /// Visits live entries of all maps from a cursor on, about `count` of them, and returns the cursor to continue
+    /// from. A scan starts and ends with cursor 0, and all cursors are below 2³².
     ///
-    /// The cursor is a prefix of the key's hash: it stays valid on another replica and after any
-    /// growth. An entry that exists throughout the scan is visited exactly once.
+    /// The cursor is a prefix of the key's hash: it stays valid on another replica and after any growth of the index.
+    /// An entry that exists throughout the scan is visited exactly once.
     pub fn scan(&self, cursor: u64, count: usize, visit: impl FnMut(&EntryView<'_>)) -> u64 {
         self.scan_up_to(cursor, ScanLimit { count, bytes: usize::MAX }, visit)
     }
@@ -408,9 +408,10 @@ impl<'a> Keyspace<'a> {
 
     /// Deletes up to `budget` expired entries and returns how many were deleted. This is very cheap while nothing has
     /// expired. Call it about once a second: entries are then deleted within a second or two of their expiry, even if
-    /// nobody reads them, unless more expire than the budget allows.
+    /// nobody reads them. It takes longer if more than `budget` entries expire between two calls.
     ///
-    /// It also [tidies](Shard::tidy) the shard a little, and checks some entries of maps that have an idle timeout.
+    /// It also [frees and defragments](Shard::tidy) some memory, and checks some entries of maps that have an idle
+    /// timeout.
     pub fn sweep_expired(&mut self, budget: usize) -> usize {
         const TIDY_BUDGET: usize = 1_024;
         /// The number of entries prefetched at a time, so that their cache misses overlap.

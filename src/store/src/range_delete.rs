@@ -16,8 +16,8 @@ use std::ops::Range;
 pub(crate) type LazyFreeKeys = BTreeSet<(MapId, Box<[u8]>)>;
 
 impl Shard {
-    /// Removes the elements whose sort keys are in `sort_keys` from the collection at `head`'s key, if it is of `head`'s
-    /// kind. `head` holds the entry's new metadata, without elements.
+    /// Removes the elements whose sort keys are in `sort_keys` from a collection. `head` holds the entry's key and new
+    /// metadata, without elements. Does nothing if the stored value is of another kind than `head`.
     pub(crate) fn delete_range(&mut self, arena: &mut Arena, head: &EntryView<'_>, sort_keys: Range<&[u8]>) {
         let (key, kind) = (KeyRef::new(head.map, head.key), head.value.kind);
         let Some(found) = self.find(arena, &key) else { return };

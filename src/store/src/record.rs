@@ -6,7 +6,7 @@
 //! # Layout
 //!
 //! All numbers are little-endian. Every record opens with `operation u8, kind u8, map u16`; `kind` is zero unless the
-//! operation is a put, a change or a range delete.
+//! operation is a put, a change or a range delete. "Level" in the table is the cluster's feature level.
 //!
 //! | operation | then |
 //! |---|---|
@@ -286,7 +286,7 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// The head of every record, in the first 12 of `BYTES` bytes.
+/// Returns a buffer of `BYTES` bytes, whose first 12 hold the fields with which every record starts.
 fn head<const BYTES: usize>(operation: u8, kind: u8, map: MapId, version: Version) -> [u8; BYTES] {
     let mut head = [0; BYTES];
     head[0] = operation;

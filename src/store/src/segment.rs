@@ -19,7 +19,8 @@ const SLOTS_MIN: usize = 8;
 #[repr(C)]
 pub(crate) struct Segment {
     slots: Vec<u64>,
-    /// Home slots are below this index; the slots from here on hold the overflow of the last run.
+    /// The number of slots that can be home slots, where probing starts. The slots after them hold entries that
+    /// overflow past the last home slot.
     homes: u32,
     /// First prefix of the interval, which is `2^(32 - depth)` wide.
     first: u32,
@@ -60,7 +61,8 @@ fn capacity_for(slots: usize) -> usize {
     slots.next_multiple_of(1 << (slots - 1).ilog2().saturating_sub(2)) - 1
 }
 
-/// Number of home slots at this capacity; the rest is for the overflow of the last run.
+/// The number of home slots in a table of this capacity. The remaining slots hold entries that overflow past the last
+/// home slot.
 fn homes_in(capacity: usize) -> u32 {
     (capacity - capacity / 32 - 1) as u32
 }
@@ -168,9 +170,9 @@ impl Segment {
         }
     }
 
-    /// The first position from `from` on (not before the home slot) that is empty or has at least
-    /// this prefix. Runs are in order and no smaller prefix follows an empty slot, so a binary
-    /// search works. It keeps lookups fast in the long runs that result from filling in hash order.
+    /// The first position at or after `from` that is empty or has at least this prefix. `from` must not be before the
+    /// prefix's home slot. Runs are in order and no smaller prefix follows an empty slot, so a binary search works. It
+    /// keeps lookups fast in the long runs that result from filling in hash order.
     fn lower_bound_from(&self, from: usize, prefix: u32) -> usize {
         self.bisect(from, |slot| slot != 0 && prefix_of(slot) < prefix)
     }
@@ -255,8 +257,8 @@ impl Segment {
     }
 
     /// Whether the slots after `at` are sparsely occupied. Scans, expiry and learners remove entries in hash order, so
-    /// the rest of the table stays dense. Shrinking the table then would merge those entries into one long run, which
-    /// every later removal would have to shift.
+    /// the table may be empty before `at` and still dense after it. Shrinking such a table would merge the remaining
+    /// entries into one long run, which every later removal would have to shift.
     fn is_sparse_from(&self, at: usize) -> bool {
         const SAMPLED_SLOTS: usize = 96;
         self.slots[at..].iter().take(SAMPLED_SLOTS).filter(|&&slot| slot != 0).count() <= SAMPLED_SLOTS / 3
@@ -279,8 +281,8 @@ impl Segment {
         }
     }
 
-    /// The first position from `from` on that is due at `now_s`. If there is none and `from` is
-    /// zero, [`next_due_s`](Segment::next_due_s) becomes exact.
+    /// The first position at or after `from` whose expiry has been reached at `now_s`. If a search from position 0
+    /// finds none, [`next_due_s`](Segment::next_due_s) is recomputed exactly.
     pub(crate) fn next_due(&mut self, what: Expiring, from: usize, now_s: u32) -> Option<usize> {
         let Expiring::Elements = what else { return self.due.find(from, now_s) };
         let found = self.elements_due.as_mut()?.find(from, now_s);
@@ -288,7 +290,7 @@ impl Segment {
         found
     }
 
-    /// The entries from a position on that are due at `now_s`.
+    /// The entries at or after position `from` whose expiry has been reached at `now_s`.
     pub(crate) fn due_from(
         &self,
         what: Expiring,
@@ -301,7 +303,7 @@ impl Segment {
         slots.zip(due_s).filter(is_due).map(|(&slot, _)| id_of(slot))
     }
 
-    /// When the entry at a position is due.
+    /// When the entry at a position, or its earliest element, expires, rounded up to wall seconds.
     #[inline]
     pub(crate) fn due_s(&self, what: Expiring, at: usize) -> u32 {
         self.due(what).map_or(NEVER_S, |due| due.at(at))
@@ -479,7 +481,7 @@ mod tests {
         *seed >> 16
     }
 
-    /// Prefix, id, and when the entry and an element are due.
+    /// The hash prefix, the entry id, and the expiry times of the entry and of its earliest element.
     type Slot = (u32, u32, [u32; 2]);
 
     fn contents(segment: &Segment) -> Vec<Slot> {

@@ -1,5 +1,5 @@
-//! A shard: the index and digest of one partition's entries, whose bytes are in the shared arena. The primary changes
-//! its shard through a `Keyspace`; the other replicas apply records to theirs.
+//! A shard: the index and digest (checksum) of one partition's entries, whose bytes are in the shared arena. The
+//! primary changes its shard through a `Keyspace`; the other replicas apply records to theirs.
 
 use crate::arena::{Arena, EntryId, PREFETCHED_MAX};
 use crate::digest::Digest;
@@ -21,7 +21,8 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Frequency of a new entry, so that it isn't the first to be evicted (Redis's `LFU_INIT_VAL`).
+/// The access frequency of a new entry. It is above zero, so that the entry isn't the first to be evicted (Redis's
+/// `LFU_INIT_VAL`).
 pub(crate) const FREQUENCY_NEW: u8 = 5;
 /// The exclusive upper bound of scan cursors, which are 32-bit hash prefixes.
 const PREFIX_END: u64 = 1 << 32;
@@ -60,9 +61,9 @@ pub struct Shard {
     noted_freeing: u64,
     /// The size in bytes of the index, as last reported to the arena.
     noted_bytes: u64,
-    /// Prefix from which [`tidy`](Shard::tidy) continues.
+    /// The hash prefix from which [`tidy`](Shard::tidy) continues.
     tidy_from: u32,
-    /// Prefix from which the search for idle entries continues.
+    /// The hash prefix from which the search for idle entries continues.
     idle_from: u32,
     /// The keys whose collections may have memory to free after a [range delete](crate::range_delete). Most shards
     /// never have any.
@@ -78,7 +79,8 @@ struct Trash {
     bytes: u64,
 }
 
-/// The contents of a shard, taken out of it. The entries stay in the arena.
+/// The index and bookkeeping of a shard, detached from it so that a transaction can restore them. The entries stay in
+/// the arena.
 #[derive(Debug)]
 pub(crate) struct TakenOut {
     index: Index,
@@ -134,13 +136,13 @@ impl Shard {
         self.named.keys().copied()
     }
 
-    /// The number of bytes taken: entries with their slack, and the index. Cleared entries that are still being freed
-    /// aren't included.
+    /// The number of bytes taken: the entries, including the unused space in their slots, and the index. Cleared
+    /// entries that are still being freed aren't included.
     pub fn bytes(&self) -> u64 {
         self.entry_bytes + self.noted_bytes - self.noted_freeing
     }
 
-    /// The size in bytes of the entries with their slack, without the index.
+    /// The size in bytes of the entries including the unused space in their slots, but not the index.
     pub fn entry_bytes(&self) -> u64 {
         self.entry_bytes
     }
@@ -174,7 +176,7 @@ impl Shard {
         bytes.get(value)
     }
 
-    /// Like [`plain_string`](Shard::plain_string), for a collection of this kind in a map without an idle time.
+    /// Like [`plain_string`](Shard::plain_string), for a collection of this kind in a map without an idle timeout.
     #[inline(always)]
     pub fn plain_collection<'a>(
         &self,
@@ -246,8 +248,8 @@ impl Shard {
         }
     }
 
-    /// Visits at least `count` entries (or all that are left) from a cursor on, including expired
-    /// ones, and returns the cursor to continue from; 0 is the start and the end.
+    /// Visits at least `count` entries (or all that are left) from a cursor on, including expired ones, and returns the
+    /// cursor to continue from. A scan starts and ends with cursor 0.
     ///
     /// The cursor is a 32-bit prefix of the key's hash, and entries are visited in the order of these prefixes. A
     /// cursor is therefore valid on every replica and after any growth of the index. An entry that exists throughout
@@ -267,7 +269,7 @@ impl Shard {
     }
 
     /// Like [`scan`](Shard::scan) within a range of cursors, in steps bounded by entries and bytes. Returns the cursor
-    /// to continue from: the range's end if it is done.
+    /// to continue from, which is the end of the range once the scan is complete.
     pub fn scan_range<'a>(
         &self,
         arena: &'a Arena,
@@ -428,8 +430,8 @@ impl Shard {
         self.empty_trash(arena, budget);
     }
 
-    /// Housekeeping in bounded steps: frees cleared entries, and moves entries out of blocks that the arena is
-    /// draining. Returns true if there is nothing left to do here for now.
+    /// Housekeeping in bounded steps: frees cleared entries, and moves entries out of blocks that the arena wants to
+    /// release. Returns true if there is nothing left to do here for now.
     ///
     /// Call it regularly for every shard, not only on primaries. `budget` is the number of entries to free; one call
     /// also moves up to about `budget / 3` KiB.
@@ -444,7 +446,8 @@ impl Shard {
         self.trash.is_none() && self.tidy_from == 0
     }
 
-    /// Continues moving entries out of draining blocks. An entry counts with its size in KiB, rounded up.
+    /// Continues moving entries out of the blocks that the arena wants to release, up to about `budget_kib` KiB. Each
+    /// entry's size is rounded up to whole KiB.
     fn move_some(&mut self, arena: &mut Arena, budget_kib: usize) {
         // Looking at a slot of the index is far cheaper than moving an entry.
         const SLOTS_PER_MOVE: usize = 8;
@@ -467,9 +470,10 @@ impl Shard {
 
     /// Prefetches the shard itself, and returns the data read.
     ///
-    /// Prefetching for a whole batch first lets the processor overlap the cache misses. Read this, then the result of
-    /// [`slots_of`](Shard::slots_of), then that of [`entry_of`](Shard::entry_of), then run the commands. Pass the sum
-    /// of all data read to [`std::hint::black_box`], so that the reads are not optimised away.
+    /// Prefetching for a whole batch first lets the processor overlap the cache misses. Before running the commands,
+    /// make three passes over the batch: call this function, read the result of [`slots_of`](Shard::slots_of), and read
+    /// the result of [`entry_of`](Shard::entry_of). Pass the sum of all data read to [`std::hint::black_box`], so that
+    /// the reads are not optimised away.
     #[inline]
     pub fn prefetch(&self) -> u64 {
         self.digest.value() ^ self.index.prefetch()
@@ -498,7 +502,8 @@ impl Shard {
         }
     }
 
-    /// Prefetches the slots and the heads of entries for up to [`PREFETCHED_MAX`] hashes of keys, in shards of one arena.
+    /// Prefetches the index slots and the entry headers for up to [`PREFETCHED_MAX`] key hashes. All the shards must
+    /// use `arena`.
     pub fn prefetch_heads<'s>(arena: &Arena, keys: impl Iterator<Item = (&'s Shard, u64)>) {
         let mut found = ArrayVec::<_, PREFETCHED_MAX>::new();
         found.extend(keys.take(PREFETCHED_MAX).map(|(shard, hash)| (shard, hash, shard.slots_of(hash))));
@@ -691,7 +696,7 @@ impl Shard {
         self.index.set_due_s(Expiring::Elements, position, arena.view(id).value.elements_due_s());
     }
 
-    /// The shape of the index around a key.
+    /// The layout and capacity of the index, and of the segment that covers this key hash.
     pub(crate) fn shape(&self, hash: u64) -> IndexShape {
         self.index.shape((hash >> 32) as u32)
     }

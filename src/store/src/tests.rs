@@ -139,7 +139,7 @@ fn model_run(seed: u64) {
         let name = format!("key:{}", random.below(keys)).into_bytes();
         let key = KeyRef::new(map, &name);
         let now_ms = primary.now.wall_ms;
-        // An idle time is known to the second; the model mirrors the documented bounds.
+        // The store records the last use in whole seconds, so the model rounds idle times in the same way.
         let gone = |map: MapId, entry: &Modelled| {
             let is_idle = map == SESSIONS && (now_ms / 1_000 - entry.used_s).saturating_sub(1) >= 10;
             (entry.expire_at_ms != 0 && entry.expire_at_ms <= now_ms) || is_idle
@@ -395,7 +395,7 @@ fn idle_entries_go_unless_they_are_used() {
     assert_eq!(primary.shard.len(), 1);
     primary.replicate(&mut backup, &mut backup_arena);
     assert_same((&primary.shard, &primary.arena), (&backup, &backup_arena));
-    // The backup knows of the use: after a promotion, it doesn't treat the entry as idle.
+    // The access was replicated, so the backup would not treat the entry as idle if it became the primary.
     let used_s = backup.get(&backup_arena, KeyRef::new(SESSIONS, b"used")).map(|view| view.accessed_s);
     assert_eq!(used_s, Some((primary.now.wall_ms / 1_000) as u32));
     primary.advance_ms(12_000);
@@ -427,7 +427,7 @@ fn lru_eviction_keeps_what_is_used() {
         .count();
     assert!(kept > 970, "{kept} of 1,000 used ones kept");
     assert_eq!(primary.keyspace().evict(Eviction::NoEviction, 1_000), 0);
-    // Nothing expires: this policy finds nothing.
+    // No entry has an expiry, so this policy evicts nothing.
     assert_eq!(primary.keyspace().evict(Eviction::VolatileTtl, 1_000), 0);
 }
 
@@ -561,7 +561,7 @@ fn blocks_of_long_values_are_drained_in_short_steps() {
     while !primary.shard.tidy(&mut primary.arena, 200) {
         steps += 1;
     }
-    // 13 MB are left. Much of it moves, and each step may move only a little.
+    // 13 MB of entries remain. Many of them must move to other blocks, and each step may move only a few.
     assert!(steps > 20, "{steps}");
     let (used, resident) = (primary.arena.bytes_used(), primary.arena.bytes_resident());
     // One empty block is kept.
@@ -570,8 +570,8 @@ fn blocks_of_long_values_are_drained_in_short_steps() {
 
 #[test]
 fn small_entries_cost_little() {
-    // As many entries per partition as with 1 M entries over 1,024 partitions, the more expensive case; 64 shards
-    // suffice.
+    // Each shard gets as many entries as it would with 1 M entries in 1,024 partitions, because small shards have more
+    // overhead per entry. 64 shards are enough to measure that overhead.
     let mut arena = Arena::new();
     let mut shards: Vec<Shard> = (0..64).map(|_| Shard::new()).collect();
     for i in 0..62_500u64 {

@@ -24,11 +24,11 @@ pub struct UndoLog {
     inverses: Vec<Inverse>,
     /// The keys that the inverses refer to, concatenated.
     keys: Vec<u8>,
-    /// The size in bytes of the entries that were taken out.
+    /// The size in bytes of the entries that were taken out of the index but are still in the arena.
     out_bytes: u64,
-    /// The transaction's effects while it is paused. While it runs, this field is swapped with the keyspace's log.
-    /// Copied collections are logged in full, because the set of receiving replicas may change before the transaction
-    /// is committed.
+    /// The transaction's effects while it is paused. While the transaction runs, this field is swapped with the
+    /// keyspace's log. Copied collections are logged in full, because the set of receiving replicas may change before
+    /// the transaction is committed.
     log: RecordLog,
     /// The transaction's keyspace notifications, while it is paused.
     events: Vec<Event>,
@@ -43,11 +43,11 @@ pub struct UndoLog {
 enum Inverse {
     /// The key had no entry.
     Remove(KeyEnd, IndexShape),
-    /// The entry was taken out and has to be put back. The `u64` is the hash of its key.
+    /// The entry was taken out of the index and has to be put back. The `u64` is the hash of its key.
     PutBack(EntryId, u64, IndexShape),
     /// The entry's expiry, version or last use changed.
     Reset(KeyEnd, Head, IndexShape),
-    /// All entries were taken out.
+    /// All entries were taken out of the index.
     PutAllBack(Box<TakenOut>),
 }
 
@@ -179,7 +179,7 @@ impl Keyspace<'_> {
         self.shard.restore_shape(self.arena, hash, shape);
     }
 
-    /// Removes the last key from the list. Returns the position and id of its entry.
+    /// Removes the last key from `keys`, and returns the position and id of that key's entry.
     fn find_last(&self, end: &KeyEnd, keys: &mut Vec<u8>) -> Option<(IndexPosition, EntryId)> {
         let at = keys.len() - end.bytes;
         let found = self.shard.find(self.arena, &KeyRef { map: end.map, key: &keys[at..], hash: end.hash });
@@ -188,8 +188,8 @@ impl Keyspace<'_> {
         found
     }
 
-    /// Prepares a put during a transaction by taking any existing entry out. Always returns `None`, so the put inserts
-    /// a new entry.
+    /// Prepares a put during a transaction by taking any existing entry out of the index. Always returns `None`, so the
+    /// put inserts a new entry.
     #[cold]
     pub(crate) fn put_with_undo(
         &mut self,
@@ -206,7 +206,7 @@ impl Keyspace<'_> {
         None
     }
 
-    /// Takes an entry out, and records how to put it back.
+    /// Takes an entry out of the index, and records how to put it back.
     #[cold]
     pub(crate) fn take_out_with_undo(&mut self, position: IndexPosition, hash: u64) {
         if self.shard.len() == 1 {
@@ -238,7 +238,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Takes all entries of a map out.
+    /// Takes all entries of a map out of the index, and records how to put them back.
     #[cold]
     pub(crate) fn clear_with_undo(&mut self, map: MapId) {
         if self.shard.len_of(map) == self.shard.len() {

@@ -1,8 +1,8 @@
 //! The values of entries, and their kinds (string, hash, list and so on). This file defines what all kinds share; each
 //! kind has its own submodule.
 //!
-//! Commands and the store exchange [`Value`]s. Only the file of its kind interprets the bytes of a value. Other code
-//! can read its type name and length, and copy it unchanged.
+//! Commands and the store exchange [`Value`]s. The bytes of a value are interpreted only by the submodule for its kind.
+//! Other code can read the value's type name and length, and copy it unchanged.
 //!
 //! To add a kind, create a file that defines its [`Traits`], including its RDB encoding, and list the file in `kinds!`.
 
@@ -121,7 +121,7 @@ pub struct Value<'a> {
     pub(crate) kind: EntryKind,
     /// The encoded value, as stored in entries and records.
     pub(crate) bytes: &'a [u8],
-    /// The same bytes, if the value is large and can be shared.
+    /// The same bytes, if the value is large and has a reference-counted allocation.
     pub(crate) large: Option<&'a LargeValue>,
     /// The elements of a large collection, which has no `bytes`.
     pub(crate) elements: Option<&'a Elements>,

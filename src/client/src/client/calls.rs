@@ -35,7 +35,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const UNIT_BYTES: usize = 1 << 10;
 /// The maximum size of a request, in bytes. Nodes refuse longer requests.
 const REQUEST_BYTES_MAX: usize = frame_bytes_max(VALUE_BYTES_MAX);
-/// Number of in-doubt answers after which a numbered write is not sent again.
+/// A write with a sequence number is no longer retried once nodes have answered this many times that its outcome is
+/// unknown (in doubt).
 const IN_DOUBT_ANSWERS_MAX: u32 = 4;
 
 /// A client of a cluster. Clones are cheap and share connections. Any task or thread may use the client; its
@@ -46,7 +47,8 @@ const IN_DOUBT_ANSWERS_MAX: u32 = 4;
 /// deadline. A command fails immediately if its partition is offline and not expected to return.
 ///
 /// Writes to a single partition carry a sequence number, so a retried write is applied only once. Other writes (`MSET`
-/// or `DEL` across several slots, `FLUSHALL`) run in parts, and are not retried once any part may have run.
+/// or `DEL` across several slots, `FLUSHALL`) are split into parts that run on different partitions, and are not
+/// retried once any part may have run.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -89,7 +91,7 @@ struct Attempts<'a> {
     first_sent: Option<(Instant, SystemTime)>,
     /// Whether the call may have run: it was sent, and no answer has ruled that out.
     in_doubt: bool,
-    /// Number of in-doubt answers.
+    /// How many times a node has answered that the outcome of the call is unknown.
     in_doubt_answers: u32,
     /// The error of the last attempt, to return if the call gives up.
     last: Option<Error>,
@@ -382,7 +384,8 @@ impl Attempts<'_> {
                     return Next::Again(self.next_backoff());
                 }
                 if outcome == Outcome::Refused(Refusal::ClusterDown) && explanation == OFFLINE {
-                    // Other parts of a write that isn't repeatable may have run.
+                    // A write that isn't repeatable may span several partitions, and may have run on those that aren't
+                    // offline.
                     self.in_doubt = in_doubt_before || !self.repeatable;
                     self.last = Some(inner.offline.clone());
                     return Next::Done(Err(self.give_up()));
@@ -460,19 +463,19 @@ impl Attempts<'_> {
                     return Next::Done(Err(Error::InDoubt));
                 }
                 self.last = Some(Error::InDoubt);
-                // The node is no longer primary, or can't reach the replicas that must acknowledge.
+                // The node is no longer primary, or can't reach the replicas that must acknowledge the write.
                 self.avoided.push(from);
                 Next::Again(self.next_backoff())
             }
             // These errors are temporary: a failover takes seconds.
             Error::TryAgain | Error::NoReplicas | Error::ClusterDown => {
                 if !self.repeatable {
-                    // One part failed with this error; other parts may have run.
+                    // The write may span several partitions. It failed on one of them, but may have run on others.
                     return Next::Done(Err(Error::InDoubt));
                 }
                 self.in_doubt = in_doubt_before;
                 if error == Error::ClusterDown {
-                    // Perhaps only this node is cut off.
+                    // The node that answered may be the only one that is cut off from the cluster, so try another.
                     self.avoided.push(from);
                 }
                 self.last = Some(error);

@@ -13,7 +13,7 @@ use ringdove_core::timeout::Timeout;
 /// A command or subcommand.
 #[derive(Debug)]
 pub(super) struct Command {
-    /// The name in lower case. The name of a subcommand does not include its container.
+    /// The name in lower case. The name of a subcommand does not include that of its parent command.
     name: &'static str,
     /// The number of arguments, names included: exactly `arity`, or at least `-arity` if it is negative.
     arity: i16,

@@ -1,4 +1,4 @@
-//! Settings of a client: seeds, trust, timeouts and limits.
+//! Settings of a client: seed addresses, TLS credentials, timeouts and limits.
 
 use crate::pki::{Secret, TlsError, Trust};
 use std::time::Duration;
@@ -94,8 +94,9 @@ impl ClientConfig {
         self
     }
 
-    /// Sets the maximum total size of the requests in flight, which is at least 64 KiB. Further requests wait. A
-    /// request that is larger than the limit waits until no other request is in flight. The default is 64 MiB.
+    /// Sets the maximum total size of the requests in flight. Further requests wait. Values below 64 KiB are raised to
+    /// 64 KiB. A request that is larger than the limit waits until no other request is in flight. The default is 64
+    /// MiB.
     pub fn in_flight_bytes_max(mut self, bytes: usize) -> ClientConfig {
         self.in_flight_bytes_max = bytes.clamp(64 << 10, 16 << 30);
         self

@@ -46,7 +46,7 @@ pub(crate) enum Fault {
     Offline,
     /// The command runs, but the node answers with this outcome instead of the reply.
     AnswerAfter(Outcome),
-    /// The node falls silent, pings included.
+    /// The node stops answering, even to pings.
     Silence,
     /// The node only acknowledges packets for this long, as if the command were still being uploaded.
     Upload(Duration),
@@ -73,7 +73,7 @@ struct State {
     /// The number of packets that each node has sent, which the client's liveness check reads.
     packets_received: Vec<u64>,
     dials: u64,
-    /// The number of partition commands that ran.
+    /// The number of commands that ran on a partition.
     executed: u64,
     clock_ms: u64,
 }

@@ -152,7 +152,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        // Answered requests are no longer in the map.
+        // Unregister the request. This has no effect if it was already answered.
         self.shared.state().waiting.remove(&self.id);
     }
 }
@@ -267,7 +267,7 @@ fn handle_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(
             views.adopt(shared.address, view);
         }
         FromNode::MapOpened { id, map } => shared.answer(id, Answer::MapOpened(map)),
-        // Subscriptions have connections of their own.
+        // Pongs need no handling, and published messages arrive on the separate connections of subscriptions.
         FromNode::Pong { .. } | FromNode::Message { .. } | FromNode::MayHaveMissed => {}
     }
     Ok(())

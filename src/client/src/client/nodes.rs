@@ -72,8 +72,8 @@ impl Views {
         }
     }
 
-    /// Waits up to `wait` for a view whose version is at least `version`, or whose incarnation differs from that of
-    /// `than`.
+    /// Waits up to `wait` for a view whose version is at least `version`. A view of another incarnation (cluster id and
+    /// generation) than `than` also ends the wait.
     pub(super) async fn newer(&self, than: &ClusterView, version: TableVersion, wait: Duration) {
         let mut current = self.current.subscribe();
         let reached = current.wait_for(|view| {

@@ -22,7 +22,7 @@ const FRAME_BYTES_MAX: usize = 128 << 20;
 const READ_BYTES: usize = 64 << 10;
 /// Maximum capacity that an empty buffer keeps, in bytes. A larger buffer is freed.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
-/// Pause between two rounds in which no node could be reached.
+/// The pause before trying all nodes again, after none could be reached.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Number of liveness checks per `silence_max`. The first check that finds no new packets sends a ping.
 const LIVENESS_CHECKS: u32 = 3;
@@ -128,8 +128,8 @@ async fn run_subscription(
         let lost = listener.listen(channel, names, |event| match event {
             ListenerEvent::Message(message) => feed.put(message),
             ListenerEvent::MayHaveMissed => feed.miss(),
-            // Report the gap only after resubscribing, so that an application that then reloads its data misses no
-            // later message.
+            // Report that messages may have been missed only after resubscribing, so that an application that then
+            // reloads its data misses no later message.
             ListenerEvent::Confirmed => match confirm.take() {
                 Some(confirm) => drop(confirm.send(Ok(()))),
                 None => feed.miss(),

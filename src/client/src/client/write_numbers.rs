@@ -1,8 +1,8 @@
 //! Sequence numbers for writes. Each partition has its own sequence, without gaps.
 //!
-//! Numbers let a primary tell a repeated write from a new one
-//! ([`dedup`](ringdove_core::dedup)). A number is outstanding from [`WriteNumbers::take`] until its
-//! [`WriteNumber`] is dropped. All numbers below the lowest outstanding one are acknowledged.
+//! Numbers let a primary tell a repeated write from a new one ([`dedup`](ringdove_core::dedup)). A number is
+//! outstanding from [`WriteNumbers::take`] until its [`WriteNumber`] is dropped. Each write tells the primary the
+//! lowest outstanding number, so that the primary can drop the stored replies of all earlier writes.
 
 use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, PartitionId};
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 pub(super) struct WriteNumbers {
     client: ClientId,
     partitions: Mutex<BTreeMap<PartitionId, Counter>>,
-    /// Notified when a number is released from a full window.
+    /// Wakes the writes that are waiting for a number because their partition's window is full (see `take`).
     moved: Notify,
 }
 
@@ -39,8 +39,8 @@ impl WriteNumbers {
         WriteNumbers { client, partitions: Mutex::default(), moved: Notify::new() }
     }
 
-    /// Returns the next number for a partition. Waits while the window is full, because the primary would otherwise
-    /// forget the oldest outstanding write.
+    /// Returns the next number for a partition. The primary remembers only a window of `WINDOW_MAX` writes, so this
+    /// function waits while the next number would push the oldest outstanding write out of that window.
     pub(super) async fn take(&self, partition: PartitionId) -> WriteNumber<'_> {
         loop {
             let moved = self.moved.notified();
@@ -73,7 +73,7 @@ impl Counter {
 }
 
 impl WriteNumber<'_> {
-    /// The tag of a request that is sent now and was first sent `age` ago.
+    /// The deduplication tag of a request that is sent now and was first sent `age` ago.
     pub(super) fn tag(&self, age: Duration) -> RequestTag {
         let counters = self.write_numbers.counters();
         let acknowledged_below = counters.get(&self.partition).map_or(0, Counter::acknowledged_below);

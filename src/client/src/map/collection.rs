@@ -6,7 +6,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
 use std::fmt;
 
-/// The map and key of a collection, and the caller that runs its commands.
+/// The map and key of a collection, and the `Caller` (a client or an embedded node) that runs its commands.
 #[derive(Clone)]
 pub(super) struct CollectionRef<C> {
     pub caller: C,

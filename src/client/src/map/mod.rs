@@ -119,8 +119,8 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns the value of a key without relying on clocks. Before the primary answers, it asks every replica that
     /// acknowledges writes to confirm that no other node has become the primary. This costs one more round trip.
     ///
-    /// [`get`](Self::get) returns an equally current value, but relies on leases, which assume that the nodes' clocks
-    /// run at about the same rate.
+    /// [`get`](Self::get) returns an equally current value, but relies on leases (time-limited promises from the other
+    /// replicas to the primary), which assume that the nodes' clocks run at about the same rate.
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).

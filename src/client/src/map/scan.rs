@@ -47,7 +47,7 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
         self
     }
 
-    /// Sets the approximate number of keys to examine per page, which is at least 1. The default is 1,000.
+    /// Sets the approximate number of keys to examine per page. A count of 0 is treated as 1. The default is 1,000.
     pub fn page_size(mut self, count: usize) -> Scan<K, C> {
         self.page_size = count.max(1);
         self

@@ -56,7 +56,7 @@ pub enum FilesError {
 /// Formats a path for messages without revealing a private key that was mistakenly given in place of the path.
 fn shown(path: &Path) -> String {
     let shown = shown_path(path);
-    // For a file in the certificate directory, only the directory part comes from the setting.
+    // The user configures only the directory, so the file name can be shown even if the rest of the path is hidden.
     match path.ends_with(CA_CERTIFICATE) && !shown.ends_with(CA_CERTIFICATE) {
         true => format!("{CA_CERTIFICATE} in the directory of certificates {}", shown.display()),
         false => shown.display().to_string(),
@@ -262,8 +262,8 @@ mod tests {
         init(new.path()).unwrap();
         let text = |dir: &Path| fs::read_to_string(dir.join(CA_CERTIFICATE)).unwrap();
         let both = text(old.path()) + &text(new.path());
-        // Nodes of the old authority trust both. The new authority issues its certificates with a `ca.pem` that holds
-        // both.
+        // Node `a` has a certificate from the old authority, and node `b` from the new one. Each gets a `ca.pem` that
+        // lists both authorities.
         let a = issue(old.path(), "a", Role::Node).unwrap();
         fs::write(a.join(CA_CERTIFICATE), &both).unwrap();
         fs::write(new.path().join(CA_CERTIFICATE), &both).unwrap();

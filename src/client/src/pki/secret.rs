@@ -127,7 +127,8 @@ mod tests {
         for other in ["\u{feff}0123456789abcdef", " 0123456789abcdef", "'0123456789abcdef'"] {
             assert_eq!(*other.as_bytes(), *Secret::new(other).unwrap().0, "clusters run with it as it is");
         }
-        // Random bytes, which running clusters use unchanged.
+        // A binary secret must stay unchanged, including its whitespace, because running clusters may use such a
+        // secret.
         let raw = b"\n\x00\xff 0123456789abcdef \t";
         assert_eq!(*Secret::new(*raw).unwrap().0, *raw);
         assert!(matches!(Secret::new("0123456789abcde\n"), Err(SecretError::TooShort(15))));

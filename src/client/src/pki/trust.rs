@@ -24,7 +24,8 @@ const RENEWED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// The TLS versions for Redis clients, as in Redis; nodes and QUIC clients use TLS 1.3 only.
 pub(super) const PUBLIC_VERSIONS: &[&rustls::SupportedProtocolVersion] =
     &[&rustls::version::TLS13, &rustls::version::TLS12];
-/// The application protocol (ALPN) of every ringdove connection. Its versions are negotiated in the hello.
+/// The application protocol (ALPN) of every ringdove connection. Its versions are negotiated in the hello, the first
+/// message that each side sends.
 const ALPN: &[u8] = b"ringdove";
 
 /// The authorities that this process trusts, and its own certificate.
@@ -199,8 +200,8 @@ impl Trust {
     }
 
     /// The key of QUIC's stateless resets (RFC 9000, 10.3) for the endpoint at `addr`. A node that restarts there has
-    /// the same key, so its resets end the connections of its predecessor at once. Other addresses have other keys,
-    /// so that the resets of one node never end the connections of another.
+    /// the same key, so its resets end the connections from before the restart at once. Other addresses have other
+    /// keys, so that the resets of one node never end the connections of another.
     pub(crate) fn reset_key(&self, addr: SocketAddr) -> ring::hmac::Key {
         use ring::hmac::{HMAC_SHA256, Key, sign};
         let shared = Key::new(HMAC_SHA256, self.reset_key.as_slice());

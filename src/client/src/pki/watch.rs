@@ -18,7 +18,7 @@ pub struct Watch {
 type Stamp = Option<(SystemTime, u64)>;
 
 impl Watch {
-    /// Watches `files`, which the caller reads next.
+    /// Starts watching `files`. Their current state counts as read, so the caller must read them after this call.
     pub fn new(files: Vec<PathBuf>) -> Watch {
         let seen = stamps(&files);
         Watch { files, read: seen.clone(), seen }

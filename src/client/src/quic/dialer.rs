@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time limit for opening a connection, including the exchange of hellos.
+/// The time limit for opening a connection, including the exchange of hellos (each side's first message).
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// These timeouts are longer than those between nodes, so that a client stays connected to a node that is slow under
 /// load.

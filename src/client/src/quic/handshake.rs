@@ -1,4 +1,5 @@
-//! Exchanges hellos on a new connection, and defines the reasons for which connections end.
+//! Exchanges hellos (the messages with which both sides introduce themselves) on a new connection, and defines the
+//! reasons for which connections end.
 
 use super::hello::{HELLO_BYTES_MAX, Hello, HelloError, Introduction};
 use crate::pki::{Role, peer_role};
@@ -39,7 +40,7 @@ pub enum CloseCode {
     Role = 7,
     /// The node has too many connections.
     Busy = 8,
-    /// The two nodes were given the names of different clusters.
+    /// The two nodes are configured with different cluster names.
     OtherCluster = 9,
 }
 
@@ -166,16 +167,16 @@ pub enum DialError {
     /// The protocol version ranges don't overlap.
     #[error("{0}")]
     Version(String),
-    /// The address belongs to this node.
+    /// The address belongs to the local node.
     #[error("this is our own address")]
     Itself,
     /// The node at the address is not the expected node.
     #[error("a different node now has that address")]
     WrongNode,
-    /// The other side was given the name of another cluster; the text has both names.
+    /// The other side is configured with a different cluster name. The text contains both names.
     #[error("{0}")]
     OtherCluster(String),
-    /// The peer or this node refused the link.
+    /// The peer or the local node refused the link.
     #[error("refused: {0}")]
     Refused(String),
     /// The peer accepts no connections at the moment.
@@ -310,7 +311,8 @@ pub async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
     Some((Opened { connection: connection.clone(), hello, cluster, serial, send, recv }, role))
 }
 
-/// Why a dialler must be refused: it is this node itself, or it expects another node.
+/// Returns the reason to refuse an incoming connection if the local node has dialled itself, or if the dialling node
+/// expected to reach another node.
 pub fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'static str)> {
     if theirs.role == Role::Client {
         return None;

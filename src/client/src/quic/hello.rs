@@ -29,7 +29,7 @@ pub struct Hello {
     pub role: Role,
     /// The id of the sender; for a client, a number that it drew at random.
     pub node: NodeId,
-    /// The incarnation of the sender's cluster; 0 if it has none yet.
+    /// The incarnation (id and generation) of the sender's cluster; 0 if the sender is in no cluster yet.
     pub incarnation: Incarnation,
     /// Where the sender can be dialled; meaningless for a client.
     pub quic: SocketAddr,
@@ -37,8 +37,8 @@ pub struct Hello {
     pub name: String,
     /// The node that the dialling side expects to reach. Any other node closes the connection at once.
     pub expects: Option<NodeId>,
-    /// The time of the cluster that the sender forms or joins, in milliseconds since the Unix epoch; 0 if it
-    /// knows of none.
+    /// The current time on the shared clock of the cluster that the sender forms or joins, in milliseconds since the
+    /// Unix epoch; 0 if the sender doesn't know that time.
     pub wall_ms: u64,
 }
 
@@ -101,7 +101,7 @@ pub struct Introduction {
     pub cluster: String,
     /// The number that the dialling node gave this connection, counting from 1. The accepting node echoes it. It is 0
     /// if there is no such number. Handshakes may finish in a different order on each side, so both sides use this
-    /// number to rank the links of one dialler.
+    /// number to agree on which of a dialler's connections is the newest.
     pub serial: u64,
 }
 
@@ -142,8 +142,8 @@ fn appended<T: Default + DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), H
     postcard::take_from_bytes(bytes).map_err(|_| HelloError::Malformed)
 }
 
-/// Prepends the length to an encoded hello. Only the names vary in length, and the mesh checks them at startup, because
-/// the peer would refuse an oversized hello.
+/// Prepends the length to an encoded hello. Only the names vary in length, and a node checks their lengths at startup,
+/// because the peer would refuse an oversized hello.
 fn with_length(body: &[u8]) -> Vec<u8> {
     let body = &body[..body.len().min(HELLO_BYTES_MAX)];
     [&(body.len() as u16).to_le_bytes(), body].concat()

@@ -20,8 +20,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The largest packet that MTU discovery tries. quinn sends up to ten packets in one segmented write, which must stay
-/// under 65,507 bytes, UDP's largest payload; beyond that segmentation is lost, which costs more than larger packets
-/// gain.
+/// under 65,507 bytes, UDP's largest payload. Larger writes can't use segmentation offload, and losing it costs more
+/// than larger packets gain.
 const MTU_BYTES_MAX: u16 = 6_500;
 /// Maximum bytes of gossip datagrams that are queued, in each direction.
 const DATAGRAM_BUFFER_BYTES: usize = 1 << 20;
@@ -31,9 +31,9 @@ const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
 /// costs a second.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// How many packets a peer may leave unacknowledged, for at most 25 ms. Most frames get a reply, which carries the
-/// acknowledgement. QUIC's default of one sends a third more packets under small writes. The value must stay below the
-/// size of the congestion window under heavy loss, which is a few packets, or every round trip would wait for the 25
-/// ms.
+/// acknowledgement. With QUIC's default of one, a workload of small writes needs a third more packets. The value must
+/// stay below the size of the congestion window under heavy loss, which is a few packets, or every round trip would
+/// wait for the 25 ms.
 const UNACKNOWLEDGED_MAX: u32 = 4;
 /// The number of unidirectional streams that a peer may have open: one per message class, plus a margin for streams
 /// that are closing.
@@ -78,7 +78,7 @@ pub fn endpoint_config(trust: &Trust, addr: SocketAddr) -> EndpointConfig {
 
 /// Generates purely random connection ids. quinn's default ids identify the process that issued them, and quinn ignores
 /// packets with another process's ids. With random ids, quinn answers an unknown id with a stateless reset, so a
-/// restarted node ends its predecessor's connections immediately.
+/// restarted node immediately ends the connections from before its restart.
 struct RandomCids;
 
 impl ConnectionIdGenerator for RandomCids {

@@ -85,7 +85,7 @@ pub enum ToNode<'a> {
         id: u64,
         /// The map's name, 1 to [`MAP_NAME_BYTES_MAX`] bytes.
         name: &'a str,
-        /// The defaults of the map if it is new.
+        /// The default expiry and memory limit that the map gets if it doesn't exist yet.
         defaults: MapDefaults,
     },
     /// Asks for a [`FromNode::Pong`].
@@ -167,7 +167,7 @@ pub enum FromNode<'a> {
     MapOpened {
         /// The id of the request.
         id: u64,
-        /// The map's number.
+        /// The map's id.
         map: MapId,
     },
     /// The answer to a [`ToNode::Ping`].
@@ -184,7 +184,7 @@ pub enum FromNode<'a> {
         /// The message.
         payload: &'a [u8],
     },
-    /// The client may have missed messages of its subscriptions up to now.
+    /// Some messages that were published before this frame may not have reached the client.
     MayHaveMissed,
 }
 
@@ -232,8 +232,8 @@ pub fn split(input: &[u8], frame_bytes_max: usize) -> Result<Option<(RawFrame<'_
     Ok(Some((RawFrame { kind: frame[0], body: &frame[1..] }, LENGTH_BYTES + bytes)))
 }
 
-/// The longest frame that a node accepts if a value has at most `value_bytes_max` bytes: one such value, and 1 MiB
-/// for the rest.
+/// The longest frame that a node accepts if a value has at most `value_bytes_max` bytes. It has room for one such
+/// value, plus 1 MiB for the rest of the request.
 pub const fn frame_bytes_max(value_bytes_max: u32) -> usize {
     value_bytes_max as usize + (1 << 20)
 }

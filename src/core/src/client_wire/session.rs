@@ -1,8 +1,8 @@
 //! The node's side of one client connection, as a pure state machine.
 //!
 //! [`ClientSession::receive`] turns received bytes into calls to a [`ClientHost`]. The host reports outcomes in any
-//! order through [`ClientSession::complete`], and [`ClientSession::take_output`] yields the bytes to send. A driver
-//! runs this loop:
+//! order through [`ClientSession::complete`], and [`ClientSession::take_output`] yields the bytes to send. The I/O code
+//! that owns the connection (the driver) runs this loop:
 //!
 //! 1. While [`ClientSession::wants_input`] is true, read from the stream and call `receive`.
 //! 2. When operations finish, call `complete` for each. Then call `receive(&[], …)` once, to start the requests that a
@@ -38,7 +38,8 @@ pub struct SessionLimits {
     pub frame_bytes_max: usize,
     /// Maximum number of operations that are submitted and not yet complete.
     pub in_flight_max: usize,
-    /// Maximum total size of the requests of those operations, in bytes. A single request may exceed it.
+    /// Maximum total size of the requests that are submitted and not yet complete, in bytes. A single request may
+    /// exceed it.
     pub in_flight_bytes_max: usize,
     /// No further request is started while this many bytes of replies are waiting to be taken.
     pub output_bytes_max: usize,
@@ -92,7 +93,7 @@ pub struct ClientSession {
     next_call_id: u64,
     /// Whether the last call of [`ClientSession::receive`] stopped because a limit was reached.
     held_back: bool,
-    /// The number of bytes that are still to be received and skipped, of a request that was refused as too long.
+    /// After a request was refused as too long, the number of its bytes that have yet to arrive and be skipped.
     refused_bytes: usize,
 }
 
@@ -103,7 +104,7 @@ struct InFlight {
 }
 
 impl ClientSession {
-    /// A session on a new connection. The first output is the cluster view.
+    /// A session on a new connection. Its first output is `view`, the client's extract of the partition table.
     pub fn new(limits: SessionLimits, view: Arc<[u8]>) -> ClientSession {
         ClientSession {
             limits,
@@ -479,7 +480,7 @@ mod tests {
         };
         let many = vec![&b""[..]; frame::ARGS_MAX + 1];
         let mut too_many = Vec::new();
-        // The encoder would not write this request.
+        // `encode_request` doesn't accept this many arguments, so append the last one by hand.
         let head = RequestHead { id: 4, map: MapId(0), partition: None, exactly_once: None };
         encode_request(&mut too_many, &head, &many[1..]);
         let count_at = 4 + 1 + 8 + 2 + 2 + 1;

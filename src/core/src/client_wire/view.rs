@@ -78,7 +78,7 @@ impl ClusterView {
         if sound { Ok(view) } else { Err(ViewError) }
     }
 
-    /// The incarnation of the cluster.
+    /// The incarnation of the cluster: its id, with a generation that grows when survivors continue without a majority.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }

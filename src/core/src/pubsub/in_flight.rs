@@ -1,4 +1,5 @@
-//! Tracks the messages that this node has published, until the other nodes have reported their numbers of receivers.
+//! Tracks the messages that this node has published, until each of the other nodes has reported how many of its
+//! subscribers received the message.
 
 use crate::ids::NodeId;
 use crate::outcome::RequestId;
@@ -18,7 +19,7 @@ pub struct Waiting {
     pub deadline_us: u64,
 }
 
-/// All publications in progress, by the number that they were sent with.
+/// All publications in progress, by the id that they were sent with.
 #[derive(Debug, Default)]
 pub struct InFlight(BTreeMap<u64, Waiting>);
 

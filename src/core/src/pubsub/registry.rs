@@ -18,8 +18,8 @@ pub enum SubscribeError {
     TooMany,
 }
 
-/// The subscriptions of this node's connections. A connection is identified by the number that its driver assigned to
-/// it ([`RequestId::sink`](crate::outcome::RequestId::sink)).
+/// The subscriptions of this node's connections. A connection is identified by the id that the server's I/O code
+/// assigned to it ([`RequestId::sink`](crate::outcome::RequestId::sink)).
 #[derive(Debug, Default)]
 pub struct Registry {
     /// The connections that subscribe to a name, for each kind.
@@ -147,9 +147,9 @@ impl Registry {
         self.sinks.is_empty()
     }
 
-    /// Calls `deliver` with the connection's number for every subscription that matches the message, and returns the
-    /// number of deliveries. As in Redis, a connection receives the message once for its channel subscription and once
-    /// for each matching pattern.
+    /// Calls `deliver` with the connection's id for every subscription that matches the message, and returns the number
+    /// of deliveries. As in Redis, a connection receives the message once for its channel subscription and once for
+    /// each matching pattern.
     pub fn publish(&self, publication: &Publication<'_>, mut deliver: impl FnMut(u64, Arc<Delivery>)) -> u64 {
         if self.is_empty() {
             return 0;

@@ -123,7 +123,8 @@ struct Span {
     end: usize,
 }
 
-/// The start of a [`Span`] that stands for a large value; its end is the index of that value in `Decoder::large`.
+/// A special value for `start` that marks a [`Span`] as a large value. The span's `end` is then the index of the value
+/// in `Decoder::large`.
 const IS_LARGE: usize = usize::MAX;
 
 /// The cached start of the previous command on the fast path: its argument count and its name. Most commands in a
@@ -199,7 +200,7 @@ pub struct Decoder {
     /// The number of arguments still to come after those in `spans`.
     missing: usize,
     spans: SmallVec<[Span; 8]>,
-    /// Arguments that were received separately.
+    /// Large arguments that were received into their own allocations instead of the buffer.
     large: Vec<LargeValue>,
     /// The total size of the values in `large`, in bytes.
     large_bytes: usize,
@@ -387,7 +388,7 @@ impl Decoder {
         self.stage = Stage::LineEnd;
     }
 
-    /// Arguments of the command that were received separately.
+    /// The command's large arguments that were received into their own allocations instead of the buffer.
     pub fn large(&self) -> &[LargeValue] {
         &self.large
     }

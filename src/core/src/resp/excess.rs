@@ -26,7 +26,7 @@ pub enum Limit {
     /// The size in bytes of an inline command.
     #[error("ERR inline command exceeds maximum allowed size ({0} bytes)")]
     Line(usize),
-    /// The limits before authentication: arguments, and bytes of each.
+    /// The limits before authentication: the number of arguments, and the size of each in bytes.
     #[error(
         "NOAUTH Authentication required. Before it, a command may have {0} arguments of {1} bytes at most"
     )]

@@ -1,8 +1,8 @@
 //! Splits an inline command into arguments. An inline command is a line as a person would type it, possibly with
 //! quotes.
 
-/// Splits `line` at blanks, honouring `"…"` with escapes (`\n \r \t \b \a \xHH`) and `'…'` with
-/// `\'`. Arguments are appended to `unquoted`; `visit` gets the range of each there.
+/// Splits `line` at blanks, honouring `"…"` with escapes (`\n \r \t \b \a \xHH`) and `'…'` with `\'`. Arguments are
+/// appended to `unquoted`; `visit` gets the range of each argument in `unquoted`.
 ///
 /// `None` when quotes do not match, or a closing quote is not followed by a blank.
 pub(super) fn split(line: &[u8], unquoted: &mut Vec<u8>, mut visit: impl FnMut(usize, usize)) -> Option<()> {

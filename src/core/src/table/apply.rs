@@ -66,8 +66,9 @@ impl Table {
                 self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
                     let applies = take_learner(assignment, *node);
                     if applies {
-                        // The removed learner may be the only one that has the writes which the eligible replicas lack,
-                        // so the partition can no longer be recovered from them.
+                        // Eligible (formerly in-sync) replicas lack the latest writes, and the removed learner may be
+                        // the only learner that has those writes. The partition can therefore no longer be recovered
+                        // from the eligible replicas.
                         assignment.eligible.clear();
                     }
                     applies
@@ -121,7 +122,8 @@ impl Table {
                 applies
             }
             TableChange::RaiseLevel(level) => {
-                // The leader only proposes a level that all members support, so this build should support it too.
+                // The leader only proposes a feature level that all members support, so this build should support it
+                // too.
                 let applies = *level > self.level && *level <= Level::NEWEST;
                 if applies {
                     self.level = *level;
@@ -155,9 +157,10 @@ impl Table {
         }
     }
 
-    /// Clears the eligible replicas of each partition whose primary may now acknowledge writes or serve reads without a
-    /// learner. Recovery from those replicas would no longer be safe. This runs once per Raft entry, because primaries
-    /// only see the result of whole entries.
+    /// Clears a partition's eligible replicas (former in-sync replicas that are kept for recovery) once its primary may
+    /// acknowledge writes or serve reads without a learner. Recovery from them would no longer be safe, because it
+    /// relies on a learner having all later writes. This runs once per Raft entry, because primaries only see the
+    /// result of whole entries.
     pub(super) fn forget_eligible(&mut self) {
         let needed = self.replicas_needed();
         for assignment in &mut self.partitions {
@@ -236,7 +239,8 @@ impl Table {
         let Some(member) = self.members.get(&node) else { return false };
         let has_no_successor = member.status == MemberStatus::Leaving && self.successors().next().is_none();
         if has_no_successor {
-            // No other member can take its replicas, but the node leaves anyway, so remove them from the table.
+            // The node leaves although no other member can take over its replicas. Remove those replicas from the
+            // table.
             let held = self.partitions.iter_mut().filter(|assignment| assignment.holds(node));
             for assignment in held.map(Arc::make_mut) {
                 take(&mut assignment.isr, node);
@@ -286,7 +290,8 @@ impl Table {
     }
 
     fn complete(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, since: TableVersion) -> bool {
-        // Ignore a report from a dead primary: the learner may already have been asked to seal.
+        // Ignore a report from a dead primary: the learner may already have been asked to accept no more records of
+        // this epoch.
         let are_live = self.primary_is_live(partition) && self.is_live(node);
         let needed = self.replicas_needed();
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
@@ -313,7 +318,8 @@ impl Table {
         remaining >= needed.max(1)
     }
 
-    /// Removes a replica other than the primary from the in-sync set. If it is `sound`, it becomes an eligible replica.
+    /// Removes a replica other than the primary from the in-sync set. If it is `sound` (its log is a prefix of the
+    /// primary's), it stays eligible for recovery.
     fn remove_replica(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, sound: bool) -> bool {
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
             let removed = assignment.primary != node && take(&mut assignment.isr, node);
@@ -388,7 +394,7 @@ impl Table {
     }
 
     /// Brings an offline partition back from in-sync replicas that have restarted. The `absent` replicas have every
-    /// write acknowledged so far, so they stay eligible until another replica is complete.
+    /// write acknowledged so far, so they stay eligible for a later recovery until another replica is complete.
     fn resume(
         &mut self,
         partition: PartitionId,
@@ -410,7 +416,8 @@ impl Table {
         applies
     }
 
-    /// Exchanges the keys of two databases. Their primaries have stopped serving them in the present epochs.
+    /// Exchanges the keys of two databases. The primaries of both partitions have already stopped serving in the
+    /// current epochs.
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
         let is_new = self.members.contains_key(&by) && self.swaps.get(&by).is_none_or(|&last| last < number);

@@ -1,8 +1,8 @@
 //! How a partition table is encoded.
 //!
-//! At [`Level::FIRST`], the encoding has the fields and field order of the first release. At later levels it starts
-//! with a marker, an incarnation of 0, which no installed table has. The level comes next, and determines the fields
-//! that follow.
+//! At [`Level::FIRST`], the encoding has the fields and field order of the first release. At later feature levels it
+//! starts with a marker: a 0 in place of the incarnation (the cluster's identity), which is never 0 in an installed
+//! table. The level comes next, and determines the fields that follow.
 
 use super::{Assignment, ClusterSettings, MapDefinition, Member, Stores, Table};
 use crate::ids::{Incarnation, Level, NodeId, TableVersion};

@@ -1,5 +1,5 @@
-//! Builds the first partition table of a new incarnation. Nodes start an incarnation outside of Raft, when the old Raft
-//! group can't continue.
+//! Builds the first partition table of a new incarnation, that is, a new generation of the cluster with its own Raft
+//! group. Nodes start an incarnation outside of Raft, when the old Raft group can't continue.
 
 use super::{Assignment, Member, MemberStatus, Table, TableChange};
 use crate::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
@@ -31,9 +31,9 @@ impl Table {
         table
     }
 
-    /// The first table of the incarnation that `survivor` starts after a majority is permanently lost. It continues
-    /// with the members for which `survives` is true. Partitions that only the lost members held are offline; the rest
-    /// continue as after any failure.
+    /// The first table of the incarnation that `survivor` starts after a majority is permanently lost. The cluster
+    /// continues with the members for which `survives` is true. Partitions that only the lost members held are offline;
+    /// the rest continue as after any failure.
     pub fn survived_by(
         &self,
         incarnation: Incarnation,
@@ -62,7 +62,8 @@ impl Table {
         }
         self.update_ever_three();
         for partition in self.partition_ids() {
-            // A live primary begins a new epoch: its log continues, but messages that were in flight don't count.
+            // A live primary begins a new epoch: its log continues, but messages of the old epoch that are still in
+            // flight are ignored.
             let epoch = self.partitions[partition.index()].epoch;
             self.apply_change(&TableChange::CancelHandover { partition, epoch });
         }

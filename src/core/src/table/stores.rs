@@ -13,11 +13,11 @@ pub(super) const VOTERS_MAX: usize = 16;
 /// The data directories of the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stores {
-    /// The voter id of each member that has a directory. Processes that used the same directory have the same id, and at
-    /// most one of them is live.
+    /// The voter id of each member that has a data directory. A restarted node is a new member with the same directory,
+    /// so several members may have the same voter id. At most one of them is live.
     pub of: BTreeMap<NodeId, VoterId>,
-    /// The Raft voters after their last completed change; empty until a leader has recorded them, which it only does if
-    /// some member has a directory. Raft itself never reads this list.
+    /// The Raft voters after their last completed change. The list is empty until a leader records it. Leaders only do
+    /// so if some member has a data directory. Raft itself never reads this list.
     pub voters: Vec<VoterId>,
 }
 

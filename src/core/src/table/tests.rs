@@ -12,7 +12,7 @@ fn member(id: u64) -> Member {
 
 const P: PartitionId = PartitionId(0);
 
-/// Members 1 to `count`; partition 0 on 1 (primary) and 2.
+/// Builds a table with the members 1 to `count`. Partition 0 has its primary on node 1 and a backup on node 2.
 fn table(count: u64) -> Table {
     let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut table = Table::new(Incarnation(1), settings);
@@ -24,8 +24,8 @@ fn table(count: u64) -> Table {
     table
 }
 
-/// If entries commit late, the entry that admits a node of an older build may follow the entry that raises the level.
-/// That node must not be added.
+/// If entries commit late, the entry that admits a node of an older build may follow the entry that raises the feature
+/// level. That node must not be added.
 #[test]
 fn members_are_added_only_at_the_level_that_they_were_admitted_at() {
     let mut table = table(2);
@@ -56,7 +56,7 @@ fn learner(id: u64) -> TableChange {
     TableChange::AddLearner { partition: P, epoch: Epoch(1), node: node(id) }
 }
 
-/// The change with which a primary reports that the learner `id` has completed its current attachment.
+/// The change with which a primary reports that the learner `id` now has a complete replica.
 fn complete(table: &Table, id: u64) -> TableChange {
     let since = table.partitions[0].attachment(node(id)).unwrap_or_default();
     TableChange::Complete { partition: P, epoch: Epoch(1), node: node(id), since }
@@ -367,7 +367,8 @@ fn a_removed_replica_stays_eligible_while_writes_need_a_learner() {
         table.partitions[0].eligible[..],
         [EligibleReplica { node: node(1), shared_until: Sequence(9) }]
     );
-    // A live replica that only lags becomes eligible too, but not one that has diverged from its primary.
+    // A live replica that is removed for lagging also stays eligible for recovery, unless it has diverged from its
+    // primary.
     for sound in [true, false] {
         let mut table = self::table(3);
         let swap = [
@@ -395,13 +396,13 @@ fn an_eligible_replica_is_forgotten_once_it_may_lack_writes() {
     ];
     assert_eq!(table.apply(&swap).applied, 2);
     assert!(table.partitions[0].eligible.is_empty());
-    // Two in-sync replicas acknowledge writes without any other node.
+    // With two in-sync replicas, writes no longer need a learner, so the eligible replica is forgotten.
     let mut table = exposed(Sequence(9), false);
     let change = complete(&table, 3);
     assert!(one(&mut table, change));
     assert!(table.partitions[0].eligible.is_empty());
-    // The eligible replica is also forgotten if the same entry removes the new replica again, which has already
-    // received writes.
+    // The eligible replica is also forgotten if one entry both completes the learner and removes it again, because the
+    // writes that the learner received are lost with it.
     let mut table = exposed(Sequence(9), false);
     let swap = [
         complete(&table, 3),
@@ -410,7 +411,7 @@ fn an_eligible_replica_is_forgotten_once_it_may_lack_writes() {
     ];
     assert_eq!(table.apply(&swap).applied, 3);
     assert!(table.partitions[0].eligible.is_empty());
-    // A replica that is removed without a new learner in the same entry.
+    // A removed replica doesn't become eligible if the same entry adds no learner.
     let mut alone = self::table(3);
     assert!(one(&mut alone, down(2)));
     assert!(one(&mut alone, TableChange::RemoveReplica { partition: P, epoch: Epoch(1), node: node(2) }));

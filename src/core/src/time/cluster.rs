@@ -107,7 +107,7 @@ impl ClusterTime {
         self.cluster.is_some()
     }
 
-    /// Whether this is the time of the cluster of `incarnation`.
+    /// Whether the local node uses the time of the cluster that `incarnation` identifies.
     pub fn is_of(&self, incarnation: Incarnation) -> bool {
         self.cluster.is_some_and(|cluster| cluster.same_lineage(incarnation))
     }
@@ -122,7 +122,7 @@ impl ClusterTime {
         self.machine_offset_ms.map_or(0, |machine_ms| offset_ms(now.wall_ms, now.mono_us) - machine_ms)
     }
 
-    /// Begins the time of a new cluster, which this node forms.
+    /// Sets the initial time of a new cluster that the local node forms, to the median of the known wall clocks.
     pub fn begin(&mut self, now: Now, incarnation: Incarnation) {
         self.cluster = Some(incarnation);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
@@ -134,16 +134,17 @@ impl ClusterTime {
         self.set(now, choose_offset(own_ms, own_ms.clamp(low, high), 0));
     }
 
-    /// Resumes a cluster's time after a restart. That time was `ahead_ms` ahead of the machine's wall clock, and had
-    /// reached `latest_ms`. It never resumes below `latest_ms`, because some machines boot with a wrong wall clock.
+    /// Resumes a cluster's time after a restart. Before the restart, the cluster's time was `ahead_ms` ahead of the
+    /// machine's wall clock, and had reached `latest_ms`. It never resumes below `latest_ms`, because some machines
+    /// boot with a wrong wall clock.
     pub fn resume(&mut self, now: Now, incarnation: Incarnation, ahead_ms: i64, latest_ms: u64) {
         self.cluster = Some(incarnation);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
         self.set(now, own_ms.saturating_add(ahead_ms).max(offset_ms(latest_ms, now.mono_us)));
     }
 
-    /// Adopts the time that a member of the cluster of `incarnation` has sent. Returns false if no member has sent its
-    /// time.
+    /// Adopts the time of the cluster that `incarnation` identifies, as sent by one of its members. Returns false if no
+    /// member has sent its time.
     pub fn join(&mut self, now: Now, incarnation: Incarnation) -> bool {
         let samples = self.recent_samples(now).filter(|sample| sample.incarnation == incarnation);
         let Some(&ClockSample { offset_ms, round_trip_us, .. }) =
@@ -158,7 +159,8 @@ impl ClusterTime {
     }
 
     /// Like [`ClusterTime::join`], for a `member` that runs the first release, which doesn't answer time requests. Uses
-    /// the time from the member's hello if there is one, and otherwise the local wall clock, as that release does.
+    /// the time from the member's hello (its first message on a connection) if there is one, and otherwise the local
+    /// wall clock, as that release does.
     pub fn join_from_hello(&mut self, now: Now, member: NodeId, incarnation: Incarnation) {
         let sample = self.samples.get(&member);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
@@ -274,7 +276,7 @@ mod tests {
         Now { mono_us: (100 + after_s) * 1_000_000, wall_ms: START_MS + after_s * 1_000 + ahead_ms }
     }
 
-    /// Asks `node`, whose time is `wall_ms`, and is answered at once.
+    /// Simulates a time request to `node`, which answers at once with `wall_ms`.
     fn ask(time: &mut ClusterTime, now: Now, node: NodeId, cluster: Incarnation, wall_ms: u64) {
         assert!(time.asks(now.mono_us, node));
         assert!(time.told(now.mono_us, node, now.mono_us, cluster, wall_ms));

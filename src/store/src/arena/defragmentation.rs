@@ -1,5 +1,5 @@
-//! Defragmentation of the arena. Sparse blocks are marked as draining, shards move their entries to other blocks, and
-//! the emptied blocks are returned to the operating system.
+//! Defragmentation of the arena. Sparse blocks are marked as draining, the entries in them are moved to other blocks,
+//! and the emptied blocks are returned to the operating system.
 
 use super::{Arena, BLOCK_BYTES, CLASS_COUNT, EntryId, PAGE_SLOT_BYTES_MAX, entry, pages_of};
 
@@ -24,7 +24,7 @@ impl Arena {
 
     /// Searches for blocks to drain if more than an eighth of the memory is free.
     ///
-    /// The emptiest blocks are drained, as long as the others have room for their entries.
+    /// The emptiest blocks are chosen first. A block is only drained if its entries fit into the remaining blocks.
     pub(crate) fn plan_draining(&mut self) {
         const SLACK_BYTES: u64 = 2 * BLOCK_BYTES as u64;
         let free_bytes = self.free_bytes();
@@ -39,7 +39,7 @@ impl Arena {
         let mut blocks: Vec<(u64, usize)> = (0..self.blocks.len())
             .filter(|&block| self.blocks[block].used > 0)
             .map(|block| (pages_of(block).map(|page| self.entry_bytes_in(page)).sum(), block))
-            // Only blocks at most seven eighths full are worth the moves.
+            // Moving the entries is only worthwhile if the block is at most seven eighths full.
             .filter(|&(bytes, _)| bytes * 8 <= BLOCK_BYTES as u64 * 7)
             .collect();
         blocks.sort_unstable();

@@ -82,8 +82,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The sort key of a name in a collection that is ordered by hash. It is padded with zeros to 8 bytes, because bounds
-/// of that length are compared as integers.
+/// The sort key of a name in a collection that is ordered by hash. It is padded with zeros to 8 bytes, because the tree
+/// compares sort keys of that length as integers.
 #[inline]
 pub fn hashed_sort_key(name: &[u8]) -> [u8; 8] {
     (name_hash(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()

@@ -41,13 +41,14 @@ pub use iter::Iter;
 use prefetch::HINTS_MAX;
 pub use prefetch::Hint;
 
-/// Leaves of lists are larger, to offset the ten bytes that each item's name adds.
+/// Leaves of lists are larger, to offset the ten bytes of overhead per item (its ordinal, which serves as its name, and
+/// two lengths).
 const LIST_LEAF_BYTES_MAX: usize = 2 * LEAF_BYTES_MAX;
 /// The most list items that are removed in one batch. The items are adjacent, so a larger batch would not be faster.
 /// Other collections take all consecutive removals as one batch, because the names must be sorted first.
 const ITEMS_MAX: usize = 4_096;
 const GROUP_LEN_MAX: usize = 128;
-/// Skipping this many shared leaves takes as long as freeing one leaf.
+/// Leaves that a clone still shares are skipped instead of freed. Skipping this many takes as long as freeing one leaf.
 const LEAVES_SKIPPED_PER_FREE: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -62,7 +63,7 @@ struct Group {
     leaves: Arc<Vec<Leaf>>,
 }
 
-/// Which index of its collection an [`Elements`] is. A sorted set has two.
+/// The role of an [`Elements`] tree in its collection. A sorted set has two trees, and other collections have one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Index {
     #[default]
@@ -79,7 +80,8 @@ impl Index {
         if self == Index::ByValue { member_of(&entry) } else { entry }
     }
 
-    /// An entry's part of the digest. A sorted set's digest is that of its index by value.
+    /// The hash that an entry contributes to the collection's digest. In a sorted set, only the index by value
+    /// contributes.
     #[inline]
     fn hash_of(self, entry: &Element<'_>) -> u64 {
         if self == Index::ByName { 0 } else { self.element_of(*entry).hash() }
@@ -194,7 +196,7 @@ fn locate_position<T>(
     position: usize,
     count: impl Fn(&T) -> usize,
 ) -> (usize, usize) {
-    /// The number of items to skip at a time, until the position is near.
+    /// While `position` is still far away, the search skips this many items at a time.
     const STEP: usize = 8;
     const NEAR: usize = 128;
     let sum = |items: &[T; STEP]| items.iter().map(&count).sum::<usize>();
@@ -250,8 +252,8 @@ impl Elements {
         elements
     }
 
-    /// The index that defines the positions of the elements and has no [stale](Elements::is_stale) members. For a
-    /// sorted set this is the index by value; otherwise it is `self`.
+    /// The index that defines the positions of the elements. For a sorted set this is the index by value; otherwise it
+    /// is `self`. It never has [stale](Elements::is_stale) members, which a range delete has removed but not yet freed.
     #[inline(always)]
     fn ordered(&self) -> &Elements {
         self.ranking.as_deref().unwrap_or(self)
@@ -286,7 +288,7 @@ impl Elements {
         self.longest_bits = self.longest_bits.max(bits as u8);
     }
 
-    /// Equal collections have equal digests, whatever their history.
+    /// A checksum of the elements. Equal collections have equal digests, whatever their history.
     pub fn digest(&self) -> u64 {
         self.ordered().digest
     }
@@ -350,7 +352,7 @@ impl Elements {
     /// leaf. Returns the sort key to continue from; `None` at the end.
     ///
     /// An element that exists throughout the walk is visited exactly once, whatever else changes between two calls.
-    /// [Stale](Elements::is_stale) members are visited, too.
+    /// [Stale](Elements::is_stale) members (removed by a range delete, but not yet freed) are visited, too.
     pub fn walk<'a>(
         &'a self,
         from: &SortKey,
@@ -382,7 +384,8 @@ impl Elements {
     /// Appends the packed elements from the sort key `from` on, and stops after the leaf in which `limit` is reached.
     /// Returns the sort key to continue from (`None` at the end) and the number of elements appended.
     ///
-    /// A sorted set is read by value: a member whose value changes between two calls may be missed, or read twice.
+    /// A sorted set is read in score order, so a member whose score changes between two calls may be missed, or read
+    /// twice.
     pub fn read(&self, from: &SortKey, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<SortKey>, usize) {
         let (count, bytes) = (Cell::new(0), Cell::new(0));
         let visit = |entry| {
@@ -456,7 +459,8 @@ impl Elements {
         self.len() - before
     }
 
-    /// Removes the named elements, with one operation for neighbours in the same leaf. Returns how many existed.
+    /// Removes the named elements, and returns how many existed. Neighbours in the same leaf are removed in one
+    /// operation.
     fn remove(&mut self, mut names: Vec<&[u8]>) -> usize {
         let before = self.len();
         let ranking = self.ranking.take().map(|mut ranking| {
@@ -553,7 +557,7 @@ impl Elements {
     fn add_first_leaf(&mut self) -> (usize, usize) {
         let leaf = Leaf::new(Bound::default(), &[]);
         self.bytes += leaf.size();
-        // Most collections never have a second group.
+        // Allocate room for exactly one group, because most collections never have a second.
         self.groups = vec![Group::of(vec![leaf], 0)];
         (0, 0)
     }
@@ -597,7 +601,8 @@ impl Elements {
             return 0;
         }
         let grown = i32::from(new.is_some()) - i32::from(found.is_some());
-        // The old member may be stale, so the index by value decides whether the count changed.
+        // A range delete may already have removed the old member from the index by value, so that index decides whether
+        // the count changed.
         let ranking_grown = self.ranking.as_mut().map(|ranking| {
             found.map_or(0, |old| ranking.change_one(&Change::Remove(&ranked(&old))))
                 + new.map_or(0, |new| ranking.change_one(&Change::Put(Element::new(&ranked(new), b""))))

@@ -53,7 +53,7 @@ pub(crate) struct Chunk {
 /// The result of encoding a [`Chunk`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Encoded {
-    /// The oldest format version that has the type that was written.
+    /// The oldest RDB version that supports the type byte that was written.
     pub version: u16,
     /// The position at which the next chunk starts, or 0 if the value is complete.
     pub next: usize,

@@ -68,7 +68,7 @@ pub struct Items {
     ends: Vec<usize>,
     /// The absolute expiry of each element, in wall milliseconds; 0 is never. Empty if no element expires.
     expiries: Vec<u64>,
-    /// The remaining allocation budget, in bytes.
+    /// How many more bytes decoding may allocate.
     bytes_left: usize,
 }
 
@@ -104,8 +104,8 @@ impl Items {
         self.expiries.get(element).copied().unwrap_or(0)
     }
 
-    /// Moves all items into the returned value, so that a decoder can convert them. Their memory stays charged to the
-    /// budget of `self`.
+    /// Moves all items into the returned value, so that a decoder can convert them. Their memory still counts against
+    /// the allocation limit of `self`.
     pub(crate) fn take(&mut self) -> Items {
         std::mem::replace(self, Items::new(self.bytes_left))
     }
@@ -117,7 +117,7 @@ impl Items {
         if expire_at_ms > EXPIRY_MS_MAX { Err(DumpError::Format) } else { Ok(()) }
     }
 
-    /// Charges an upcoming allocation to the budget. Fails if the budget is exhausted.
+    /// Subtracts an upcoming allocation from `bytes_left`. Fails if too few bytes are left.
     fn spend(&mut self, bytes: usize) -> Result<(), DumpError> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(DumpError::Format)?;
         Ok(())
@@ -134,8 +134,8 @@ impl Items {
         self.push(itoa::Buffer::new().format(number).as_bytes())
     }
 
-    /// Whether the items form at least one element of `step` items, with no item left over, and all elements have
-    /// different names. The name of an element is its first item.
+    /// Whether the items form a valid collection with `step` items per element. There must be at least one element, no
+    /// item may be left over, and all names must differ. The name of an element is its first item.
     pub(crate) fn are_unique_elements(&self, step: usize) -> bool {
         !self.is_empty() && self.len().is_multiple_of(step) && !self.has_duplicates(step)
     }

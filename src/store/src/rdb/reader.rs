@@ -65,7 +65,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a string in any encoding. Decompression is charged to the budget of `items`, but no item is appended.
+    /// Reads a string in any encoding. Decompression counts against the allocation limit of `items`, but no item is
+    /// appended.
     pub fn string(&mut self, items: &mut Items) -> Result<Cow<'a, [u8]>, DumpError> {
         let number = match self.length()? {
             Length::Plain(len) => return self.take(len).map(Cow::Borrowed),

@@ -1,4 +1,5 @@
-//! Tests with dumps of every encoding. Redis 7.0 wrote those of version 10 and later, and was able to read the others.
+//! Tests with dumps of every encoding. The dumps of RDB version 10 and later were written by Redis 7.0, which can also
+//! read the older dumps.
 
 use super::*;
 use crate::elements::Element;

@@ -12,7 +12,7 @@ pub struct RecordLog {
     boundaries: SmallVec<[Boundary; 1]>,
     /// Whether effects are counted and not encoded.
     counts_only: bool,
-    /// Whether all receivers can apply [`Effect::Share`].
+    /// Whether all replicas that receive these records can apply [`Effect::Share`].
     may_share: bool,
 }
 

@@ -91,7 +91,7 @@ fn expired_fields_are_hidden_at_once_and_removed_in_steps() {
         for (hash, fields) in &model {
             check(&mut primary, &[*hash as u8], fields);
         }
-        // Any replica may be the next primary: it removes what the others would have removed.
+        // Promote the backup. It must remove the same expired fields that the old primary would have removed.
         primary.replicate(&mut backup, &mut backup_arena);
         (primary.shard, primary.arena) = (backup, backup_arena);
         primary.advance_ms(30_000);
@@ -131,7 +131,7 @@ fn a_large_hash_is_deleted_as_a_whole_when_all_of_it_has_expired() {
     assert_eq!(primary.arena.bytes_held(), primary.arena.bytes_used());
 }
 
-/// The number of bytes that an expiry adds to each of `hashes` with this many fields.
+/// Measures the memory overhead of field expiries, using `hashes` hashes of `fields` fields each.
 fn expiry_bytes(hashes: u32, fields: u32) -> f64 {
     let taken = [0, START_MS + 500_000].map(|expire_at_ms| {
         let mut primary = Primary::new();

@@ -65,7 +65,8 @@ fn a_range_delete_is_one_short_record_and_is_freed_for_each_key() {
     }
 }
 
-/// During the replay of a journal whose first segments were deleted, a replica has only some of the elements.
+/// When a restarted node replays its on-disk journal, the oldest files may have been deleted. A replica then has only
+/// some elements of a collection when it applies a range delete.
 #[test]
 fn a_partial_replica_applies_a_range_delete() {
     for kind in [EntryKind::List, EntryKind::SortedSet] {

@@ -55,7 +55,7 @@ fn each_key_changes_on_its_own() {
             let (key, to) = (KeyRef::new(map, &key), KeyRef::new(UNNAMED, &to));
             let is_other = (key.map, key.key) != (to.map, to.key);
             let held = model.get(&(map, number)).cloned().unwrap_or_default();
-            // Sharing is not always possible.
+            // For a quarter of the steps, log copies with all their elements instead of a reference to the source key.
             primary.log.set_sharing(step / 100 % 4 > 0);
             match random.below(100) {
                 choice @ 0..6 if !held.is_empty() && is_other => {
@@ -106,7 +106,8 @@ fn each_key_changes_on_its_own() {
             }
         }
         assert!(shared > 50, "{shared} records");
-        // Shared elements count towards the memory of each key, and each key releases its own count.
+        // Shared elements count towards the memory of each key, and deleting a key subtracts the amount that was
+        // counted for it.
         for (shard, mut arena) in [(primary.shard, primary.arena), (backup, backup_arena)] {
             shard.release(&mut arena);
             while arena.free_some(10) {}

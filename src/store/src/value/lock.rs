@@ -1,5 +1,5 @@
 //! Locks. The value is the fencing token that the lock was granted with (incarnation, epoch, sequence: 8 bytes each,
-//! little-endian), then the owner. The lease is the entry's expiry.
+//! little-endian), then the owner. The lock's lease ends when the entry expires.
 
 use super::{EntryKind, Traits, Value, ValueBuf};
 use ringdove_core::ids::{Epoch, Incarnation, Sequence};
@@ -7,8 +7,8 @@ use ringdove_core::token::FencingToken;
 
 const TOKEN_BYTES: usize = 24;
 
-/// Locks are guarded. Fencing tokens are only ordered per key, so a lock must not be moved to another key, and
-/// overwriting a lock would release it without its holder noticing.
+/// Locks are guarded, which means that only the lock commands may change them. Fencing tokens are only ordered per key,
+/// so a lock must not be moved to another key, and overwriting a lock would release it without its holder noticing.
 pub(super) const TRAITS: Traits =
     Traits { name: "lock", is_guarded: true, order: None, encoding: |_| "lock", rdb: None };
 

@@ -43,7 +43,7 @@ const RDB: Codec = Codec {
 pub struct StringValue<'a> {
     /// The bytes of the string.
     pub bytes: &'a [u8],
-    /// The same bytes, if the string is large and can be shared.
+    /// The same bytes, if the string is large and has a reference-counted allocation.
     pub large: Option<&'a LargeValue>,
 }
 

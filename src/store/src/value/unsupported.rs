@@ -1,4 +1,4 @@
-//! The types of Redis for which ringdove has no kind. Their values are skipped when an RDB file is loaded.
+//! The Redis data types that ringdove doesn't support. Their values are skipped when an RDB file is loaded.
 
 use crate::rdb::file::FileError;
 use crate::rdb::{Scan, Scanner};

@@ -42,8 +42,8 @@ impl Bound {
         if *bound == *sort_key { bound } else { Bound { other: Some(Box::new(sort_key.into())), ..bound } }
     }
 
-    /// A bound that is above `below` and at most `sort_key`: the shortest prefix of `sort_key` that differs from `below`, but
-    /// no shorter than a head.
+    /// A bound that is above `below` and at most `sort_key`: the shortest prefix of `sort_key` that differs from
+    /// `below`, but no shorter than 8 bytes.
     pub(super) fn between(below: &[u8], sort_key: &[u8]) -> Bound {
         let same = below.iter().zip(sort_key).take_while(|(a, b)| a == b).count();
         Bound::new(&sort_key[..sort_key.len().min(size_of::<u64>().max(same + 1))])

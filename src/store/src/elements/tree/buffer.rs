@@ -42,7 +42,7 @@ impl Buffer {
         Arc::make_mut(&mut self.storage)[at..at + new.len()].copy_from_slice(new);
     }
 
-    /// Replaces a range by the parts of an element.
+    /// Replaces a byte range with an encoded element, given as its header, name and value.
     #[inline]
     pub(super) fn replace(&mut self, range: Range<usize>, new: [&[u8]; 3]) {
         let new_end = range.start + new.iter().map(|part| part.len()).sum::<usize>();

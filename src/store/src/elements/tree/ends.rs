@@ -4,13 +4,15 @@ use super::{Bound, Elements, GROUP_LEN_MAX, Leaf};
 use crate::elements::packed::{self, Element};
 use std::sync::Arc;
 
-/// The number of leaves that are split off into a new group at an end. It is small, because their elements are hashed
-/// again. It is more than one, because a list used as a stack would otherwise keep adding and removing the group.
+/// When a group overflows at an end of the collection, this many leaves are split off into a new group. The number is
+/// small, because the elements of these leaves must be hashed again. It is more than one, because a list used as a
+/// stack would otherwise keep adding and removing the group.
 const END_GROUP_LEN: usize = 4;
 
 impl Elements {
-    /// Adds a prefix of `new` to the first or last leaf in one operation, and returns the prefix's length. The prefix
-    /// ends when the leaf is full, or at an item that has an expiry or doesn't extend that end of the collection.
+    /// Adds the leading items of `new` to the first or last leaf in one operation, and returns how many were added.
+    /// Stops when the leaf is full, when an item has an expiry, or when an item doesn't belong at that end of the
+    /// collection.
     pub(super) fn add_at_end(&mut self, new: &[Element<'_>]) -> usize {
         let ([first, second, ..], Some(last_at)) = (new, self.groups.len().checked_sub(1)) else { return 0 };
         let is_front = packed::is_before(second.name, first.name);

@@ -1,6 +1,6 @@
-//! Expiry bookkeeping for the elements of a large collection. Each leaf and each group keeps a summary of its expiries,
-//! so that expired elements can usually be counted and found without visiting every element, even if millions expire at
-//! once.
+//! Expiry bookkeeping for the elements of a large collection. Each leaf and each group of leaves keeps a summary of its
+//! expiries, so that expired elements can usually be counted and found without visiting every element, even if millions
+//! expire at once.
 
 use super::{Elements, Group, Leaf};
 use crate::due::{NEVER_S, due_s};
@@ -99,7 +99,7 @@ impl Group {
     }
 }
 
-/// Whether something that is due at `due_s` may have expired. Seconds are rounded up.
+/// Whether an element may have expired at `now_ms`, given that `due_s` is its expiry rounded up to seconds.
 fn may_have_expired(due_s: u32, now_ms: u64) -> bool {
     due_s != NEVER_S && u64::from(due_s) <= now_ms / 1_000 + 1
 }

@@ -13,7 +13,8 @@ pub(super) struct Leaf {
     pub count: u32,
     /// The earliest expiry of any element, rounded up to wall seconds.
     pub due_s: u32,
-    /// The encoded size of each element if all are known to have the same size, as ids do; otherwise 0.
+    /// The encoded size of each element, if all are known to have the same size; otherwise 0. Equal sizes are common in
+    /// collections of ids.
     stride: u32,
     pub bytes: Buffer,
 }
@@ -54,8 +55,8 @@ impl Leaf {
         (skipped + range.start..skipped + range.end, found)
     }
 
-    /// The byte offset at which to start searching for `name`: that of the first element not before `name`, or of the
-    /// element preceding that one. The leaf must be ordered by name and have a stride.
+    /// The byte offset at which to start searching for `name`. It points to the position where `name` belongs, or one
+    /// element earlier. The leaf must be ordered by name, and its elements must have equal sizes (`stride` is not 0).
     fn bytes_before(&self, name: &[u8]) -> usize {
         let is_before = |at| self.is_before(at, name);
         // Check both ends first, because lists are mostly accessed there.
@@ -148,7 +149,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Most values have one length, so that leaves gain and lose their stride.
+        /// Most values have the same length, so that the leaf switches between equally sized elements (a nonzero
+        /// stride) and mixed sizes.
         #[test]
         fn a_stride_changes_no_result(steps in vec((0..24u8, 0..40usize, any::<bool>()), 0..120)) {
             let mut leaf = Leaf::new(Bound::default(), &[]);

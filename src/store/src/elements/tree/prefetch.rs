@@ -2,8 +2,8 @@
 //!
 //! A lookup in a large collection has two cache misses: one for the bounds of the leaves, and one for the elements.
 //! Each miss first needs an address translation, which is slow in a virtual machine. The CPU stalls on translations but
-//! can do several in parallel, so this module requests those of a whole batch together. The rest of a command's leaf is
-//! prefetched while the previous command runs.
+//! can do several in parallel, so this module requests the translations for a whole batch of lookups together. The rest
+//! of a command's leaf is prefetched while the previous command runs.
 
 use super::{Elements, Group, Leaf, SearchKey};
 use crate::elements::{Order, packed};
@@ -11,7 +11,7 @@ use arrayvec::ArrayVec;
 use prefetch_index::prefetch_index;
 
 const CACHE_LINE_BYTES: usize = 64;
-/// For longer leaves the processor's own prefetcher reads ahead.
+/// The most cache lines that are prefetched per leaf. In longer leaves, the processor's own prefetcher reads ahead.
 const LINES_MAX: usize = 32;
 /// The number of lookups that are prefetched together, so that their cache misses overlap.
 pub const HINTS_MAX: usize = 16;
@@ -91,7 +91,7 @@ impl Elements {
 }
 
 impl Group {
-    /// Prefetches the bounds that a search from this guess usually reads.
+    /// Prefetches the lower bounds of the leaves around index `guess`, which a search that starts there usually reads.
     #[inline(always)]
     pub(super) fn prefetch_around(&self, guess: usize) {
         let first = guess.saturating_sub(3);

@@ -1,8 +1,8 @@
 //! Range deletes, which remove a range of a list or a sorted set in a time that hardly depends on the range's length.
 //!
-//! The groups in the range are detached intact, and are freed later, leaf by leaf. Until then, the removed members of a
-//! sorted set remain in its index by name, where they are called *stale*. A member exists only if the index by value
-//! has it, too.
+//! Whole groups of leaves in the range are detached from the tree, and are freed later, leaf by leaf. Until then, the
+//! removed members of a sorted set remain in its index by name, where they are called *stale*. A member exists only if
+//! the index by value has it, too.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Leaf, member_of, ranked};
 use crate::due::NEVER_S;
@@ -56,7 +56,7 @@ impl Elements {
             self.remove_leaves(group_at, first + 1..last.1);
             self.delete_from_leaf((group_at, first + 1), &sort_keys);
         }
-        // The leaves may have been merged.
+        // Locate the start of the range again, because leaves may have been merged.
         self.locate(sort_keys.start).into_iter().for_each(|first| self.delete_from_leaf(first, &sort_keys));
     }
 

@@ -111,7 +111,7 @@ fn short_ranges_of_a_list_are_deleted_at_any_position() {
     let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
     for step in 0..6_000 {
         let below = |draw: u64, bound: u64| mix(step, draw) % bound;
-        // Use long runs of equally sized items, so that leaves have a stride.
+        // Use long runs of equally sized items, to exercise the fast path for such leaves.
         let (first, value) =
             (below(0, 30_000), vec![7; if step % 40 == 0 { below(1, 3_000) as usize } else { 16 }]);
         let names: Vec<_> = (first..first + below(2, 100)).map(u64::to_be_bytes).collect();

@@ -1,7 +1,7 @@
 //! Finds the leaf that covers a sort key, with few cache misses.
 //!
-//! Hashes and list ordinals are evenly distributed, and so are most scores within a group. The search therefore starts
-//! at an interpolated guess.
+//! Hashes and list ordinals are evenly distributed, and so are most scores within a group of leaves. The search
+//! therefore starts at an interpolated guess.
 
 use super::{Elements, GROUP_LEN_MAX, Group, SearchKey};
 use crate::elements::Order;

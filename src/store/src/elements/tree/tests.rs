@@ -253,7 +253,8 @@ fn a_short_field_takes_little_more_than_its_bytes() {
     assert!((50.0..66.0).contains(&per_element), "{per_element}");
 }
 
-/// Between a hint and its lookup, earlier commands split and merge leaves and groups.
+/// A hint predicts the leaf of a later lookup. It may be outdated by then, because the commands in between split and
+/// merge leaves and groups.
 #[test]
 fn outdated_hints_change_no_result() {
     let name = |number: u64| (number % 20_000).to_string().into_bytes();
