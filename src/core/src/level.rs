@@ -42,7 +42,7 @@ impl Level {
         };
         format!(
             "the cluster is at level {self} (ringdove {}), but one of its nodes supports level {level_max} at most (ringdove \
-             {}): upgrade that node to the version that the other nodes run",
+             {}): on that node, install the version that the other nodes run",
             version(self),
             version(level_max),
         )

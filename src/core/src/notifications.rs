@@ -136,7 +136,7 @@ pub struct WireEvent<'a> {
 impl Event {
     /// Converts the event for sending, with `classes` as the enabled classes. Returns `None` if the event's map is not
     /// a database.
-    pub fn told(&self, classes: Classes, places: &DatabaseMaps) -> Option<WireEvent<'_>> {
+    pub fn to_wire(&self, classes: Classes, places: &DatabaseMaps) -> Option<WireEvent<'_>> {
         let database = places.number_of(self.map)? as u8;
         Some(WireEvent { classes, database, name: self.name.as_bytes(), key: &self.key })
     }
@@ -270,14 +270,17 @@ mod tests {
     #[test]
     fn events_are_read_as_they_were_written() {
         let event = Event { map: MapId::of_database(3), name: "set", key: b"key"[..].into() };
-        let told = event.told(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED).expect("a database");
+        let wire_event = event.to_wire(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED).expect("a database");
         let mut bytes = Vec::new();
-        (0..2).for_each(|_| told.encode(&mut bytes));
+        (0..2).for_each(|_| wire_event.encode(&mut bytes));
         let mut rest = &bytes[..];
-        assert_eq!([WireEvent::decode(&mut rest), WireEvent::decode(&mut rest)], [Some(told); 2]);
+        assert_eq!([WireEvent::decode(&mut rest), WireEvent::decode(&mut rest)], [Some(wire_event); 2]);
         assert!(rest.is_empty());
         assert!((0..14).all(|end| WireEvent::decode(&mut &bytes[..end]).is_none()));
-        assert_eq!(Event { map: MapId(1), ..event }.told(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED), None);
+        assert_eq!(
+            Event { map: MapId(1), ..event }.to_wire(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED),
+            None
+        );
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl Engine {
     /// Updates the lanes' view of the node (`NodeView`) and of its peers, if either has changed.
     #[inline(always)]
     fn sync_view(&mut self) {
-        if self.node.view.is_changed() || self.node.peers.has_news() {
+        if self.node.view.is_changed() || self.node.peers.has_changed_views() {
             self.copy_view();
         }
     }
@@ -165,7 +165,7 @@ impl Engine {
             (peers.take_changed_views(), peers.leader, peers.epochs_version());
         for lane in self.lanes.lanes_mut() {
             let known = &mut lane.state.peers;
-            changes.iter().for_each(|&(node, peer_view)| known.tell(node, peer_view));
+            changes.iter().for_each(|&(node, peer_view)| known.set_view(node, peer_view));
             (known.leader, known.epochs_version) = (leader, epochs_version);
         }
     }

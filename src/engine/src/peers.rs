@@ -460,7 +460,7 @@ impl Peers {
 
     /// Whether any `PeerView` has changed since the last call of `take_changed_views`.
     #[inline(always)]
-    pub fn has_news(&self) -> bool {
+    pub fn has_changed_views(&self) -> bool {
         !self.changed.is_empty()
     }
 
@@ -624,7 +624,8 @@ impl Peers {
     /// Whether `node` may be sent the whole partition table now, which is allowed once per `TABLE_SEND_INTERVAL_US`.
     pub fn may_send_table(&mut self, node: NodeId, now_us: u64) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        let due = peer.table_sent_us.is_none_or(|told_us| now_us >= told_us + TABLE_SEND_INTERVAL_US);
+        let due =
+            peer.table_sent_us.is_none_or(|last_sent_us| now_us >= last_sent_us + TABLE_SEND_INTERVAL_US);
         if due {
             peer.table_sent_us = Some(now_us);
         }

@@ -150,7 +150,7 @@ impl Campaign {
                         if seed >= until.load(Ordering::Relaxed) {
                             break;
                         }
-                        if self.only_outages && Scenario::new(seed).course() != FaultMode::Outages {
+                        if self.only_outages && Scenario::new(seed).fault_mode() != FaultMode::Outages {
                             continue;
                         }
                         let outcome = self.run_one(seed);

@@ -112,7 +112,7 @@ pub struct SimNode {
     pub former: (Incarnation, u64),
     /// How often the node has abandoned its data to join another incarnation. A real driver would keep the old files
     /// for the operator.
-    pub gave_way: u64,
+    pub data_discards: u64,
     /// Outputs of the engine that are held back until the journal is synced, each with the position that it waits for.
     held: VecDeque<(usize, Vec<Output>)>,
     maintained: BTreeSet<NodeId>,
@@ -328,7 +328,7 @@ impl Cluster {
             disk,
             voter_state: disk.is_none().then(|| VoterState::new(node.as_voter())),
             former: (Incarnation(0), 0),
-            gave_way: 0,
+            data_discards: 0,
             held: VecDeque::new(),
             maintained: BTreeSet::new(),
             seeds: None,
@@ -532,7 +532,7 @@ impl Cluster {
         if sim.engine.table().incarnation != before {
             sim.former = (before, self.events_count);
         }
-        sim.gave_way += u64::from(sim.engine.take_discarded_data().is_some());
+        sim.data_discards += u64::from(sim.engine.take_discarded_data().is_some());
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
             disk.write(&mut sim.engine);

@@ -149,8 +149,8 @@ impl Scenario {
     }
 
     /// The kind of faults that the scenario injects.
-    pub fn course(&self) -> FaultMode {
-        Run::new(self).course
+    pub fn fault_mode(&self) -> FaultMode {
+        Run::new(self).fault_mode
     }
 }
 
@@ -159,7 +159,7 @@ struct Run {
     workload: Workload,
     checks: Checks,
     faults: Faults,
-    course: FaultMode,
+    fault_mode: FaultMode,
     rogue: Rogue,
     /// The randomness of the rogue member; separate, so that the run's other choices stay the same.
     rogue_random: Random,
@@ -186,13 +186,13 @@ impl Run {
         let mut disks = Random::new(scenario.seed ^ 0xD1_5C);
         // `Pair` runs have no disks: a node that continued alone and is then killed cannot report which writes are
         // lost.
-        let has_disks = disks.per_million(500_000) && !is_mixed && terms.course != FaultMode::Pair;
+        let has_disks = disks.per_million(500_000) && !is_mixed && terms.fault_mode != FaultMode::Pair;
         let has_outages = has_disks
-            && terms.course == FaultMode::Survivable
+            && terms.fault_mode == FaultMode::Survivable
             && (terms.nodes < 3 || disks.per_million(500_000));
         let mut always_syncs = has_outages && disks.per_million(500_000);
         if has_outages {
-            terms.course = FaultMode::Outages;
+            terms.fault_mode = FaultMode::Outages;
             if disks.per_million(200_000) {
                 terms.settings = ClusterSettings { replicas: 1, min_copies: 1, ..terms.settings };
             }
@@ -215,7 +215,7 @@ impl Run {
         cluster.wake_after(CHECK_INTERVAL_US, CHECK);
         let workload = Workload::new(&mut cluster, terms.workload);
         cluster.wake_after(FORMING_US, FAULT);
-        let course = terms.course;
+        let fault_mode = terms.fault_mode;
         if scenario.rogue {
             cluster.wake_after(FORMING_US, ROGUE);
         }
@@ -225,7 +225,7 @@ impl Run {
             workload,
             checks: Checks::default(),
             faults,
-            course,
+            fault_mode,
             rogue,
             rogue_random,
             nodes,
@@ -253,7 +253,7 @@ impl Run {
         // Only one directory is lost at a time, so the other directories prove which replica is complete. Only a power
         // cut can destroy that proof.
         let guessed = self.cluster.committed.guessed;
-        if self.course == FaultMode::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
+        if self.fault_mode == FaultMode::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
             return Err(self.broken("no loss is accepted after outages", format!("{guessed} partitions")));
         }
         if !self.excused_partitions().is_empty() {
@@ -315,7 +315,7 @@ impl Run {
     /// The partitions that are allowed to be offline. In `FaultMode::Losses` runs, these are the partitions that
     /// lost all their replicas. Other runs allow none.
     fn excused_partitions(&self) -> Vec<PartitionId> {
-        match self.course {
+        match self.fault_mode {
             FaultMode::Losses => lost(&self.cluster),
             FaultMode::Survivable | FaultMode::Pair | FaultMode::Outages => Vec::new(),
         }

@@ -89,7 +89,7 @@ impl FaultMode {
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// The kind of faults.
-    pub course: FaultMode,
+    pub fault_mode: FaultMode,
     /// The number of nodes at the start.
     pub nodes: usize,
     /// The number of witnesses (nodes without data): the first nodes that join.
@@ -111,8 +111,8 @@ pub struct Terms {
 impl Terms {
     /// Draws the parameters.
     pub fn draw(random: &mut Random) -> Terms {
-        let course = FaultMode::draw(random);
-        let nodes = match (course, random.below(20)) {
+        let fault_mode = FaultMode::draw(random);
+        let nodes = match (fault_mode, random.below(20)) {
             (FaultMode::Pair, _) => 2,
             (FaultMode::Losses, _) => random.between(4, 6) as usize,
             (_, 0) => 1,
@@ -148,7 +148,7 @@ impl Terms {
             _ => Eviction::NoEviction,
         };
         // In `Losses` runs, snapshots may be throttled so that nodes die before replicas are rebuilt.
-        let lossy = course == FaultMode::Losses;
+        let lossy = fault_mode == FaultMode::Losses;
         let snapshot_bytes_per_s = if lossy { [0, 5_000, 20_000][random.below(3) as usize] } else { 0 };
         let engine = EngineConfig {
             bytes_max: if scarce { 128 << 10 } else { 0 },
@@ -171,10 +171,10 @@ impl Terms {
             clock_spread_ms: clocks.spread_ms(),
             evicts: eviction != Eviction::NoEviction,
             evicts_all: eviction == Eviction::AllKeysLru,
-            splits: course == FaultMode::Pair,
+            splits: fault_mode == FaultMode::Pair,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));
-        Terms { course, nodes, witnesses, settings, network, log, clocks, engine, workload }
+        Terms { fault_mode, nodes, witnesses, settings, network, log, clocks, engine, workload }
     }
 
     /// Draws the parameters of a process on `machine`.

@@ -247,7 +247,7 @@ mod tests {
     }
 
     /// Answers `+OK` to every second command and `-OOM` to the others, a few bytes at a time.
-    async fn moody_server(listener: TcpListener) {
+    async fn alternating_server(listener: TcpListener) {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
                 let (mut buffer, mut answered) = (vec![0; 4096], 0);
@@ -271,7 +271,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string().parse().unwrap();
         let target = RespTarget::new(address, None).unwrap();
-        tokio::spawn(moody_server(listener));
+        tokio::spawn(alternating_server(listener));
         let plan = Plan { clients: 2, pipeline: 4, ..Plan::sample("0:1") };
         let measured = load(&[target], &plan, &Arc::new(Budget::requests(64)), 0..2).await.unwrap();
         let json: serde_json::Value = serde_json::from_str(&measured.json()).unwrap();

@@ -31,7 +31,7 @@ const PARTITIONS: u16 = 4;
 const PORT_MIN: u16 = 9_000;
 /// The longest request that the nodes take.
 pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
-const SIGN_EVERY: Duration = Duration::from_millis(5);
+const ACK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A fault to inject into the next command that reaches a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ impl FakeCluster {
         self.state().redirects = true;
     }
 
-    pub(crate) fn reason_of_alert(&self) {
+    pub(crate) fn reject_clients(&self) {
         self.state().untrusted = true;
     }
 
@@ -255,7 +255,7 @@ impl FakeCluster {
                 let ends = Instant::now() + upload;
                 while Instant::now() < ends {
                     self.state().packets_received[node] += 1;
-                    tokio::time::sleep(SIGN_EVERY).await;
+                    tokio::time::sleep(ACK_INTERVAL).await;
                 }
             }
             for (call_id, done) in host.done.drain(..) {

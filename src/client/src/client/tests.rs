@@ -294,7 +294,7 @@ async fn maps_are_opened_once() {
 #[tokio::test]
 async fn an_unreachable_cluster_is_reported_with_the_reason() {
     let cluster = FakeCluster::new(1);
-    cluster.reason_of_alert();
+    cluster.reject_clients();
     let config = cluster.config();
     let error = Client::connect_by(config, Arc::new(cluster.clone())).await.unwrap_err();
     assert!(matches!(&error, Error::NotAuthorised(reason) if reason.contains("not trusted")), "{error}");

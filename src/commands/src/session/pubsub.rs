@@ -74,7 +74,7 @@ fn confirm(
         Some(name) => reply.bulk(name),
         None => reply.null(),
     }
-    reply.integer(session.info.subscriptions.beside(kind) as i64);
+    reply.integer(session.info.subscriptions.reported_for(kind) as i64);
 }
 
 /// RESET: ends all subscriptions.

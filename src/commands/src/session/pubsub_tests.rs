@@ -18,7 +18,7 @@ fn take(node: &mut TestNode, connection: &mut Connection) {
     while connection.takes_messages()
         && let Some((sink, message)) = node.messages.pop_front()
     {
-        if node.registry.hears(sink, &message) {
+        if node.registry.is_subscribed_to(sink, &message) {
             connection.put_message(&message);
         }
     }

@@ -47,7 +47,7 @@ impl Counts {
 
     /// The count that Redis reports when it confirms a subscription of this kind. Channels and patterns are counted
     /// together, and sharded channels separately.
-    pub fn beside(self, kind: Kind) -> usize {
+    pub fn reported_for(self, kind: Kind) -> usize {
         match kind {
             Kind::Channel | Kind::Pattern => self.channels + self.patterns,
             Kind::Shard => self.shards,
@@ -123,7 +123,7 @@ impl Registry {
     }
 
     /// Whether a connection still has the subscription that a message was delivered for.
-    pub fn hears(&self, sink: u64, delivery: &Delivery) -> bool {
+    pub fn is_subscribed_to(&self, sink: u64, delivery: &Delivery) -> bool {
         self.sinks.get(&sink).is_some_and(|own| own[delivery.kind as usize].contains(delivery.name()))
     }
 
@@ -198,7 +198,7 @@ mod tests {
         let mut heard = Vec::new();
         let publication = Publication { sharded, channel: channel.as_bytes(), payload: b"hi" };
         let receivers = registry.publish(&publication, |sink, delivery| {
-            assert!(registry.hears(sink, &delivery));
+            assert!(registry.is_subscribed_to(sink, &delivery));
             heard.push(format!("{sink}:{}", String::from_utf8_lossy(delivery.name())));
         });
         assert_eq!(receivers as usize, heard.len());

@@ -223,7 +223,7 @@ impl ClusterTime {
 
     /// Records the answer of `node` to the request sent at `asked_us`: `wall_ms` is the time of the cluster of
     /// `incarnation`. Returns false if no such request is pending.
-    pub fn told(
+    pub fn record_time_reply(
         &mut self,
         now_us: u64,
         node: NodeId,
@@ -279,7 +279,7 @@ mod tests {
     /// Simulates a time request to `node`, which answers at once with `wall_ms`.
     fn ask(time: &mut ClusterTime, now: Now, node: NodeId, cluster: Incarnation, wall_ms: u64) {
         assert!(time.asks(now.mono_us, node));
-        assert!(time.told(now.mono_us, node, now.mono_us, cluster, wall_ms));
+        assert!(time.record_time_reply(now.mono_us, node, now.mono_us, cluster, wall_ms));
     }
 
     /// A member whose wall clock is right.
@@ -335,7 +335,7 @@ mod tests {
         ask(&mut time, reading(1, 0), A, CLUSTER, reading(1, HOUR_MS).wall_ms);
         assert!(time.join(reading(2, 0), CLUSTER) && time.is_of(CLUSTER));
         assert_eq!(time.read(reading(3, 0)), reading(3, HOUR_MS));
-        assert!(!time.told(reading(3, 0).mono_us, B, 1, CLUSTER, 1), "it was not asked");
+        assert!(!time.record_time_reply(reading(3, 0).mono_us, B, 1, CLUSTER, 1), "it was not asked");
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(super) struct Observed {
     /// The Raft voters.
     voters: Vec<NodeId>,
     /// Live nodes that belong to another cluster, or to none.
-    strays: BTreeSet<NodeId>,
+    foreign_members: BTreeSet<NodeId>,
     /// Members at whose address another process answers, and since when.
     replaced_us: BTreeMap<NodeId, u64>,
     /// Since when each member has been down in the tables that this node has installed.
@@ -169,7 +169,7 @@ impl Observed {
 
     /// Records whether a running node is outside this cluster. Returns true if that state has changed.
     pub(super) fn strayed(&mut self, node: NodeId, strayed: bool) -> bool {
-        if strayed { self.strays.insert(node) } else { self.strays.remove(&node) }
+        if strayed { self.foreign_members.insert(node) } else { self.foreign_members.remove(&node) }
     }
 
     pub(super) fn set_voters(&mut self, voters: Vec<NodeId>) {
@@ -185,7 +185,7 @@ impl Observed {
     pub(super) fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
         self.gossip.retain(|&node, alive| *alive || wanted(node));
         self.answered_us.retain(|&node, _| wanted(node));
-        self.strays.retain(|&node| wanted(node));
+        self.foreign_members.retain(|&node| wanted(node));
         self.replaced_us.retain(|&node, _| wanted(node));
         self.displaced.retain(|&node| wanted(node));
         self.stores.retain(|&node, _| wanted(node) || self.links_us.contains_key(&node));
@@ -197,7 +197,7 @@ impl Observed {
     /// - Gossip has had no opinion of it for `unheard_us`.
     /// - Another process answers at its address, or has its data directory.
     pub(super) fn is_dead(&self, now: Now, node: NodeId, since_us: u64, unheard_us: u64) -> bool {
-        self.strays.contains(&node)
+        self.foreign_members.contains(&node)
             || self.is_replaced(node)
             || !self.links_us.contains_key(&node)
                 && match self.gossip.get(&node) {
@@ -219,7 +219,7 @@ impl Observed {
 
     /// Whether a member that was declared down is back.
     pub(super) fn is_back(&self, now: Now, node: NodeId) -> bool {
-        !self.strays.contains(&node)
+        !self.foreign_members.contains(&node)
             && self.links_us.get(&node).is_some_and(|&since_us| {
                 self.gossip.get(&node) != Some(&false)
                     || now.mono_us >= since_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)

@@ -48,7 +48,7 @@ impl Engine {
         let assignment = table.assignment(id)?;
         let primary = assignment.primary;
         if assignment.epoch > Epoch(0) && primary == me {
-            let (partition, lane) = self.lanes.look(id)?;
+            let (partition, lane) = self.lanes.get_with_state(id)?;
             return partition.obstacle(lane);
         }
         let is_reached = assignment.epoch > Epoch(0) && table.is_live(primary) && self.node.reaches(primary);

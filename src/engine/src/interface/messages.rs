@@ -127,7 +127,7 @@ impl Engine {
             Message::DiskFull(is_full) => self.handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
-                self.node.peers.builds.told(from, version, holds_level);
+                self.node.peers.builds.record_version(from, version, holds_level);
             }
             // The joining node's build is too old for this cluster, and its link is about to be closed.
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}

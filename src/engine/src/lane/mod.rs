@@ -180,7 +180,7 @@ impl Lanes {
     }
 
     /// A partition and its lane's shared state, for reading.
-    pub fn look(&self, id: PartitionId) -> Option<(&Partition, &LaneState)> {
+    pub fn get_with_state(&self, id: PartitionId) -> Option<(&Partition, &LaneState)> {
         let (lane, at) = self.locate(id.index());
         let Lane { partitions, state, .. } = &self.lanes[lane];
         Some((partitions.get(at)?, state))

@@ -49,7 +49,7 @@ pub struct PeerViews {
 
 impl PeerViews {
     /// Updates a peer; `None` removes it.
-    pub fn tell(&mut self, node: NodeId, peer_view: Option<PeerView>) {
+    pub fn set_view(&mut self, node: NodeId, peer_view: Option<PeerView>) {
         match (self.locate(node), peer_view) {
             (Ok(at), Some(peer_view)) => self.peers[at].1 = peer_view,
             (Err(at), Some(peer_view)) => self.peers.insert(at, (node, peer_view)),
@@ -120,11 +120,11 @@ mod tests {
         let mut peers = PeerViews::default();
         let peer_view = |until| PeerView { linked: true, lease_until_us: until, ..PeerView::default() };
         for node in [5, 1, 9, 3] {
-            peers.tell(NodeId(node), Some(peer_view(node)));
+            peers.set_view(NodeId(node), Some(peer_view(node)));
         }
-        peers.tell(NodeId(3), Some(peer_view(33)));
-        peers.tell(NodeId(9), None);
-        peers.tell(NodeId(7), None);
+        peers.set_view(NodeId(3), Some(peer_view(33)));
+        peers.set_view(NodeId(9), None);
+        peers.set_view(NodeId(7), None);
         let leases: Vec<u64> = (0..10).map(|node| peers.lease_until_us(NodeId(node))).collect();
         assert_eq!(leases, [0, 1, 0, 33, 0, 5, 0, 0, 0, 0]);
         assert!(peers.nodes().eq([1, 3, 5].map(NodeId)));

@@ -17,7 +17,7 @@ pub(super) struct LocalHealth {
 impl LocalHealth {
     /// Raises the score, because this node suspected a live member, was suspected itself, receives no datagrams or was
     /// paused.
-    pub(super) fn doubt(&mut self) {
+    pub(super) fn raise_score(&mut self) {
         self.score = (self.score + 1).min(SCORE_MAX);
     }
 
@@ -41,7 +41,7 @@ mod tests {
         let mut health = LocalHealth::default();
         assert_eq!(health.stretch_us(1_000), 1_000);
         for _ in 0..100 {
-            health.doubt();
+            health.raise_score();
         }
         assert_eq!(health.stretch_us(1_000), 3_000);
         for _ in 0..SCORE_MAX {

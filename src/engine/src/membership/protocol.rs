@@ -382,7 +382,7 @@ impl Membership {
         for member in member_updates.iter().filter(|member| *member.id() == me) {
             if member.state() == State::Suspect && member.incarnation() >= self.refuted_up_to {
                 self.refuted_up_to = member.incarnation().saturating_add(1);
-                self.health.doubt();
+                self.health.raise_score();
             }
         }
         true
@@ -453,7 +453,7 @@ impl Membership {
                 return;
             }
             Verdict::Isolated { again_us } => {
-                self.health.doubt();
+                self.health.raise_score();
                 self.counters.postponed_deaf += 1;
                 again_us
             }
@@ -632,7 +632,7 @@ impl Membership {
             let entry = roster.get(node);
             let stands = suspicion.still_holds(entry);
             if !stands && entry.is_some_and(|entry| entry.is_active()) {
-                health.doubt();
+                health.raise_score();
             }
             stands
         });

@@ -159,7 +159,7 @@ fn encoded<T: serde::Serialize>(value: &T) -> Vec<u8> {
 /// Decodes a datagram and encodes it again, to test compatibility with sample datagrams from other builds.
 pub fn recode(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
     let Datagram { incarnation, body } = Datagram::decode(bytes)?;
-    let (bytes, said) = match &body {
+    let (bytes, description) = match &body {
         Body::Swim { bytes, header, updates, .. } => {
             (encode_swim(incarnation, bytes), format!("{header:?} {updates:?}"))
         }
@@ -168,7 +168,7 @@ pub fn recode(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
             format!("Exchange {from:?} {answer_wanted} {members:?}"),
         ),
     };
-    Some((bytes.to_vec(), format!("{incarnation} {said}")))
+    Some((bytes.to_vec(), format!("{incarnation} {description}")))
 }
 
 #[cfg(test)]

@@ -134,14 +134,14 @@ pub struct Forming {
 impl Forming {
     /// Decides what the node at `own` does after a round of answers.
     pub fn decide(&mut self, now_us: u64, own: SocketAddr, seeds: &SeedAnswers) -> BootstrapStep {
-        let outlook = self.judge(now_us, own, seeds);
+        let step = self.judge(now_us, own, seeds);
         if !matches!(
-            outlook,
+            step,
             BootstrapStep::Form { .. } | BootstrapStep::Wait(Reason::Silence | Reason::Turn(_))
         ) {
             self.enough_since_us = None;
         }
-        outlook
+        step
     }
 
     fn judge(&mut self, now_us: u64, own: SocketAddr, seeds: &SeedAnswers) -> BootstrapStep {
@@ -204,8 +204,8 @@ mod tests {
     fn eventually(own: u8, seeds: &SeedAnswers) -> Option<(u64, BootstrapStep)> {
         let mut forming = Forming::default();
         (0..60u64).find_map(|half_s| {
-            let outlook = forming.decide(half_s * 500_000, addr(own), seeds);
-            matches!(outlook, BootstrapStep::Form { .. }).then_some((half_s / 2, outlook))
+            let step = forming.decide(half_s * 500_000, addr(own), seeds);
+            matches!(step, BootstrapStep::Form { .. }).then_some((half_s / 2, step))
         })
     }
 

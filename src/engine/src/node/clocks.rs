@@ -45,7 +45,7 @@ impl ClockSync {
         incarnation: Incarnation,
         wall_ms: u64,
     ) -> bool {
-        self.time.told(now_us, from, asked_us, incarnation, wall_ms)
+        self.time.record_time_reply(now_us, from, asked_us, incarnation, wall_ms)
     }
 
     /// Forgets the time of a peer whose link was lost.

@@ -245,12 +245,12 @@ impl Joining {
             alone: seeds.alone || view.config.mutation.is(Mutant::FormUnanswered),
             expected: seeds.expected,
         };
-        let outlook = self.forming.decide(view.now.mono_us, own, &answers);
-        self.waits_for = match outlook {
+        let step = self.forming.decide(view.now.mono_us, own, &answers);
+        self.waits_for = match step {
             BootstrapStep::Wait(reason) => Some(reason),
             BootstrapStep::Form { .. } => None,
         };
-        outlook
+        step
     }
 
     /// Records that `node`, which has returned with its data directory, has the local node as a seed. The operator
@@ -646,14 +646,14 @@ impl Node {
             return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
 
-        let outlook = self.joining.evaluate_seeds(
+        let step = self.joining.evaluate_seeds(
             &self.view,
             &self.peers,
             &self.directories,
             self.process.member().quic,
             seeds,
         );
-        if let BootstrapStep::Form { needed } = outlook
+        if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.clock.time().awaits_answers(now.mono_us)
@@ -663,7 +663,7 @@ impl Node {
             let entropy = self.process.random();
             self.form(now, Incarnation::first(entropy), settings, needed);
         }
-        outlook
+        step
     }
 
     /// Forms a cluster that consists of this node. The cluster begins to serve once `needed` nodes, including this one,

@@ -16,12 +16,12 @@ impl Node {
             self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect();
         let mut encoded = Vec::new();
         for (left, event) in (0..events.len()).rev().zip(events) {
-            let Some(told) = event.told(table.notifications, &table.places) else { continue };
-            self.pubsub.publish_event(&mut self.queues, &mut self.stats, &told);
+            let Some(wire_event) = event.to_wire(table.notifications, &table.places) else { continue };
+            self.pubsub.publish_event(&mut self.queues, &mut self.stats, &wire_event);
             if others.is_empty() {
                 continue;
             }
-            told.encode(&mut encoded);
+            wire_event.encode(&mut encoded);
             if left == 0 || encoded.len() >= MESSAGE_BYTES_MAX {
                 let number = self.router.number();
                 others.iter().for_each(|&node| self.peers.send_events(node, number, &encoded));
@@ -41,7 +41,7 @@ impl Node {
         }
         while !events.is_empty() {
             match WireEvent::decode(&mut events) {
-                Some(told) => self.pubsub.publish_event(&mut self.queues, &mut self.stats, &told),
+                Some(wire_event) => self.pubsub.publish_event(&mut self.queues, &mut self.stats, &wire_event),
                 None => return self.stats.refused.malformed += 1,
             }
         }

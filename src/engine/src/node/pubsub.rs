@@ -77,11 +77,16 @@ impl PubSub {
     }
 
     /// Publishes an event to the subscribers here.
-    pub(super) fn publish_event(&mut self, queues: &mut WorkQueues, stats: &mut Stats, told: &WireEvent<'_>) {
+    pub(super) fn publish_event(
+        &mut self,
+        queues: &mut WorkQueues,
+        stats: &mut Stats,
+        wire_event: &WireEvent<'_>,
+    ) {
         if self.registry.is_empty() {
             return;
         }
-        let &WireEvent { classes, database, name, key } = told;
+        let &WireEvent { classes, database, name, key } = wire_event;
         let channel = |kind: &str, of: &[u8]| [format!("__{kind}@{database}__:").as_bytes(), of].concat();
         let mut publish = |channel: &[u8], payload: &[u8]| {
             // Skip longer channel names, because matching patterns against them is slow.

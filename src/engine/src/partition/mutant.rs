@@ -27,12 +27,12 @@ impl Partition {
             limits: lane.view.config.limits,
             level: ringdove_core::ids::Level::NEWEST,
         };
-        let mut unheard = RecordLog::default();
+        let mut discarded_log = RecordLog::default();
         let mut keys = Keyspace::new(
             &mut replica.shard,
             &mut lane.memory.arena,
             &mut replica.hlc,
-            &mut unheard,
+            &mut discarded_log,
             context,
         );
         keys.sweep_expired(budget);

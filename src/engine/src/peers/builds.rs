@@ -31,7 +31,7 @@ impl Builds {
 
     /// Records the version that `node` has reported, and whether that node keeps the cluster's level from being
     /// raised.
-    pub fn told(&mut self, node: NodeId, version: &str, holds_level: bool) {
+    pub fn record_version(&mut self, node: NodeId, version: &str, holds_level: bool) {
         if let Some(build) = self.0.get_mut(&node)
             && version.len() <= VERSION_BYTES_MAX
         {

@@ -213,7 +213,10 @@ fn variables_are_refused_by_name() {
 fn flags_are_refused_by_name() {
     let refused = |args: &[&str]| load(args, &[]).unwrap_err();
     assert!(refused(&["--max-memory", "lots"]).contains("`lots` is not a size"));
-    assert!(refused(&["--replicas", "1", "--min-copies", "2"]).starts_with("--min-copies: 2 copies"));
+    assert!(
+        refused(&["--replicas", "1", "--min-copies", "2"])
+            .starts_with("--min-copies: a write would need 2 replicas")
+    );
     assert!(refused(&["--witness"]).starts_with("--witness: a witness"));
     assert!(refused(&["--seed", "a:0"]).starts_with("--seed: a:0 has port 0"));
     assert!(refused(&["--advertise", "127.0.0.1:0"]).starts_with("--advertise: "));

@@ -46,7 +46,7 @@ pub struct Journal {
     asked: Position,
     /// The journal's end after `tick` last appended a marker frame. `tick` appends one when the journal is fully
     /// synced, because a reader learns that frames were synced only from a later frame.
-    noted: Position,
+    marker_end: Position,
     /// When the oldest unsynced data was written, or an earlier time.
     unsynced_since: Instant,
     /// True if the disk is lagging: see `LATE_FROM`.
@@ -116,7 +116,7 @@ impl Journal {
             is_stalled: false,
             retried_us: 0,
             asked: end,
-            noted: end,
+            marker_end: end,
             unsynced_since: Instant::now(),
             is_late: false,
             others_keep_up: false,
@@ -297,10 +297,10 @@ impl Journal {
             self.sync();
         }
         let synced = self.appender.progress().borrow().synced;
-        if synced >= self.end() && self.noted < self.end() {
+        if synced >= self.end() && self.marker_end < self.end() {
             engine.journal_mark(now);
             self.write_buffers(engine);
-            self.noted = self.end();
+            self.marker_end = self.end();
         }
         self.check_disk_lag(engine, now);
         self.enforce_aside_limits();

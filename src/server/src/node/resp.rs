@@ -628,7 +628,7 @@ fn take_messages(connection: &mut Connection, sink: &RespSink, registry: &Regist
     while connection.takes_messages()
         && let Some(message) = sink.messages.next()
     {
-        if registry.hears(sink.number, &message) {
+        if registry.is_subscribed_to(sink.number, &message) {
             connection.put_message(&message);
         }
     }

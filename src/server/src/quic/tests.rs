@@ -319,20 +319,20 @@ fn datagrams_arrive_and_long_ones_are_refused() {
 }
 
 /// A node on a thread of its own, which can be killed without closing its connections.
-fn doomed_node(node: NodeId, listen: SocketAddr) -> (SocketAddr, impl FnOnce()) {
+fn killable_node(node: NodeId, listen: SocketAddr) -> (SocketAddr, impl FnOnce()) {
     let (kill, killed) = oneshot::channel::<()>();
     let (report, reported) = std::sync::mpsc::channel();
     let thread = std::thread::spawn(move || {
         let runtime = crate::runtime().unwrap();
-        let doomed = runtime.block_on(async {
-            let doomed = TestNode::with(node, |config| config.listen = listen);
-            report.send(doomed.addr).unwrap();
+        let killable = runtime.block_on(async {
+            let killable = TestNode::with(node, |config| config.listen = listen);
+            report.send(killable.addr).unwrap();
             let _ = killed.await;
-            doomed
+            killable
         });
         // Drop the runtime first, so that the node can't close its connections, as in a crash.
         drop(runtime);
-        drop(doomed);
+        drop(killable);
     });
     let addr = reported.recv().unwrap();
     let die = move || {
@@ -351,7 +351,7 @@ fn impatient(config: &mut MeshConfig) {
 fn a_killed_peer_is_detected_by_the_idle_timeout() {
     run(async {
         let a = TestNode::with(A, impatient);
-        let (addr, die) = doomed_node(B, any_port());
+        let (addr, die) = killable_node(B, any_port());
         a.mesh.maintain(B, addr);
         a.up(B).await;
         die();
@@ -364,17 +364,17 @@ fn a_killed_peer_is_detected_by_the_idle_timeout() {
 fn a_loading_node_does_not_reveal_its_new_id() {
     run(async {
         let a = TestNode::start(A);
-        let (addr, die) = doomed_node(B, any_port());
+        let (addr, die) = killable_node(B, any_port());
         a.mesh.maintain(B, addr);
         a.up(B).await;
         die();
-        let reborn = TestNode::with(C, |config| config.listen = addr);
-        reborn.is_busy.set(true);
+        let restarted = TestNode::with(C, |config| config.listen = addr);
+        restarted.is_busy.set(true);
         a.down(B).await;
         // Wait for many times the redial delay.
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert!(a.events.borrow_mut().try_recv().is_err());
-        reborn.is_busy.set(false);
+        restarted.is_busy.set(false);
         assert!(matches!(a.event().await, Event::Replaced(B)));
     });
 }
@@ -384,18 +384,18 @@ fn a_restarted_process_ends_the_links_of_its_predecessor() {
     run(async {
         // Longer than the deadline, so that the link can't end by the idle timeout.
         let a = TestNode::with(A, |config| config.idle_timeout = 2 * DEADLINE);
-        let (addr, die) = doomed_node(B, any_port());
+        let (addr, die) = killable_node(B, any_port());
         a.mesh.maintain(B, addr);
         a.up(B).await;
         die();
-        let reborn = TestNode::with(C, |config| config.listen = addr);
+        let restarted = TestNode::with(C, |config| config.listen = addr);
         assert_eq!(a.down(B).await, DownReason::Reset);
         assert!(matches!(a.event().await, Event::Replaced(B)));
         a.mesh.forget(B);
         a.mesh.maintain(C, addr);
         while !matches!(a.event().await, Event::Up(C)) {}
-        reborn.up(A).await;
-        assert_eq!(reborn.mesh.counters().links_accepted, 1, "whoever wants B is sent away");
+        restarted.up(A).await;
+        assert_eq!(restarted.mesh.counters().links_accepted, 1, "whoever wants B is sent away");
     });
 }
 

@@ -1,5 +1,5 @@
 //! Injects random faults, within the limits that the cluster promises to survive. Runs with consecutive losses
-//! ([`losses`]) and with splits of a two-node cluster ([`pair`]) exceed those limits.
+//! (`losses`) and with splits of a two-node cluster (`pair`) exceed those limits.
 
 mod losses;
 mod outages;
@@ -131,7 +131,7 @@ impl Faults {
             self.cuts_until_us = 0;
         }
         self.restart(cluster);
-        let next_us = match self.terms.course {
+        let next_us = match self.terms.fault_mode {
             FaultMode::Survivable => self.act_survivably(cluster),
             FaultMode::Losses => self.act_with_losses(cluster),
             FaultMode::Pair => self.act_on_pair(cluster),
@@ -188,7 +188,7 @@ impl Faults {
         match cluster.random.below(12) {
             // No clock steps in runs with outages, because a cluster that restarts has only its machines' clocks to
             // rely on.
-            0..4 if self.terms.clocks == Clocks::Jumping && self.terms.course != FaultMode::Outages => {
+            0..4 if self.terms.clocks == Clocks::Jumping && self.terms.fault_mode != FaultMode::Outages => {
                 if let Some(node) = cluster.random.pick(live) {
                     let ahead_ms = cluster.random.below(2 * JUMP_MS_MAX + 1) as i64 - JUMP_MS_MAX as i64;
                     cluster.step_wall_clock(node, ahead_ms);

@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 pub(super) struct RedisConnection {
     connection: Connection,
     /// The request ids of the commands in flight, oldest first.
-    asked: VecDeque<u64>,
+    in_flight: VecDeque<u64>,
 }
 
 impl RedisConnection {
@@ -28,7 +28,7 @@ impl RedisConnection {
     pub(super) fn new(now: Now) -> RedisConnection {
         let at = SocketAddr::from(([127, 0, 0, 1], 1));
         let connection = Connection::new(ConnectionId(1), at, at, now, None, ConnectionLimits::default());
-        RedisConnection { connection, asked: VecDeque::new() }
+        RedisConnection { connection, in_flight: VecDeque::new() }
     }
 
     /// Sends a command. Returns its reply if the reply came at once, which implies that all earlier commands have been
@@ -40,7 +40,7 @@ impl RedisConnection {
             bytes.extend_from_slice(arg);
             bytes.extend_from_slice(b"\r\n");
         }
-        self.asked.push_back(number);
+        self.in_flight.push_back(number);
         let now = node.sink.now;
         self.connection.receive(&bytes, &mut Node(node));
         let mut answered = self.answered(now);
@@ -75,12 +75,12 @@ impl RedisConnection {
             rest = behind;
             // A reply without a command gets the request id 0, which no command has, so that `PendingRequests` reports
             // it as an error.
-            let number = self.asked.pop_front().unwrap_or_default();
+            let number = self.in_flight.pop_front().unwrap_or_default();
             answered.push((number, Reply::by_its_code(reply)));
         }
         if self.connection.is_closed() {
             // The clients don't know what became of their commands, and connect again.
-            let lost = std::mem::replace(self, RedisConnection::new(now)).asked;
+            let lost = std::mem::replace(self, RedisConnection::new(now)).in_flight;
             answered.extend(lost.into_iter().map(|number| (number, Reply::InDoubt)));
         }
         answered

@@ -20,7 +20,7 @@ struct Keys {
     /// The keys written so far, with the time of the reply.
     written: BTreeMap<u64, u64>,
     /// The keys for which each node's subscriber has received a notification.
-    heard: BTreeMap<NodeId, BTreeSet<u64>>,
+    notified: BTreeMap<NodeId, BTreeSet<u64>>,
 }
 
 impl Keys {
@@ -35,7 +35,7 @@ impl Keys {
                 engine.registry_mut().subscribe(SUBSCRIBER, Kind::Channel, b"__keyevent@0__:set");
             });
         }
-        let mut keys = Keys { cluster, nodes, written: BTreeMap::new(), heard: BTreeMap::new() };
+        let mut keys = Keys { cluster, nodes, written: BTreeMap::new(), notified: BTreeMap::new() };
         keys.notify("E$");
         keys
     }
@@ -76,7 +76,7 @@ impl Keys {
         }
         for (node, _, message) in std::mem::take(&mut self.cluster.messages) {
             let number = String::from_utf8_lossy(&message.payload).parse().expect("a number");
-            assert!(self.heard.entry(node).or_default().insert(number), "{node} hears of {number} again");
+            assert!(self.notified.entry(node).or_default().insert(number), "{node} hears of {number} again");
         }
     }
 
@@ -86,8 +86,11 @@ impl Keys {
         const AROUND_US: u64 = SECOND_US / 10;
         for node in self.cluster.live() {
             for (number, at_us) in &self.written {
-                let is_heard = self.heard[&node].contains(number);
-                assert!(is_heard || at_us.abs_diff(died_us) < AROUND_US, "{node} doesn't hear of {number}");
+                let is_notified = self.notified[&node].contains(number);
+                assert!(
+                    is_notified || at_us.abs_diff(died_us) < AROUND_US,
+                    "{node} doesn't hear of {number}"
+                );
             }
         }
     }
@@ -104,10 +107,10 @@ fn all_nodes_hear_of_a_key_once_after_a_death_as_well() {
         keys.pass(20 * SECOND_US);
         assert!(keys.written.len() > 300, "{}", keys.written.len());
         keys.check(died_us);
-        let heard = keys.heard.clone();
+        let notified = keys.notified.clone();
         keys.notify("");
         (400..420).for_each(|number| keys.write(number));
-        assert_eq!(keys.heard, heard, "notifications are off");
+        assert_eq!(keys.notified, notified, "notifications are off");
     }
 }
 

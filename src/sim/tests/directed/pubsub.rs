@@ -23,9 +23,9 @@ const ANSWER_US: u64 = SECOND_US + 100_000;
 struct Channel {
     cluster: Cluster,
     /// The number of the last message, by publisher.
-    said: BTreeMap<NodeId, u64>,
+    published: BTreeMap<NodeId, u64>,
     /// The numbers of the received messages, by the subscriber's node and connection, and by publisher.
-    heard: BTreeMap<(NodeId, u64, NodeId), Vec<u64>>,
+    received: BTreeMap<(NodeId, u64, NodeId), Vec<u64>>,
     /// The publications that have not been answered yet, and when they were sent.
     asked: BTreeMap<u64, u64>,
 }
@@ -38,16 +38,16 @@ impl Channel {
                 engine.registry_mut().subscribe(SUBSCRIBERS[1], Kind::Pattern, b"ch*");
             });
         }
-        let (said, heard, asked) = Default::default();
-        Channel { cluster, said, heard, asked }
+        let (published, received, asked) = Default::default();
+        Channel { cluster, published, received, asked }
     }
 
     /// Publishes the next number at a node. Returns the count of receivers if it is known at once.
-    fn say(&mut self, node: NodeId) -> Option<u64> {
-        let said = self.said.entry(node).or_default();
-        *said += 1;
-        let (payload, mut out) = ([node.0, *said].map(u64::to_le_bytes).concat(), Vec::new());
-        let request_id = RequestId { sink: 1, number: node.0 ^ *said };
+    fn publish_next(&mut self, node: NodeId) -> Option<u64> {
+        let published = self.published.entry(node).or_default();
+        *published += 1;
+        let (payload, mut out) = ([node.0, *published].map(u64::to_le_bytes).concat(), Vec::new());
+        let request_id = RequestId { sink: 1, number: node.0 ^ *published };
         let publication = Publication { sharded: false, channel: b"channel", payload: &payload };
         let submitted = self
             .cluster
@@ -66,9 +66,9 @@ impl Channel {
         for (node, sink, message) in std::mem::take(&mut self.cluster.messages) {
             let (publisher, number) = message.payload.split_at(8);
             let number_of = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
-            let heard = self.heard.entry((node, sink, NodeId(number_of(publisher)))).or_default();
-            assert!(heard.last() < Some(&number_of(number)), "{node} heard {number:?} after {heard:?}");
-            heard.push(number_of(number));
+            let received = self.received.entry((node, sink, NodeId(number_of(publisher)))).or_default();
+            assert!(received.last() < Some(&number_of(number)), "{node} heard {number:?} after {received:?}");
+            received.push(number_of(number));
         }
         let (now_us, cluster) = (self.cluster.now().mono_us, &mut self.cluster);
         let mut counts = Vec::new();
@@ -88,13 +88,13 @@ impl Channel {
     /// Every live node publishes a message, and all live nodes must receive it.
     fn works(&mut self) {
         let live = self.cluster.live();
-        self.heard.clear();
+        self.received.clear();
         for &node in &live {
-            self.say(node);
+            self.publish_next(node);
         }
         let counts = self.pass(SECOND_US / 10);
         assert_eq!(counts, vec![2 * live.len() as u64; live.len()]);
-        assert_eq!(self.heard.len(), 2 * live.len() * live.len());
+        assert_eq!(self.received.len(), 2 * live.len() * live.len());
     }
 }
 
@@ -109,14 +109,14 @@ fn live_nodes_lose_no_publications_when_a_node_dies() {
         let (cluster, nodes) = formed(seed, SETTINGS, 5);
         let mut channel = Channel::open(cluster, &nodes);
         channel.works();
-        channel.heard.clear();
-        let before = channel.said.clone();
+        channel.received.clear();
+        let before = channel.published.clone();
         for round in 0..300 {
             if round == 50 {
                 channel.cluster.crash(nodes[seed as usize % 5]);
             }
             for node in channel.cluster.live() {
-                channel.say(node);
+                channel.publish_next(node);
             }
             channel.pass(10_000);
         }
@@ -125,8 +125,8 @@ fn live_nodes_lose_no_publications_when_a_node_dies() {
         let live = channel.cluster.live();
         for (subscriber, sink) in live.iter().flat_map(|&node| SUBSCRIBERS.map(|sink| (node, sink))) {
             for publisher in &live {
-                let all: Vec<u64> = (before[publisher] + 1..=channel.said[publisher]).collect();
-                assert_eq!(channel.heard[&(subscriber, sink, *publisher)], all, "seed {seed}");
+                let all: Vec<u64> = (before[publisher] + 1..=channel.published[publisher]).collect();
+                assert_eq!(channel.received[&(subscriber, sink, *publisher)], all, "seed {seed}");
             }
         }
         assert!(channel.cluster.run_until(30 * SECOND_US, whole));
@@ -142,7 +142,7 @@ fn publishing_needs_no_majority() {
     channel.cluster.crash(nodes[1]);
     channel.pass(10 * SECOND_US);
     assert!(!channel.cluster.engine(nodes[2]).sees_majority());
-    assert_eq!(channel.say(nodes[2]), Some(2));
+    assert_eq!(channel.publish_next(nodes[2]), Some(2));
 }
 
 /// A subscriber whose node was cut off can't know which messages it missed. It gets a warning about the gap as soon
@@ -156,7 +156,7 @@ fn a_subscriber_that_was_cut_off_is_warned() {
         channel.cluster.network.cut(other, nodes[0]);
     }
     channel.pass(5 * SECOND_US);
-    assert_eq!(channel.say(nodes[0]), Some(2), "nobody else is there");
+    assert_eq!(channel.publish_next(nodes[0]), Some(2), "nobody else is there");
     assert!(channel.cluster.warned.is_empty(), "too early: more may be missed");
     channel.cluster.network.heal();
     assert!(channel.cluster.run_until(30 * SECOND_US, |cluster| cluster.warned.len() == 2 * nodes.len()));

@@ -224,7 +224,7 @@ fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
         cluster.run(20 * SECOND_US);
         let returned = cluster.start_on(node_spec(voter as u16));
         recovers(&mut cluster, seed);
-        assert_eq!(cluster.nodes[&returned].gave_way, u64::from(writes_alone), "seed {seed}");
+        assert_eq!(cluster.nodes[&returned].data_discards, u64::from(writes_alone), "seed {seed}");
     }
 }
 
@@ -250,7 +250,7 @@ fn a_backup_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
         }
         let others = start(&mut cluster, &[1, 2]);
         assert!(cluster.run_until(10 * SECOND_US, |cluster| !cluster.lives(alone)), "seed {seed}");
-        assert_eq!(cluster.nodes[&alone].gave_way, 1, "seed {seed}");
+        assert_eq!(cluster.nodes[&alone].data_discards, 1, "seed {seed}");
         start(&mut cluster, &[0]);
         recovers(&mut cluster, seed);
         audit(&mut cluster, others[0], 1);

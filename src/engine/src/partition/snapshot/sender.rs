@@ -390,7 +390,8 @@ mod tests {
         };
         partition.install(&mut lane, &assignment);
         for (table_version, replicas) in [(TableVersion(3), 1), (since, 2)] {
-            lane.peers.tell(learner, Some(PeerView { linked: true, table_version, ..PeerView::default() }));
+            lane.peers
+                .set_view(learner, Some(PeerView { linked: true, table_version, ..PeerView::default() }));
             let attempt = partition.as_primary(&mut lane).expect("the primary").0.followers[0].attempt;
             partition.attached(&mut lane, learner, attempt);
             assert_eq!(partition.as_primary(&mut lane).expect("the primary").0.ack_set_len(), replicas);

@@ -177,25 +177,25 @@ impl Cluster {
     async fn wait_for_traffic(&self, count: usize, seen: impl Fn(&Traffic) -> usize) {
         let mut traffic = self.links.traffic.subscribe();
         let goal = seen(&traffic.borrow()) + count;
-        patiently("traffic", traffic.wait_for(|traffic| seen(traffic) >= goal)).await.unwrap();
+        with_timeout("traffic", traffic.wait_for(|traffic| seen(traffic) >= goal)).await.unwrap();
     }
 
     pub async fn wait_for_map(&self, node: u64, name: &str) {
         let mut tables = self.log(node).tables();
         let has_map =
             |table: &Option<Arc<Table>>| table.as_ref().is_some_and(|table| table.map_id(name).is_some());
-        patiently(name, tables.wait_for(has_map)).await.unwrap();
+        with_timeout(name, tables.wait_for(has_map)).await.unwrap();
     }
 
     pub async fn wait_until(&self, node: u64, is_so: impl Fn(&Leadership) -> bool) {
         let mut leadership = self.log(node).leadership();
-        patiently("leadership", leadership.wait_for(|leadership| is_so(leadership))).await.unwrap();
+        with_timeout("leadership", leadership.wait_for(|leadership| is_so(leadership))).await.unwrap();
     }
 
     /// Waits until exactly these nodes vote and the change is complete.
     pub async fn wait_for_voters(&self, node: u64, voters: &[u64]) {
         let expected: Vec<VoterId> = voters.iter().map(|&node| VoterId(node)).collect();
-        patiently("voters", self.log(node).voters_settled(&expected)).await;
+        with_timeout("voters", self.log(node).voters_settled(&expected)).await;
     }
 
     /// Waits until one of the nodes leads, and returns it.
@@ -211,7 +211,7 @@ impl Cluster {
     }
 }
 
-async fn patiently<T>(what: &str, wait: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(what: &str, wait: impl Future<Output = T>) -> T {
     match tokio::time::timeout(TIMEOUT, wait).await {
         Ok(value) => value,
         Err(_) => panic!("waited in vain: {what}"),
