@@ -2,6 +2,7 @@
 
 /// How a setting is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Change {
     /// By a restart of the node.
     Restart,
@@ -16,6 +17,7 @@ pub enum Change {
 }
 
 /// How the setting `key` is changed.
+#[doc(hidden)]
 pub fn change_of(key: &str) -> Change {
     match key {
         "partitions" | "together" | "survival" => Change::Never,

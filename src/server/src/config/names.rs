@@ -48,6 +48,7 @@ pub fn misspelt(name: &str) -> Option<&'static str> {
 
 /// If `name` is not a setting but looks like the name of a secret or a password, returns a hint on how to supply that
 /// secret or password.
+#[doc(hidden)]
 pub fn place_of_secret(name: &str) -> Option<&'static str> {
     let has_key = known(&name.to_ascii_lowercase()).is_some();
     let name: String = name.to_ascii_lowercase().split(['-', '_', '.']).collect();

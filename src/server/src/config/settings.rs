@@ -126,6 +126,7 @@ impl Settings {
 
 /// A clap parser for paths. It strips the quotes and whitespace that scripts may leave around a value.
 #[cfg(any(test, feature = "clap"))]
+#[doc(hidden)]
 pub fn path() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::{PathBufValueParser, TypedValueParser};
     PathBufValueParser::new().map(ringdove_core::text::cleaned_path)

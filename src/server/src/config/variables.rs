@@ -104,6 +104,7 @@ fn empty(variable: &str) -> ConfigError {
 /// # Errors
 ///
 /// [`ConfigError::Variable`] if a variable can't be used, or `RINGDOVE_SECRET` is empty and no other one is set.
+#[doc(hidden)]
 pub fn client_credentials(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Credentials, ConfigError> {
@@ -121,6 +122,7 @@ pub fn client_credentials(
 
 /// Returns a warning for each `RINGDOVE_` variable that names no setting. Variables that are known to belong to other
 /// software get no warning.
+#[doc(hidden)]
 pub fn ignored_variables(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
     let mut ignored = Vec::new();
     for (variable, value) in environment {
