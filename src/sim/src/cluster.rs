@@ -169,8 +169,8 @@ pub struct Cluster {
     pub always_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
     pub holds_level: bool,
-    /// Randomly selects the processes that run the first released build, as long as the cluster's level admits that
-    /// build. `None` if no process runs it.
+    /// The random number generator that decides which new processes behave like version 0.1.0. Once the cluster has
+    /// upgraded its protocol, no further process does. `None` if all processes run the current version.
     pub earlier_builds: Option<Random>,
     /// Counts of the changes that were committed so far.
     pub committed: Committed,

@@ -429,8 +429,8 @@ impl LeaderState {
     fn retire(&self, now: Now, config: &ControllerConfig, observed: &Observed, draft: &mut Draft) {
         let up = draft.table.members.values();
         let up = up.filter(|member| member.status == MemberStatus::Up).count();
-        // While only two of three voters are up, don't forget the third. That voter would appear to have left
-        // gracefully, and the cluster would shrink to one voter (see `voters`).
+        // A cluster that has had three members keeps its dead members in the table while fewer than three are up.
+        // Removing them would leave a table with two members, and such a cluster has only one voter (see `voters`).
         let may_forget = up >= 3 || !draft.table.ever_three;
         let forget_us = config.forget_down_ms * 1_000;
         let expired = |node: NodeId| {

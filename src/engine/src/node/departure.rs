@@ -168,8 +168,8 @@ impl Departure {
         is_done
     }
 
-    /// Whether to keep waiting for a new node that could take over the data of the last members. Replacements often
-    /// start a moment later.
+    /// When all members are leaving, decides whether to keep waiting for a new node that could take over their data.
+    /// The wait helps when a deployment stops all old nodes shortly before it starts the new ones.
     fn expects_successors(&mut self, view: &NodeView, peers: &Peers, now: Now, has_keys: bool) -> bool {
         let table = &view.table;
         let newcomer = peers.iter().any(|(node, peer)| {

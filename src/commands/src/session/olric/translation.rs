@@ -36,7 +36,8 @@ pub(in crate::session) struct Translation {
 pub(in crate::session) enum Progress {
     /// The reply has been appended to the output.
     Done,
-    /// A partition has to reply. The node already holds this many bytes of the reply.
+    /// The command is waiting for a partition. If the partition has already computed its reply and is holding it back
+    /// until a commit, the number is the size of that reply in bytes.
     Waiting(usize),
     /// The command pauses for this many microseconds, and is then resumed with the reply `+OK`.
     Sleeping(u64),
