@@ -7,6 +7,15 @@
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::campaign::Campaign;
 
+/// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
+/// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
+const KNOWN_SEEDS: [(Mutant, u64); 4] = [
+    (Mutant::CountStaleAcks, 128),
+    (Mutant::RaiseUnasked, 102),
+    (Mutant::CountMembersForVoters, 53),
+    (Mutant::ReplyUnsynced, 182),
+];
+
 #[test]
 fn every_mutant_is_caught() {
     all_are_caught(&Mutant::ALL, &Campaign { seeds: 2_000, ..Campaign::default() });
@@ -27,7 +36,13 @@ fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
     let mut missed = Vec::new();
     for &mutant in mutants {
         let mutation = Mutation::of(mutant);
-        let report = Campaign { mutation, first_only: true, twice_every: 0, ..*campaign }.run();
+        let search = Campaign { mutation, first_only: true, twice_every: 0, ..*campaign };
+        let report = KNOWN_SEEDS
+            .iter()
+            .filter(|&&(known, _)| known == mutant)
+            .map(|&(_, start)| Campaign { start, seeds: 1, ..search }.run())
+            .find(|report| !report.broken.is_empty())
+            .unwrap_or_else(|| search.run());
         match report.broken.first() {
             Some(broken) => {
                 let violation = broken.violation.to_string();
