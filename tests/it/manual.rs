@@ -85,12 +85,12 @@ fn run(page: &str, cluster: bool) {
 
     let directory = tempfile::tempdir().expect("a directory");
     let at = |name: &str| directory.path().join(name);
-    for name in ["bin", "nodes", "work/target/debug", "work/target/release"] {
+    for name in ["bin", "nodes", "work/target/quick", "work/target/release"] {
         fs::create_dir_all(at(name)).expect("a directory");
     }
     let programs = root().join("tests/it/manual/programs.sh");
     PROGRAMS.iter().for_each(|name| symlink(&programs, at("bin").join(name)).expect("a link"));
-    for program in ["work/target/debug/ringdove", "work/target/release/ringdove"] {
+    for program in ["work/target/quick/ringdove", "work/target/release/ringdove"] {
         symlink(&programs, at(program)).expect("a link");
     }
     symlink(root().join("examples"), at("work/examples")).expect("a link");

@@ -69,7 +69,7 @@ cargo)
         [ -e "$PROJECT/src/sim/$folder/$target/main.rs" ] || fail "there is no $kind $target"
     done
   done
-  if [ "$*" = run ] || [ "$*" = 'run --release' ]; then
+  if [ "$*" = 'run --profile quick' ] || [ "$*" = 'run --release' ]; then
     start node
     await "$node" 'ringdove ready' || fail "the node is not ready"
     kill "$node"
