@@ -1,0 +1,3 @@
+//! The sandboxed Lua interpreter.
+
+#![forbid(unsafe_code)]
