@@ -39,6 +39,7 @@ pub mod pubsub;
 pub mod quorum;
 pub mod random;
 pub mod resp;
+pub mod script;
 pub mod table;
 pub mod text;
 pub mod time;
