@@ -9,6 +9,20 @@ pub enum Mutant {
     /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
     /// it), and does not ask for a snapshot.
     StandInForgets,
+    /// The fast path for reads sees the changes of a paused script.
+    ReadDuringScript,
+    /// A snapshot includes the changes of a paused script.
+    SnapshotDuringScript,
+    /// Journal compaction includes the changes of a paused script.
+    CompactDuringScript,
+    /// A paused script continues although its primary has promised a later epoch.
+    ScriptOutlivesSeal,
+    /// Rolling back a script leaves one changed element of a collection behind.
+    UndoForgetsElement,
+    /// The messages of a script are published before its writes are committed.
+    PublishBeforeCommit,
+    /// A primary looks a script up in a partition table that is older than the table of the client's node.
+    ScriptOnOldTable,
     /// A follower accepts records of any epoch, from any node.
     SkipEpochCheck,
     /// A write is acknowledged before the followers have it.

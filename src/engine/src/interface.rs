@@ -31,6 +31,7 @@ mod requests;
 mod restart;
 mod routing;
 mod schedule;
+mod scripts;
 mod seals;
 mod tables;
 mod timers;

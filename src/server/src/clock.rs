@@ -1,6 +1,7 @@
 //! Reads the machine's clocks. The engine derives the cluster's time from them
 //! ([`Engine::clocks`](ringdove_engine::node::Engine::clocks)).
 
+use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,6 +75,12 @@ impl Clock {
     /// Sets the cluster's time: it is `now.wall_ms` when the boot-time clock reads `now.mono_us`.
     pub fn set_cluster_time(&self, now: Now) {
         self.0.cluster_offset_ms.store(now.wall_ms.saturating_sub(now.mono_us / 1_000), Relaxed);
+    }
+}
+
+impl Stopwatch for Clock {
+    fn now_us(&self) -> u64 {
+        boot_us()
     }
 }
 

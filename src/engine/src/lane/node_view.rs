@@ -7,6 +7,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
 use ringdove_store::Eviction;
@@ -21,6 +22,8 @@ pub struct NodeView {
     pub me: NodeId,
     /// The time of the current call into the engine.
     pub now: Now,
+    /// Measures how long scripts run.
+    pub stopwatch: Arc<dyn Stopwatch>,
     /// Limits and timeouts.
     pub config: EngineConfig,
     /// The current partition table.
@@ -58,6 +61,7 @@ impl NodeView {
         NodeView {
             me,
             now: Now::default(),
+            stopwatch: CountingStopwatch::shared(1),
             config,
             table: Arc::new(Table::new(Incarnation(0), settings)),
             majority_until_us: u64::MAX,
@@ -88,6 +92,7 @@ impl NodeView {
     /// are set separately.
     pub fn learn(&mut self, others: &NodeView) {
         self.config = others.config;
+        self.stopwatch.clone_from(&others.stopwatch);
         self.majority_until_us = others.majority_until_us;
         self.live_since_us = others.live_since_us;
         self.full.clone_from(&others.full);

@@ -155,6 +155,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     };
 
     let mut engine = Engine::new(member, engine_config(&config), MembershipConfig::default(), rand::random());
+    engine.set_stopwatch(std::sync::Arc::new(clock.clone()));
     if directory.is_some() {
         engine.begin_replay();
     }
