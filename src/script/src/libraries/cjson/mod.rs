@@ -1,0 +1,58 @@
+//! `cjson`: converts between Lua values and JSON.
+//!
+//! Lua strings need not be UTF-8, and Redis accepts numbers that JSON does not have, so the library has its own parser:
+//! `lexer` splits the text into tokens, and `decode` builds tables from the tokens.
+
+mod decode;
+mod encode;
+mod lexer;
+mod settings;
+
+use mlua::{Lua, Result, Table, Value};
+
+use super::arguments::{Arguments, register};
+pub(crate) use settings::Settings;
+use settings::SharedSettings;
+
+/// A table is always encoded as an array if its metatable has this field.
+const ARRAY_MARKER: &str = "__is_cjson_array";
+
+/// Creates the global instance of the library.
+pub(super) fn create(lua: &Lua) -> Result<Table> {
+    let settings = SharedSettings::default();
+    lua.set_app_data(settings.clone());
+    instance(lua, &settings)
+}
+
+/// Replaces the settings of the global `cjson`, and returns the previous settings.
+///
+/// Each run of a script has its own settings. Otherwise a script's result would depend on the scripts that its node
+/// happened to run earlier.
+pub(crate) fn swap_settings(lua: &Lua, settings: Settings) -> Settings {
+    lua.app_data_ref::<SharedSettings>().map_or(settings, |shared| shared.replace(settings))
+}
+
+fn instance(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
+    let library = lua.create_table_from([("_NAME", "cjson"), ("_VERSION", "2.1.0")])?;
+    library.raw_set("null", Value::NULL)?;
+    let shared = settings.clone();
+    register(lua, &library, "encode", move |lua, args| {
+        expect_one(&args)?;
+        lua.create_string(encode::encode(lua, &args.values[0], shared.get())?)
+    })?;
+    let shared = settings.clone();
+    register(lua, &library, "decode", move |lua, args| {
+        expect_one(&args)?;
+        decode::decode(lua, &args.string(1)?.as_bytes(), shared.get())
+    })?;
+    register(lua, &library, "new", |lua, _| instance(lua, &SharedSettings::default()))?;
+    for (name, parameters) in settings::FUNCTIONS {
+        let shared = settings.clone();
+        register(lua, &library, name, move |lua, args| shared.configure(lua, parameters, &args))?;
+    }
+    Ok(library)
+}
+
+fn expect_one(args: &Arguments<'_>) -> Result<()> {
+    if args.values.len() == 1 { Ok(()) } else { Err(args.error(1, "expected 1 argument")) }
+}
