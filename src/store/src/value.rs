@@ -12,6 +12,7 @@ pub mod list;
 pub mod lock;
 pub mod set;
 pub mod sorted_set;
+pub mod stream;
 pub mod string;
 pub(crate) mod unsupported;
 
@@ -83,6 +84,8 @@ kinds! {
     List = 4 in list,
     /// A sorted set: members with scores.
     SortedSet = 5 in sorted_set,
+    /// A stream: a log of entries, with consumer groups.
+    Stream = 6 in stream,
 }
 
 impl EntryKind {

@@ -23,6 +23,7 @@ use std::sync::Arc;
 mod bound;
 mod buffer;
 mod bulk_load;
+mod by_name;
 mod ends;
 mod expiry;
 mod iter;
@@ -332,7 +333,7 @@ impl Elements {
         self.count_before(&ranked(&Element::new(name, value)))
     }
 
-    /// How many elements of a list or a sorted set come before a [sort key](Order::range_key).
+    /// How many elements of a list, a stream or a sorted set come before a [sort key](Order::range_key).
     pub fn count_before(&self, sort_key: &[u8]) -> usize {
         let ordered = self.ordered();
         let Some((group_at, leaf_at)) = ordered.locate(sort_key) else { return 0 };

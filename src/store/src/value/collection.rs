@@ -1,7 +1,7 @@
-//! Read access to hashes, sets, lists and sorted sets, whether they are stored in the small or the large format.
+//! Read access to the elements of collections, whether they are stored in the small or the large format.
 
 use super::{EntryKind, Value};
-use crate::elements::{Element, Elements, Iter, packed};
+use crate::elements::{Element, Elements, Iter, Order, packed};
 
 /// The longest element that Redis stores in a list pack.
 const LISTPACK_BYTES_MAX: usize = 64;
@@ -112,6 +112,32 @@ impl<'a> Collection<'a> {
             Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),
             Stored::Large(elements) => elements.iter_from(position),
         }
+    }
+
+    /// The number of elements whose names are below `name`. The collection must be ordered by name.
+    pub(super) fn count_before(&self, name: &[u8]) -> usize {
+        match self.stored {
+            Stored::Small(bytes) => packed::elements(bytes).take_while(|element| element.name < name).count(),
+            Stored::Large(elements) => elements.count_before(name),
+        }
+    }
+
+    /// The elements whose names are at least `name`. The collection must be ordered by name.
+    pub(super) fn iter_from_name(&self, name: &[u8]) -> Iter<'a> {
+        match self.stored {
+            Stored::Small(bytes) => Iter::packed(&bytes[packed::seek(Order::Name, bytes, name).0.start..]),
+            Stored::Large(elements) => elements.iter_from_name(name),
+        }
+    }
+
+    /// The elements whose names are below `name`, in descending order. The collection must be ordered by name.
+    pub(super) fn iter_before_name(&self, name: &[u8]) -> impl Iterator<Item = Element<'a>> + use<'a> {
+        let (small, large) = match self.stored {
+            Stored::Small(bytes) => (Some(&bytes[..packed::seek(Order::Name, bytes, name).0.start]), None),
+            Stored::Large(elements) => (None, Some(elements.leaves_before(name))),
+        };
+        let leaves = small.into_iter().chain(large.into_iter().flatten());
+        leaves.flat_map(|leaf| packed::elements(leaf).collect::<Vec<_>>().into_iter().rev())
     }
 
     /// All elements.
