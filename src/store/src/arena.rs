@@ -604,17 +604,22 @@ impl Arena {
         if let Body::Large(entries) = &mut self.pages[id.page()].body
             && let Some(large) = entries[id.slot()].take()
         {
-            let mut size = large.size();
+            self.entry_bytes -= large.size();
+            self.large_bytes -= large.size();
             self.lazy_free_bytes -= large.lazy_free_bytes();
-            if let LargeBody::Elements(elements) = large.value
-                && elements.bytes() >= LAZY_FREE_BYTES_MIN
-            {
-                size -= elements.bytes();
-                self.freeing_bytes += elements.bytes();
-                self.deleted.push(*elements);
+            if let LargeBody::Elements(elements) = large.value {
+                self.free_elements(*elements);
             }
-            self.entry_bytes -= size;
-            self.large_bytes -= size;
+        }
+    }
+
+    /// Frees a collection that belongs to no entry. A long collection is freed [in steps](Arena::free_some).
+    pub(crate) fn free_elements(&mut self, elements: Elements) {
+        if elements.bytes() >= LAZY_FREE_BYTES_MIN {
+            self.entry_bytes += elements.bytes();
+            self.large_bytes += elements.bytes();
+            self.freeing_bytes += elements.bytes();
+            self.deleted.push(elements);
         }
     }
 

@@ -15,8 +15,8 @@ use ringdove_core::key::KeyRef;
 /// Changes beyond this many bytes are logged as several records.
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
-/// Applies `changes` to a copy of `old`, where `None` is an empty collection. Returns the new value, the counts of
-/// changed elements, and the earliest expiry of any element in wall seconds.
+/// Applies `changes` to a copy of the small collection `old`, where `None` is empty. Returns the new value, the counts
+/// of changed elements, and the earliest expiry of any element in wall seconds.
 fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBuf, Changed, u32) {
     if old.is_none() && changes.len() >= BULK_LOAD_BYTES_MIN {
         let elements = Elements::of(kind.order(), changes);
@@ -28,15 +28,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
         );
     }
     let mut done = Changed::default();
-    let mut small = match old {
-        Some(Value { elements: Some(elements), .. }) => {
-            let mut elements = (*elements).clone();
-            let done = elements.change(packed::changes(changes));
-            let due_s = elements.due_s();
-            return (ValueBuf::of_elements(kind, elements), done, due_s);
-        }
-        old => old.map_or_else(Vec::new, |old| old.bytes.to_vec()),
-    };
+    let mut small = old.map_or_else(Vec::new, |old| old.bytes.to_vec());
     let mut rest = packed::changes(changes);
     while small.len() <= LEAF_BYTES_MAX
         && let Some(change) = rest.next()
@@ -133,7 +125,7 @@ impl Shard {
     }
 
     /// Updates the digest, the memory accounting and the expiry times after a large collection has changed.
-    fn note_changed(
+    pub(crate) fn note_changed(
         &mut self,
         arena: &mut Arena,
         position: IndexPosition,
@@ -221,6 +213,15 @@ impl Keyspace<'_> {
         head: &EntryView<'_>,
         changes: &[u8],
     ) -> Changed {
+        if let Some(found) = found.filter(|&(_, id)| self.arena.elements(id).is_some()) {
+            return self.change_large_with_undo(
+                found,
+                &key,
+                head,
+                |saved, elements| saved.save_changed(elements, changes),
+                |elements| elements.change(packed::changes(changes)),
+            );
+        }
         let old = found.map(|(_, id)| self.arena.view(id).value);
         let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);
         if done.count > 0 {
@@ -236,7 +237,7 @@ impl Keyspace<'_> {
     /// Logs a new entry whose value is a large collection. If the value was copied from another key, `source` is that
     /// key.
     ///
-    /// This is the only function that chooses between logging all elements and logging a reference to `source`.
+    /// This function chooses between logging all elements and logging a reference to `source`.
     /// Disabling sharing with [`RecordLog::set_sharing`] forces it to log all elements.
     ///
     /// [`RecordLog::set_sharing`]: crate::record::RecordLog::set_sharing
@@ -247,6 +248,7 @@ impl Keyspace<'_> {
             // elements.
             _ if self.log.counts_only() => Effect::Delete { map, key, version },
             Some(&KeyRef { map: source_map, key: source, .. }) if self.log.may_share() => {
+                self.note_copy(&view.value);
                 Effect::Share { map, key, source_map, source, expire_at_ms, version }
             }
             _ => return view.each_effect(|effect| self.log.push_hashed(effect, Some(hash))),

@@ -67,6 +67,9 @@ impl Keyspace<'_> {
     /// Named maps that exceed their own memory limit are trimmed first, under any policy. With a goal of zero, only
     /// this trimming happens.
     pub fn evict(&mut self, policy: Eviction, bytes_goal: u64) -> u64 {
+        if self.shard.is_paused() {
+            return 0;
+        }
         debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
         let before = self.arena.bytes_used();
         self.trim_maps();

@@ -30,6 +30,9 @@ impl Keyspace<'_> {
     ///
     /// This is very cheap while nothing has expired. Call it as often as [`sweep_expired`](Keyspace::sweep_expired).
     pub fn sweep_elements(&mut self, budget: usize) -> Swept {
+        if self.shard.is_paused() {
+            return Swept::default();
+        }
         debug_assert!(self.undo_log.is_none(), "no sweep may run during a transaction");
         let now_s = now_s(self.context.now);
         let (mut swept, mut from) = (Swept::default(), IndexPosition::default());

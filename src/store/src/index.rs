@@ -45,6 +45,13 @@ pub(crate) struct IndexShape {
     segment: SegmentShape,
 }
 
+impl IndexShape {
+    /// Whether the index has several segments.
+    pub(crate) fn is_split(&self) -> bool {
+        self.segments > 1
+    }
+}
+
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Index {
@@ -248,17 +255,23 @@ impl Index {
         }
     }
 
-    /// Restores a shape that was taken for `prefix`. The index must hold the same entries as it did then, so changes
-    /// must be undone in reverse order.
-    pub(crate) fn restore(&mut self, prefix: u32, shape: IndexShape) {
+    /// Restores a shape that was taken for `prefix`. The index must hold the same keys as it did then, so insertions
+    /// and removals must be undone in reverse order. The expiry times may differ.
+    pub(crate) fn restore(&mut self, prefix: u32, mut shape: IndexShape) {
         if self.segments.is_empty() || self.shape(prefix) == shape {
             return;
         }
-        let IndexShape { depth, segments, capacities: [capacity, directory_capacity], segment } = shape;
         // A split appends its upper half to `segments`, so all segments that were added since `shape` was taken are
         // parts of the segment that is being restored.
-        let first = segment.first_at(prefix);
+        let first = shape.segment.first_at(prefix);
         let at = self.segment_of(first);
+        for part in std::iter::once(&self.segments[at]).chain(&self.segments[shape.segments as usize..]) {
+            part.keep_expiries_in(&mut shape.segment);
+        }
+        if self.shape(prefix) == shape {
+            return;
+        }
+        let IndexShape { depth, segments, capacities: [capacity, directory_capacity], segment } = shape;
         let mut upper: Vec<Segment> = self.segments.drain(segments as usize..).collect();
         upper.sort_unstable_by_key(Segment::first);
         self.bytes -= upper.iter().map(Segment::bytes).sum::<u64>();

@@ -152,12 +152,13 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// The number of records in the log.
+    /// The number of records in the log. During a transaction, only the transaction's own records count.
     pub fn logged(&self) -> usize {
         self.log.count()
     }
 
-    /// The size in bytes of the records in the log; 0 if the partition has no other replica.
+    /// The size in bytes of the records in the log; 0 if the partition has no other replica. During a transaction,
+    /// this is always the size of the transaction's own records.
     pub fn logged_bytes(&self) -> usize {
         self.log.records().len()
     }
@@ -285,7 +286,12 @@ impl<'a> Keyspace<'a> {
             accessed_s: now_s(self.context.now),
             frequency: FREQUENCY_NEW,
         };
-        let found = if self.undo_log.is_some() { self.put_with_undo(found, &key) } else { found };
+        let found = if self.undo_log.is_some() {
+            self.supersede_last_record(&key, &value);
+            self.put_with_undo(found, &key)
+        } else {
+            found
+        };
         self.shard.put_at(self.arena, found, &view, key.hash);
         match view.value.elements {
             None => self.log.push_hashed(&view.effect(), Some(key.hash)),
@@ -326,6 +332,7 @@ impl<'a> Keyspace<'a> {
     /// Deletes all entries of a map. The memory is freed in steps, by
     /// [`sweep_expired`](Keyspace::sweep_expired) or [`Shard::tidy`].
     pub fn clear(&mut self, map: MapId) {
+        self.shard.assert_not_paused();
         if self.shard.len_of(map) == 0 {
             return;
         }
@@ -340,6 +347,7 @@ impl<'a> Keyspace<'a> {
 
     /// The number of entries in a map, including expired ones that aren't deleted yet.
     pub fn len(&self, map: MapId) -> usize {
+        self.shard.assert_not_paused();
         self.shard.len_of(map)
     }
 
@@ -369,11 +377,13 @@ impl<'a> Keyspace<'a> {
 
     /// A random live entry of any map; `None` if there is none.
     pub fn random(&self, entropy: u64) -> Option<EntryView<'_>> {
+        self.shard.assert_not_paused();
         self.random_where(entropy, |_| true)
     }
 
     /// A random live entry of one map; `None` if there is none.
     pub fn random_in(&self, map: MapId, entropy: u64) -> Option<EntryView<'_>> {
+        self.shard.assert_not_paused();
         if self.shard.len_of(map) == 0 {
             return None;
         }
@@ -417,6 +427,9 @@ impl<'a> Keyspace<'a> {
         /// The number of entries prefetched at a time, so that their cache misses overlap.
         const SWEPT_AHEAD: usize = 16;
         debug_assert!(self.undo_log.is_none(), "no sweep may run during a transaction");
+        if self.shard.is_paused() {
+            return 0;
+        }
         self.shard.tidy(self.arena, budget.min(TIDY_BUDGET));
         let now_s = now_s(self.context.now);
         let mut deleted = 0;
@@ -472,6 +485,7 @@ impl<'a> Keyspace<'a> {
     /// A key's live entry and its position. An expired or idle entry is deleted.
     #[inline(always)]
     pub(crate) fn live(&mut self, key: &KeyRef<'_>) -> Option<Found> {
+        self.shard.assert_not_paused();
         self.lookups += 1;
         let (position, id, bytes) = self.shard.index().find(self.arena, key)?;
         let (kind, accessed_s, frequency) =

@@ -57,8 +57,8 @@ impl Shard {
     /// The part of this shard's [bytes](Shard::bytes) that range deletes have removed but that is not freed yet.
     pub fn lazy_free_bytes(&self, arena: &Arena) -> u64 {
         let keys = self.lazy_free_keys().into_iter().flatten();
-        let entries = keys.filter_map(|(map, key)| self.find(arena, &KeyRef::new(*map, key)));
-        entries.filter_map(|(_, id)| arena.elements(id)).map(Elements::lazy_free_bytes).sum()
+        let entries = keys.filter_map(|(map, key)| self.index().find(arena, &KeyRef::new(*map, key)));
+        entries.filter_map(|(_, id, _)| arena.elements(id)).map(Elements::lazy_free_bytes).sum()
     }
 
     /// Remembers that the collection at this key may have memory to free after a range delete.
@@ -69,8 +69,11 @@ impl Shard {
     }
 
     /// Frees part of the memory that a range delete has removed, which takes a few microseconds. Returns false if
-    /// nothing was left to free.
+    /// nothing was left to free, or if the shard is paused.
     pub fn lazy_free_step(&mut self, arena: &mut Arena) -> bool {
+        if self.is_paused() {
+            return false;
+        }
         let Some((map, key)) = self.lazy_free_keys_mut().as_mut().and_then(|keys| keys.pop_first()) else {
             *self.lazy_free_keys_mut() = None;
             return false;
@@ -89,9 +92,9 @@ impl Shard {
 
 impl Keyspace<'_> {
     /// Removes a range of positions from a large list, or a range of ranks from a large sorted set. Returns false, and
-    /// changes nothing, if the range is empty or out of bounds, or a transaction is in progress.
+    /// changes nothing, if the range is empty or out of bounds.
     pub fn delete_range(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
-        let Some(found) = self.live(&key).filter(|_| self.undo_log.is_none() && !positions.is_empty()) else {
+        let Some(found) = self.live(&key).filter(|_| !positions.is_empty()) else {
             return false;
         };
         let Found { position, id, kind, expire_at_ms, .. } = found;
@@ -108,7 +111,17 @@ impl Keyspace<'_> {
         let effect =
             Effect::RangeDelete { map, key, from: &from, until: &until, kind, expire_at_ms, version };
         self.log.push_hashed(&effect, Some(hash));
-        self.shard.delete_large_range(self.arena, (position, id), &head, hash, &from..&until);
+        if self.undo_log.is_some() {
+            self.change_large_with_undo(
+                (position, id),
+                &KeyRef { map, key, hash },
+                &head,
+                |saved, elements| saved.save_range(elements, positions),
+                |elements| elements.delete_range(&from..&until),
+            );
+        } else {
+            self.shard.delete_large_range(self.arena, (position, id), &head, hash, &from..&until);
+        }
         true
     }
 }

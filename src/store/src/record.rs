@@ -253,6 +253,7 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(value);
         }
         Effect::Delete { map, key, version } => {
+            out.reserve(16 + key.len());
             out.extend_from_slice(&head::<12>(DELETE, 0, map, version));
             out.extend_from_slice(&length(key));
             out.extend_from_slice(key);

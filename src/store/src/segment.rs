@@ -382,6 +382,18 @@ impl Segment {
         }
     }
 
+    /// Adds to an earlier shape the arrays of expiry times that the entries of this segment need now.
+    pub(crate) fn keep_expiries_in(&self, shape: &mut SegmentShape) {
+        for (capacity, what) in shape.capacities[1..].iter_mut().zip(Expiring::ALL) {
+            if *capacity == 0
+                && let Some(due) = self.due(what)
+                && due.all().iter().fold(NEVER_S, |min_s, &due_s| min_s.min(due_s)) != NEVER_S
+            {
+                *capacity = shape.slots.max(due.capacity() as u32);
+            }
+        }
+    }
+
     /// Restores an earlier shape of this segment, and merges `upper` back into it. `upper` lists the segments that were
     /// split off since then, in hash order. Together they must hold the same entries as when `shape` was taken.
     pub(crate) fn restore(&mut self, shape: SegmentShape, upper: &[Segment]) {

@@ -6,7 +6,7 @@ use crate::digest::Digest;
 use crate::due::{Expiring, NEVER_S, due_s};
 use crate::elements::Elements;
 use crate::entry::{self, EntryView};
-use crate::index::{Index, IndexPosition, IndexShape};
+use crate::index::{Index, IndexPosition};
 use crate::keyspace::frequency_after_use;
 use crate::range_delete::LazyFreeKeys;
 use crate::record::Effect;
@@ -20,6 +20,10 @@ use ringdove_core::time::Now;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+mod transaction;
+
+pub(crate) use transaction::TakenOut;
 
 /// The access frequency of a new entry. It is above zero, so that the entry isn't the first to be evicted (Redis's
 /// `LFU_INIT_VAL`).
@@ -68,6 +72,7 @@ pub struct Shard {
     /// The keys whose collections may have memory to free after a [range delete](crate::range_delete). Most shards
     /// never have any.
     lazy_free_keys: Option<Box<LazyFreeKeys>>,
+    is_paused: bool,
 }
 
 /// Cleared entries, which are freed in steps.
@@ -77,17 +82,6 @@ struct Trash {
     segments: Vec<Segment>,
     /// The size in bytes of the entries.
     bytes: u64,
-}
-
-/// The index and bookkeeping of a shard, detached from it so that a transaction can restore them. The entries stay in
-/// the arena.
-#[derive(Debug)]
-pub(crate) struct TakenOut {
-    index: Index,
-    digest: Digest,
-    named: BTreeMap<MapId, usize>,
-    /// The size in bytes of the entries.
-    pub bytes: u64,
 }
 
 /// Updates the entry's last access time and access frequency for a read.
@@ -153,6 +147,7 @@ impl Shard {
 
     /// The digest of all entries. Replicas with equal contents have equal digests, regardless of the order of writes.
     pub fn digest(&self) -> u64 {
+        self.assert_not_paused();
         self.digest.value()
     }
 
@@ -169,6 +164,7 @@ impl Shard {
         now: Now,
         entropy: u64,
     ) -> Option<&'a [u8]> {
+        self.assert_not_paused();
         let (_, id, bytes) = self.index.find(arena, key)?;
         let value = entry::plain_value(bytes, now.wall_ms)?;
         let bytes = arena.bytes_mut(id);
@@ -186,6 +182,7 @@ impl Shard {
         now: Now,
         entropy: u64,
     ) -> Option<Collection<'a>> {
+        self.assert_not_paused();
         let (_, id, bytes) = self.index.find(arena, key)?;
         let has_expired = (1..=now.wall_ms).contains(&entry::expire_at_ms(bytes));
         // If all fields of a hash have expired, the hash must be deleted, which only the keyspace can do.
@@ -238,6 +235,7 @@ impl Shard {
 
     /// Visits the entries whose keys have this [hash](KeyRef::hash). There is at most one unless hashes collide.
     pub fn with_hash(&self, arena: &Arena, hash: u64, mut visit: impl FnMut(&EntryView<'_>)) {
+        self.assert_not_paused();
         let prefix = (hash >> 32) as u32;
         let Some(segment) = self.index.segment_at(prefix) else { return };
         for (_, _, id) in segment.iter_from(prefix).take_while(|&(_, found, _)| found == prefix) {
@@ -290,6 +288,7 @@ impl Shard {
         only_keys: bool,
         mut visit: impl FnMut(&EntryView<'a>),
     ) -> u64 {
+        self.assert_not_paused();
         let (mut count, mut bytes) = (0, 0);
         let mut last = None;
         let mut next = range.start;
@@ -331,6 +330,7 @@ impl Shard {
 
     /// Applies the next record of the primary's log to this replica. Also frees some cleared entries.
     pub fn apply(&mut self, arena: &mut Arena, effect: &Effect<'_>, now: Now) {
+        self.assert_not_paused();
         self.empty_trash(arena, FREED_PER_RECORD);
         match *effect {
             Effect::Put { map, key, value, kind, .. } => {
@@ -392,6 +392,7 @@ impl Shard {
     /// snapshot must not undo a record that arrived before it. Returns whether anything may have
     /// changed.
     pub fn apply_if_newer(&mut self, arena: &mut Arena, effect: &Effect<'_>, now: Now) -> bool {
+        self.assert_not_paused();
         let Some(view) = from_effect(effect, now) else {
             let Some(key) = effect.key_ref() else {
                 return self.clear_older(arena, effect.map(), effect.version());
@@ -420,6 +421,7 @@ impl Shard {
     /// Empties the shard at once, and frees the memory of up to `budget` entries. Returns true when all memory is
     /// freed.
     pub fn release_some(&mut self, arena: &mut Arena, budget: usize) -> bool {
+        self.assert_not_paused();
         self.discard_all(arena);
         self.empty_trash(arena, budget);
         self.trash.is_none()
@@ -427,6 +429,9 @@ impl Shard {
 
     /// Frees the memory of up to `budget` entries that were cleared.
     pub fn free_some(&mut self, arena: &mut Arena, budget: usize) {
+        if self.is_paused {
+            return;
+        }
         self.empty_trash(arena, budget);
     }
 
@@ -436,6 +441,9 @@ impl Shard {
     /// Call it regularly for every shard, not only on primaries. `budget` is the number of entries to free; one call
     /// also moves up to about `budget / 3` KiB.
     pub fn tidy(&mut self, arena: &mut Arena, budget: usize) -> bool {
+        if self.is_paused {
+            return true;
+        }
         self.empty_trash(arena, budget);
         arena.plan_draining();
         if arena.has_draining() {
@@ -521,6 +529,7 @@ impl Shard {
     }
 
     pub(crate) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(IndexPosition, EntryId)> {
+        self.assert_not_paused();
         let (position, id, _) = self.index.find(arena, key)?;
         Some((position, id))
     }
@@ -554,9 +563,9 @@ impl Shard {
         &mut self.lazy_free_keys
     }
 
-    /// Whether there are cleared entries whose memory is still to be freed.
+    /// Whether there are cleared entries whose memory [`free_some`](Shard::free_some) can free now.
     pub fn has_trash(&self) -> bool {
-        self.trash.is_some()
+        self.trash.is_some() && !self.is_paused
     }
 
     /// Stores an entry, replacing any existing one. The version and the frequency are taken from `view`.
@@ -694,40 +703,6 @@ impl Shard {
         let due_s = due_s(entry::expire_at_ms(bytes));
         let position = self.list(arena, id, entry::map(bytes), hash, entry::value_hash(bytes), due_s);
         self.index.set_due_s(Expiring::Elements, position, arena.view(id).value.elements_due_s());
-    }
-
-    /// The layout and capacity of the index, and of the segment that covers this key hash.
-    pub(crate) fn shape(&self, hash: u64) -> IndexShape {
-        self.index.shape((hash >> 32) as u32)
-    }
-
-    /// Restores an earlier shape of the index, which must hold the same entries as it did then.
-    pub(crate) fn restore_shape(&mut self, arena: &mut Arena, hash: u64, shape: IndexShape) {
-        self.index.restore((hash >> 32) as u32, shape);
-        self.note_index(arena);
-    }
-
-    /// Takes the entries of all maps out of the index. `out_bytes` is the size of the entries that are already taken
-    /// out.
-    pub(crate) fn take_all(&mut self, out_bytes: u64) -> TakenOut {
-        TakenOut {
-            index: std::mem::take(&mut self.index),
-            digest: std::mem::take(&mut self.digest),
-            named: std::mem::take(&mut self.named),
-            bytes: self.entry_bytes - self.trash_bytes() - out_bytes,
-        }
-    }
-
-    /// Puts back the entries that [`take_all`](Shard::take_all) took out. The shard must be empty.
-    pub(crate) fn put_all_back(&mut self, arena: &mut Arena, taken: TakenOut) {
-        debug_assert_eq!(self.index.len(), 0);
-        (self.index, self.digest, self.named) = (taken.index, taken.digest, taken.named);
-        self.note_index(arena);
-    }
-
-    /// Discards the entries that [`take_all`](Shard::take_all) took out; their memory is freed in steps.
-    pub(crate) fn discard(&mut self, arena: &mut Arena, mut taken: TakenOut) {
-        self.add_trash(arena, taken.index.take(), taken.bytes);
     }
 
     /// Queues index segments and their entries to be freed in steps. `bytes` is the size of the entries.

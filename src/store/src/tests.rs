@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 mod expiring_elements;
 mod range_deletes;
 mod sharing;
+mod transactions;
 
 const START_MS: u64 = 1_700_000_000_000;
 const UNNAMED: MapId = MapId(0);

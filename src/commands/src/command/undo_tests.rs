@@ -15,7 +15,7 @@ use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, Limits, RecordLog, decode};
-use ringdove_store::{Arena, EntryKind, EntryView, Keyspace, KeyspaceContext, Shard, Value};
+use ringdove_store::{Arena, EntryKind, Keyspace, KeyspaceContext, Shard, Value};
 use std::collections::BTreeSet;
 
 const START_MS: u64 = 1_700_000_000_000;
@@ -248,7 +248,8 @@ struct Primary {
 struct State {
     digest: u64,
     entries: [usize; 4],
-    /// The memory used by the partition, by the node, and by the named map.
+    /// The memory used by the partition, by the node, and by the named map. The trees of large collections are
+    /// subtracted, because a rollback restores their elements but may divide them into other leaves.
     bytes: [u64; 3],
     contents: Vec<Seen>,
     clock: Version,
@@ -351,28 +352,18 @@ impl Primary {
         run(&mut self.keyspace(), &large, map, words)
     }
 
-    /// Splits a form of a command into words, and substitutes its placeholders.
-    fn words(&self, form: &str, map: MapId, key: &str, other: &str) -> Vec<String> {
-        let entry = self.shard.get(&self.arena, KeyRef::new(map, key.as_bytes()));
-        let is_live = |entry: &EntryView<'_>| !entry.has_expired(self.now.wall_ms);
-        let version = entry.filter(is_live).map_or(0, |entry| entry.version.0);
-        let word = |word| match word {
-            "KEY" => key.to_owned(),
-            "OTHER" => other.to_owned(),
-            "VERSION" => version.to_string(),
-            "SLOT" => Slot::of(b"t").0.to_string(),
-            word => word.to_owned(),
-        };
-        form.split(' ').map(word).collect()
-    }
-
     fn state(&self) -> State {
-        let mut contents = Vec::new();
+        let (mut contents, mut trees, mut named_trees) = (Vec::new(), 0, 0);
         self.shard.scan(&self.arena, 0, usize::MAX, |view| {
+            let large = view.value.large_collection();
+            trees += large.map_or(0, |tree| tree.bytes());
+            named_trees += large.filter(|_| view.map == SESSIONS).map_or(0, |tree| tree.bytes());
             contents.push(Seen {
                 key: (view.map, view.key.to_vec()),
                 kind: view.value.kind(),
-                bytes: view.value.len(),
+                bytes: large.map_or(view.value.len(), |tree| {
+                    tree.iter().map(|it| it.name.len() + it.value.len()).sum()
+                }),
                 expire_at_ms: view.expire_at_ms,
                 version: view.version,
                 used: (view.accessed_s, view.frequency),
@@ -388,12 +379,29 @@ impl Primary {
                 self.shard.with_expiring_elements(),
                 self.shard.len_of(SESSIONS),
             ],
-            bytes: [self.shard.bytes(), self.arena.bytes_used(), self.arena.map_bytes(SESSIONS)],
+            bytes: [
+                self.shard.bytes() - trees,
+                self.arena.bytes_used() - trees,
+                self.arena.map_bytes(SESSIONS) - named_trees,
+            ],
             contents,
             clock: self.hlc.last(),
             records: self.log.records().to_vec(),
         }
     }
+}
+
+/// Splits a form of a command into words, and substitutes its placeholders.
+fn words_of(keys: &Keyspace<'_>, form: &str, map: MapId, key: &str, other: &str) -> Vec<String> {
+    let version = keys.look(KeyRef::new(map, key.as_bytes())).map_or(0, |entry| entry.version.0);
+    let word = |word| match word {
+        "KEY" => key.to_owned(),
+        "OTHER" => other.to_owned(),
+        "VERSION" => version.to_string(),
+        "SLOT" => Slot::of(b"t").0.to_string(),
+        word => word.to_owned(),
+    };
+    form.split(' ').map(word).collect()
 }
 
 fn arguments<'a>(large: &'a LargeValue, words: &[&'a str]) -> Vec<&'a [u8]> {
@@ -459,7 +467,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
     assert!(before.contents.len() == 38 && before.records.is_empty());
     let mut effective = BTreeSet::new();
     each_case(&KEYS, |form, map, key, other| {
-        let words = primary.words(form, map, key, other);
+        let words = words_of(&primary.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let mut keys = primary.keyspace();
         keys.begin_transaction();
@@ -479,7 +487,7 @@ fn commands_change_and_write_no_more_than_the_table_says() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     each_case(&KEYS, |form, map, key, other| {
-        let words = primary.words(form, map, key, other);
+        let words = words_of(&primary.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let (args, spec) = (arguments(&large, &words), spec_of(form));
         if spec.keys == KeySpec::NONE {
@@ -515,7 +523,7 @@ fn a_committed_transaction_equals_direct_execution() {
     let large = large_value(300_000);
     each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
         let (mut plain, mut tried) = (Primary::new(&large), Primary::new(&large));
-        let words = plain.words(form, map, key, other);
+        let words = words_of(&plain.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let expected = plain.run(map, &words);
         let mut keys = tried.keyspace();
@@ -554,13 +562,13 @@ fn many_changes_are_rolled_back_in_order() {
         let mut undo_log = None;
         for step in 0..below(60) {
             let (map, form) = (MapId(below(2) as u16), forms[below(forms.len())]);
-            let words = primary.words(form, map, KEYS[below(KEYS.len())], KEYS[below(KEYS.len())]);
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let mut keys = primary.keyspace();
             match undo_log.take() {
                 Some(undo_log) => keys.resume_transaction(undo_log),
                 None => keys.begin_transaction(),
             }
+            let words = words_of(&keys, form, map, KEYS[below(KEYS.len())], KEYS[below(KEYS.len())]);
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
             run(&mut keys, &large, map, &words);
             if step == 7 {
                 // Enough entries to split segments of the index.

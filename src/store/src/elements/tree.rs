@@ -279,6 +279,22 @@ impl Elements {
         own(self) + self.ranking.as_deref().map_or(0, own)
     }
 
+    /// The memory that a new clone allocates, in bytes. The clone shares all leaves.
+    pub(crate) fn clone_bytes(&self) -> usize {
+        let own = |it: &Elements| {
+            (it.groups.len() + it.detached.len()) * size_of::<Group>() + size_of::<Elements>()
+        };
+        own(self) + self.ranking.as_deref().map_or(0, own)
+    }
+
+    /// The number of leaves that dropping the collection visits: those in groups that no clone shares.
+    pub(crate) fn unshared_leaves(&self) -> usize {
+        let groups =
+            self.groups.iter().chain(&self.detached).filter(|group| Arc::strong_count(&group.leaves) == 1);
+        groups.map(|group| group.leaves.len()).sum::<usize>()
+            + self.ranking.as_deref().map_or(0, Elements::unshared_leaves)
+    }
+
     /// An upper bound on the combined size of any element's name and value, in bytes.
     pub fn element_bytes_max(&self) -> usize {
         1 << self.longest_bits

@@ -70,6 +70,12 @@ impl RecordLog {
         self.boundaries.push(Boundary { hash, is_joined, end: self.bytes.len() });
     }
 
+    /// Removes the last record.
+    pub(crate) fn pop(&mut self) {
+        self.boundaries.pop();
+        self.bytes.truncate(self.boundaries.last().map_or(0, |boundary| boundary.end));
+    }
+
     /// Appends the records of another log.
     pub fn append(&mut self, other: &RecordLog) {
         let start = self.bytes.len();

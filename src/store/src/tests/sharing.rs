@@ -123,22 +123,25 @@ fn a_copy_is_one_short_record_if_all_receivers_can_look_the_elements_up() {
     fill(&mut primary, b"from", 20_000);
     let (from, to) = (KeyRef::new(UNNAMED, b"from"), KeyRef::new(UNNAMED, b"to"));
     primary.log.clear();
-    let mut logged = |shares, in_transaction| {
+    // `at_commit` is set for a transaction, whose receivers may change while it is paused.
+    let mut logged = |shares, at_commit: Option<bool>| {
         primary.log.set_sharing(shares);
         let mut keys = primary.keyspace();
-        if in_transaction {
+        if at_commit.is_some() {
             keys.begin_transaction();
         }
         copy(&mut keys, from, to);
-        keys.commit();
-        let bytes = primary.log.records().len();
-        primary.log.clear();
-        bytes
+        if let Some((undo_log, shares)) = keys.pause_transaction().zip(at_commit) {
+            keys.log.set_sharing(shares);
+            keys.resume_transaction(undo_log);
+            keys.commit();
+        }
+        primary.log.take().len()
     };
-    assert!(logged(true, false) < 100);
-    assert!(logged(false, false) > 900_000);
-    // The set of receiving replicas may change before a transaction is committed, so a transaction logs all elements.
-    assert!(logged(true, true) > 900_000);
+    assert!(logged(true, None) < 100 && logged(true, Some(true)) < 100);
+    let whole = logged(false, None);
+    assert!(whole > 900_000);
+    assert_eq!([logged(false, Some(false)), logged(true, Some(false))], [whole; 2]);
 }
 
 /// A replica built from a snapshot may use the small format for a collection that has shrunk on the primary.
