@@ -13,6 +13,7 @@ use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutation;
 use ringdove_core::notifications::{Classes, Notifications};
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
@@ -90,6 +91,8 @@ pub struct Keyspace<'a> {
     retry_at_ms: u64,
     /// Receives keyspace notifications; `None` if they are disabled.
     pub notifications: Option<&'a mut Notifications>,
+    /// The bug that the simulator injects into commands, if any.
+    pub mutation: Mutation,
 }
 
 impl<'a> Keyspace<'a> {
@@ -112,6 +115,7 @@ impl<'a> Keyspace<'a> {
             hits: 0,
             retry_at_ms: 0,
             notifications: None,
+            mutation: Mutation::default(),
         }
     }
 
@@ -186,6 +190,12 @@ impl<'a> Keyspace<'a> {
     /// The wall time of the batch, in milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.context.now.wall_ms
+    }
+
+    /// The later of the wall time and the time of the partition's last write, in milliseconds. Unlike the wall time, this
+    /// time is not earlier at a new primary than the writes of the previous primary.
+    pub fn monotonic_ms(&self) -> u64 {
+        self.now_ms().max(self.hlc.last().wall_ms())
     }
 
     /// The context of the command.

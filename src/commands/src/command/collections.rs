@@ -174,7 +174,7 @@ pub(super) fn remove(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), C
     Ok(())
 }
 
-/// Removes the items at these positions of a list, or the members of these ranks of a sorted set.
+/// Removes the elements at these positions of a list or a stream, or the members of these ranks of a sorted set.
 pub(super) fn remove_range(
     e: &mut Execution<'_, '_>,
     key: KeyRef<'_>,
@@ -182,7 +182,7 @@ pub(super) fn remove_range(
     positions: Range<usize>,
 ) -> Result<(), CommandError> {
     let range_delete_len_min =
-        if kind == EntryKind::List { RANGE_DELETE_ITEMS_MIN } else { RANGE_DELETE_MEMBERS_MIN };
+        if kind == EntryKind::SortedSet { RANGE_DELETE_MEMBERS_MIN } else { RANGE_DELETE_ITEMS_MIN };
     if positions.is_empty()
         || (positions.len() >= range_delete_len_min && e.keys.delete_range(key, positions.clone()))
     {

@@ -1,6 +1,6 @@
 //! Keyspace notifications. Events have the same names as in Redis 7.0.
 //!
-//! Events are derived by comparing a command's keys before and after the command runs. The command functions therefore
+//! Events are derived by comparing a command's keys before and after the command runs. Most command functions therefore
 //! contain no notification code, and pay nothing while notifications are off.
 //!
 //! Each row of the command table states its [`Events`] and its [`Misses`]. If the events of a command follow no common
@@ -31,6 +31,8 @@ pub(super) enum Events {
     Stored(&'static str),
     /// Each deleted key gets the event `del`.
     Deleted,
+    /// The command's function sends the events itself, because the keys don't show what has happened inside the value.
+    Direct,
     /// This function sends the events.
     Custom(fn(&mut Notifier<'_, '_>)),
 }
@@ -172,7 +174,7 @@ impl<'a> Notifier<'a, '_> {
             .map(|at| &keys[at])
             .filter(|observed| keys.len() == 1 || seen.insert(observed.key.key));
         match events {
-            Events::Silent => {}
+            Events::Silent | Events::Direct => {}
             Events::Changed(event) => written.for_each(|key| self.send_if_changed(event, key)),
             Events::Stored(event) => written.for_each(|key| match key.after {
                 Some(_) => self.send_if_changed(event, key),

@@ -42,6 +42,7 @@ mod set;
 mod size;
 mod sorted_set;
 mod spec;
+mod stream;
 mod string;
 mod table;
 #[cfg(test)]

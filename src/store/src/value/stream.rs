@@ -21,6 +21,7 @@
 //! acknowledged. Readers therefore assume nothing about how elements relate: a pending entry overrules both indexes,
 //! and decoding accepts any bytes.
 
+mod block;
 mod builder;
 mod entry;
 mod id;
@@ -32,6 +33,7 @@ mod tests;
 mod update;
 mod varint;
 
+pub use block::{BLOCK_LEN_DEFAULT, LastBlock};
 pub use builder::Builder;
 pub use entry::{Entry, Text};
 pub use id::StreamId;

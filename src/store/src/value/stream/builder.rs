@@ -1,13 +1,16 @@
 //! Encodes a whole stream, for example while an RDB value is decoded.
 
-use super::{Consumer, ConsumerId, Group, GroupId, Header, Pending, StreamId, Update};
+use super::{
+    BLOCK_LEN_DEFAULT, Consumer, ConsumerId, Group, GroupId, Header, LastBlock, Pending, StreamId, Update,
+};
 use std::collections::BTreeSet;
 
-/// Builds the elements of a new stream. The parts may be added in any order. The caller makes sure that names and IDs
-/// are unique.
+/// Builds the elements of a new stream. The caller makes sure that names and IDs are unique, and adds the entries in
+/// the order of their IDs.
 #[derive(Debug, Default)]
 pub struct Builder {
     update: Update,
+    last_block: LastBlock,
     field_lists: Vec<(u8, Vec<u8>)>,
     groups: BTreeSet<GroupId>,
     consumers: BTreeSet<(GroupId, ConsumerId)>,
@@ -17,7 +20,8 @@ impl Builder {
     /// Adds an entry. Fields and values alternate in `pairs`.
     pub fn entry(&mut self, id: StreamId, pairs: &[&[u8]]) {
         let lists = self.field_lists.iter().map(|(number, fields)| (*number, &fields[..]));
-        let added = self.update.add_entry_with(lists, id, pairs);
+        self.last_block.add(pairs, BLOCK_LEN_DEFAULT);
+        let added = self.update.add_entry(lists, self.last_block, id, pairs);
         self.field_lists.extend(added);
     }
 
@@ -51,7 +55,7 @@ impl Builder {
 
     /// Returns the update that creates the stream. The update only adds elements, which are not sorted.
     pub fn finish(mut self, header: &Header) -> Update {
-        self.update.set_header(header);
+        self.update.set_header(&Header { last_block: self.last_block, ..*header });
         self.update
     }
 }

@@ -1,8 +1,8 @@
 //! The encoding of an entry's fields and values.
 //!
-//! The first byte is the number of a shared list of field names, and the values follow. If that byte is 0, fields and
-//! values alternate instead. Each string begins with a varint. An even varint is twice the length of the bytes that
-//! follow. An odd varint `2n + 1` stands for the decimal digits of `n`.
+//! The first byte holds the tag of the entry's block (3 bits) and the number of a shared list of field names (5 bits).
+//! The values follow. If the number is 0, fields and values alternate instead. Each string begins with a varint. An
+//! even varint is twice the length of the bytes that follow. An odd varint `2n + 1` stands for the decimal digits of `n`.
 
 use super::{StreamId, varint};
 use arrayvec::ArrayVec;
@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use std::ops::Deref;
 
 /// The most lists of field names that a stream shares. A list never changes, and lasts as long as the stream.
-pub(super) const FIELD_LISTS_MAX: u8 = 16;
+pub(super) const FIELD_LISTS_MAX: u8 = 31;
 /// The longest list of field names that is shared, in bytes.
 pub(super) const FIELD_LIST_BYTES_MAX: usize = 1_024;
 /// The list number of an entry that contains its own field names.
@@ -77,6 +77,8 @@ impl Deref for Text<'_> {
 pub struct Entry<'a> {
     /// The entry's ID.
     pub id: StreamId,
+    /// Neighbours with equal tags form a block, which approximate trimming removes as a whole.
+    pub block_tag: u8,
     /// The shared list of field names; `None` if `body` contains the names.
     pub(super) fields: Option<&'a [u8]>,
     pub(super) body: &'a [u8],

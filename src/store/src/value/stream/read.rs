@@ -1,6 +1,7 @@
 //! Read access to a stream.
 
-use super::entry::OWN_FIELDS;
+use super::block::{LastBlock, TAG_SHIFT};
+use super::entry::{FIELD_LISTS_MAX, OWN_FIELDS};
 use super::names::{self, ENTRIES, FIELD_LISTS, GROUPS, HEADER, Name, Section};
 use super::{Consumer, ConsumerId, Entry, Group, GroupId, Header, Pending, StreamId};
 use crate::elements::{Element, Iter};
@@ -26,11 +27,22 @@ impl<'a> Stream<'a> {
     /// The empty stream, which stands for a missing key.
     pub const EMPTY: Stream<'static> = Stream(Collection::EMPTY);
 
-    /// The stream's counters. The last ID is at least the ID of the last entry, even if the stored header is older
-    /// than that entry.
+    /// The stream's counters.
     pub fn header(&self) -> Header {
-        let stored = self.0.get(HEADER).map_or_else(Header::default, |header| Header::decode(header.value));
-        Header { last_id: stored.last_id.max(self.last_entry_id().unwrap_or_default()), ..stored }
+        let mut header = self.stored_header();
+        let last = self.0.positions().checked_sub(1).and_then(|position| self.0.at(position));
+        let (id, tag) = last.and_then(|last| Some((names::id_of(last.name)?, block_tag(last)))).unzip();
+        header.last_id = header.last_id.max(id.unwrap_or_default());
+        if tag != Some(header.last_block.tag) {
+            // All entries of the last block were deleted.
+            header.last_block = LastBlock { tag: tag.unwrap_or_default(), ..LastBlock::default() };
+        }
+        header
+    }
+
+    /// Like [`Stream::header`], but cheaper. After recovery from a delta, an entry may exceed this header's last ID.
+    pub fn stored_header(&self) -> Header {
+        self.0.get(HEADER).map_or_else(Header::default, |header| Header::decode(header.value))
     }
 
     /// The number of entries.
@@ -63,9 +75,9 @@ impl<'a> Stream<'a> {
         names::id_of(self.0.at(self.0.positions().checked_sub(1)?)?.name)
     }
 
-    /// The stored size of each entry's values in bytes, starting with the oldest entry.
-    pub fn entry_sizes(&self) -> impl Iterator<Item = usize> + use<'a> {
-        self.0.iter_from_name(ENTRIES).map(|element| element.value.len())
+    /// The [block tags](Entry::block_tag) of the entries from one of the [positions](Stream::entry_positions) on.
+    pub fn block_tags(&self, position: usize) -> impl Iterator<Item = u8> + use<'a> {
+        self.0.iter_from(position).map(block_tag)
     }
 
     /// The entry with this ID.
@@ -91,12 +103,13 @@ impl<'a> Stream<'a> {
         let (all, mut list, mut fields) = (self.0, OWN_FIELDS, None);
         move |element| {
             let id = names::id_of(element.name)?;
-            let (&number, body) = element.value.split_first().unwrap_or((&OWN_FIELDS, &[]));
+            let (&first, body) = element.value.split_first().unwrap_or((&OWN_FIELDS, &[]));
+            let number = first & FIELD_LISTS_MAX;
             if number != list {
                 let shared = || all.get(&[FIELD_LISTS, number]).map_or(&[][..], |list| list.value);
                 (list, fields) = (number, (number != OWN_FIELDS).then(shared));
             }
-            Some(Entry { id, fields, body })
+            Some(Entry { id, block_tag: block_tag(element), fields, body })
         }
     }
 
@@ -221,6 +234,10 @@ impl<'a> Stream<'a> {
     fn positions(&self, from: &[u8], until: &[u8]) -> Range<usize> {
         self.0.count_before(from)..self.0.count_before(until)
     }
+}
+
+fn block_tag(entry: Element<'_>) -> u8 {
+    entry.value.first().map_or(0, |first| first >> TAG_SHIFT)
 }
 
 /// Takes elements while their names begin with `prefix`. Returns the rest of each name, and the value.

@@ -1,11 +1,11 @@
 //! The state of a stream besides its entries. Each value is a sequence of varints, and a missing varint counts as 0.
 
-use super::{StreamId, varint};
+use super::{LastBlock, StreamId, varint};
 use arrayvec::ArrayVec;
 use std::num::NonZeroU32;
 use xxhash_rust::xxh3::xxh3_64;
 
-type Encoded = ArrayVec<u8, 60>;
+type Encoded = ArrayVec<u8, 64>;
 
 #[inline]
 fn encode<const N: usize>(numbers: [u64; N]) -> Encoded {
@@ -43,18 +43,22 @@ pub struct Header {
     pub entries_added: u64,
     /// The highest ID that was deleted other than by trimming.
     pub max_deleted_id: StreamId,
+    /// Where the next entry belongs, for approximate trimming.
+    pub last_block: LastBlock,
 }
 
 impl Header {
     pub(super) fn encode(&self) -> Encoded {
-        let Header { last_id: last, entries_added, max_deleted_id: deleted } = *self;
-        encode([last.ms, last.seq, entries_added, deleted.ms, deleted.seq])
+        let Header { last_id: last, entries_added, max_deleted_id: deleted, last_block: block } = *self;
+        let [tag, len, size] = [block.tag.into(), block.len, block.bytes].map(u64::from);
+        encode([last.ms, last.seq, entries_added, deleted.ms, deleted.seq, tag, len, size])
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Header {
-        let [ms, seq, entries_added, deleted_ms, deleted_seq] = decode(bytes);
+        let [ms, seq, entries_added, deleted_ms, deleted_seq, tag, len, size] = decode(bytes);
+        let last_block = LastBlock { tag: tag as u8, len: len as u32, bytes: size as u32 };
         let max_deleted_id = StreamId { ms: deleted_ms, seq: deleted_seq };
-        Header { last_id: StreamId { ms, seq }, entries_added, max_deleted_id }
+        Header { last_id: StreamId { ms, seq }, entries_added, max_deleted_id, last_block }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Encodes changes to a stream, and keeps the indexes of pending entries consistent.
 
+use super::block::{LastBlock, TAG_SHIFT};
 use super::entry::{Buffer, FIELD_LIST_BYTES_MAX, FIELD_LISTS_MAX, OWN_FIELDS, push_text};
 use super::names::{self, FIELD_LISTS, GROUPS, HEADER, Name, Section};
 use super::{Consumer, ConsumerId, Group, GroupId, Header, Pending, Stream, StreamId};
@@ -59,16 +60,30 @@ impl Update {
         self.changes.put(HEADER, &header.encode());
     }
 
-    /// Adds an entry to `stream`, without changing the header. Fields and values alternate in `pairs`. An update may add
-    /// only one entry, because the entry may take the next number for a list of field names.
-    pub fn add_entry(&mut self, stream: &Stream<'_>, id: StreamId, pairs: &[&[u8]]) {
-        self.add_entry_with(stream.field_lists(), id, pairs);
+    /// Appends an entry to `stream`, whose header is `header`, and updates the header. Fields and values alternate in
+    /// `pairs`. An update may append only one entry, because the entry may add a list of field names.
+    pub fn append(
+        &mut self,
+        stream: &Stream<'_>,
+        mut header: Header,
+        id: StreamId,
+        pairs: &[&[u8]],
+        block_len_max: u32,
+    ) {
+        header.last_block.add(pairs, block_len_max);
+        self.set_header(&Header {
+            last_id: id,
+            entries_added: header.entries_added.saturating_add(1),
+            ..header
+        });
+        self.add_entry(stream.field_lists(), header.last_block, id, pairs);
     }
 
     /// Adds an entry, given the existing lists of field names. Returns the list that was added for the entry, if any.
-    pub(super) fn add_entry_with<'l>(
+    pub(super) fn add_entry<'l>(
         &mut self,
         mut lists: impl Iterator<Item = (u8, &'l [u8])>,
+        block: LastBlock,
         id: StreamId,
         pairs: &[&[u8]],
     ) -> Option<(u8, Vec<u8>)> {
@@ -86,7 +101,7 @@ impl Update {
             number = OWN_FIELDS;
         }
         bytes.clear();
-        bytes.push(number);
+        bytes.push(block.tag << TAG_SHIFT | number);
         for [field, value] in pairs.as_chunks().0 {
             if number == OWN_FIELDS {
                 push_text(field, &mut bytes);

@@ -1,0 +1,195 @@
+//! XINFO, with the fields of Redis 8.8.
+
+use super::args::{self, is};
+use super::lag::Progress;
+use super::pending::owner;
+use super::reply::{self, List};
+use super::{G, READ, no_group, stream_at};
+use crate::command::collections::check_reply_len;
+use crate::command::error::CommandError;
+use crate::command::execution::Execution;
+use crate::command::spec::{CommandSpec, Flags, SessionOp};
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::value::stream::{Consumer, Group, Stream, StreamId};
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::session(G, "xinfo", -2, Flags::NONE, SessionOp::Help, "5.0.0", "A container for commands that describe streams")
+        .with_subcommands(&[
+            CommandSpec::key(G, "xinfo|stream", -3, READ, stream, "5.0.0", "Describe a stream").with_keys(KeySpec::SECOND),
+            CommandSpec::key(G, "xinfo|groups", 3, READ, groups, "5.0.0", "Describe the consumer groups of a stream").with_keys(KeySpec::SECOND),
+            CommandSpec::key(G, "xinfo|consumers", 4, READ, consumers, "5.0.0", "Describe the consumers of a group").with_keys(KeySpec::SECOND),
+            CommandSpec::session(G, "xinfo|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands"),
+        ]),
+];
+
+/// The most items in each list of `XINFO STREAM … FULL`, unless COUNT is given.
+const FULL_COUNT_DEFAULT: usize = 10;
+/// The number of blocks is extrapolated from this many entries.
+const SAMPLE_LEN: usize = 1_000;
+/// The fields that Redis reports for a stream without idempotent producers.
+const PRODUCER_FIELDS: [(&str, u64); 6] = [
+    ("idmp-duration", 100),
+    ("idmp-maxsize", 100),
+    ("pids-tracked", 0),
+    ("iids-tracked", 0),
+    ("iids-added", 0),
+    ("iids-duplicates", 0),
+];
+
+/// Writes the name of a field, and returns the writer for the field's value.
+fn field<'r, 'o>(out: &'r mut ReplyWriter<'o>, name: &str) -> &'r mut ReplyWriter<'o> {
+    out.bulk(name.as_bytes());
+    out
+}
+
+/// The number of blocks, which correspond to the keys of Redis's radix tree.
+fn block_count(stream: &Stream<'_>) -> usize {
+    let (entries, mut previous) = (stream.entry_positions(), None);
+    let sample = stream.block_tags(entries.start).take(SAMPLE_LEN);
+    let blocks = sample.filter(|&tag| previous.replace(tag) != Some(tag)).count();
+    (blocks * entries.len().max(SAMPLE_LEN)).div_ceil(SAMPLE_LEN)
+}
+
+/// `XINFO STREAM key [FULL [COUNT count]]`
+fn stream(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, start, out) = (e.key(2), e.reply.out.len(), &mut e.reply);
+    let stream = stream_at(e.keys, key)?.ok_or(CommandError::NoSuchKey)?;
+    let full_count = match e.args[3..] {
+        [] => None,
+        [full] if is(full, "FULL") => Some(FULL_COUNT_DEFAULT),
+        [full, word, count] if is(full, "FULL") && is(word, "COUNT") => match args::integer(count)? {
+            0 => Some(usize::MAX),
+            count => Some(usize::try_from(count).unwrap_or(FULL_COUNT_DEFAULT)),
+        },
+        _ => return Err(args::subcommand_syntax(e.args)),
+    };
+    let (header, blocks) = (stream.header(), block_count(&stream) as u64);
+    out.map(PRODUCER_FIELDS.len() + if full_count.is_some() { 9 } else { 10 });
+    field(out, "length").count(stream.len() as u64);
+    field(out, "radix-tree-keys").count(blocks);
+    field(out, "radix-tree-nodes").count(blocks + 1);
+    reply::id(field(out, "last-generated-id"), header.last_id);
+    reply::id(field(out, "max-deleted-entry-id"), header.max_deleted_id);
+    field(out, "entries-added").count(header.entries_added);
+    reply::id(field(out, "recorded-first-entry-id"), stream.first_entry_id().unwrap_or_default());
+    PRODUCER_FIELDS.into_iter().for_each(|(name, value)| field(out, name).count(value));
+    if let Some(count) = full_count {
+        return Full { stream, start, count }.write(out);
+    }
+    field(out, "groups").count(stream.group_count() as u64);
+    for (name, id) in [("first-entry", stream.first_entry_id()), ("last-entry", stream.last_entry_id())] {
+        match id.and_then(|id| stream.entry(id)) {
+            Some(entry) => reply::entry(field(out, name), &entry),
+            None => field(out, name).null(),
+        }
+    }
+    Ok(())
+}
+
+/// Writes the three fields that say how far a group has read.
+fn write_position(out: &mut ReplyWriter<'_>, stream: Stream<'_>, group: &Group) {
+    reply::id(field(out, "last-delivered-id"), group.last_delivered_id);
+    let (read, lag) = (group.entries_read.map(u64::cast_signed), Progress::of(stream).lag(group));
+    for (name, number) in [("entries-read", read), ("lag", lag)] {
+        match number {
+            Some(number) => field(out, name).integer(number),
+            None => field(out, name).null(),
+        }
+    }
+}
+
+/// Writes the lists of `XINFO STREAM … FULL`.
+#[derive(Clone, Copy)]
+struct Full<'a> {
+    stream: Stream<'a>,
+    /// The offset of the reply in the output.
+    start: usize,
+    /// The most entries in each list.
+    count: usize,
+}
+
+impl Full<'_> {
+    fn write(self, out: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
+        let Full { stream, start, count } = self;
+        reply::all(field(out, "entries"), start, stream.entries(StreamId::ALL).take(count), reply::entry)?;
+        let mut groups = List::array(field(out, "groups"), start);
+        for (name, group) in stream.groups() {
+            self.write_group(out, name, &group)?;
+            groups.len += 1;
+        }
+        groups.finish(out);
+        Ok(())
+    }
+
+    fn write_group(self, out: &mut ReplyWriter<'_>, name: &[u8], group: &Group) -> Result<(), CommandError> {
+        let Full { stream, start, count } = self;
+        let pending_count = stream.pending_count(group.id);
+        let owned =
+            stream.consumers(group.id).map(|(_, it)| stream.consumer_positions(group.id, it.id).len());
+        out.map(8);
+        field(out, "name").bulk(name);
+        write_position(out, stream, group);
+        field(out, "pel-count").count(pending_count as u64);
+        field(out, "nacked-count").count(pending_count.saturating_sub(owned.sum()) as u64);
+        let listed = stream.pending_in(group.id, StreamId::ALL).take(count);
+        reply::all(field(out, "pending"), start, listed, |out, pending| {
+            out.array(4);
+            reply::id(out, pending.id);
+            out.bulk(owner(&stream, group.id, pending));
+            out.count(pending.delivered_ms);
+            out.count(pending.deliveries);
+        })?;
+        field(out, "consumers").array(stream.consumers(group.id).count());
+        stream.consumers(group.id).try_for_each(|(name, it)| self.write_consumer(out, group, name, &it))?;
+        check_reply_len(out, start)
+    }
+
+    fn write_consumer(
+        self,
+        out: &mut ReplyWriter<'_>,
+        group: &Group,
+        name: &[u8],
+        consumer: &Consumer,
+    ) -> Result<(), CommandError> {
+        let Full { stream, start, count } = self;
+        out.map(5);
+        field(out, "name").bulk(name);
+        field(out, "seen-time").count(consumer.seen_ms);
+        field(out, "active-time").integer(consumer.active_ms.map_or(-1, u64::cast_signed));
+        field(out, "pel-count").count(stream.consumer_positions(group.id, consumer.id).len() as u64);
+        let listed = stream.pending_of(group.id, consumer.id, StreamId::ALL).take(count);
+        reply::all(field(out, "pending"), start, listed, |out, pending| {
+            out.array(3);
+            reply::id(out, pending.id);
+            out.count(pending.delivered_ms);
+            out.count(pending.deliveries);
+        })
+    }
+}
+
+fn groups(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, start) = (e.key(2), e.reply.out.len());
+    let stream = stream_at(e.keys, key)?.ok_or(CommandError::NoSuchKey)?;
+    reply::all(&mut e.reply, start, stream.groups(), |out, (name, group)| {
+        out.map(6);
+        field(out, "name").bulk(name);
+        field(out, "consumers").count(stream.consumer_count(group.id) as u64);
+        field(out, "pending").count(stream.pending_count(group.id) as u64);
+        write_position(out, stream, group);
+    })
+}
+
+fn consumers(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, start, now_ms) = (e.key(2), e.reply.out.len(), e.keys.now_ms());
+    let stream = stream_at(e.keys, key)?.ok_or(CommandError::NoSuchKey)?;
+    let group = stream.group(e.args[3]).ok_or_else(|| no_group(key, e.args[3]))?;
+    reply::all(&mut e.reply, start, stream.consumers(group.id), |out, (name, consumer)| {
+        out.map(4);
+        field(out, "name").bulk(name);
+        field(out, "pending").count(stream.consumer_positions(group.id, consumer.id).len() as u64);
+        field(out, "idle").count(now_ms.saturating_sub(consumer.seen_ms));
+        field(out, "inactive").integer(consumer.active_ms.map_or(-1, |ms| now_ms.saturating_sub(ms) as i64));
+    })
+}

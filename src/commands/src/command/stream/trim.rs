@@ -1,0 +1,174 @@
+//! Trimming, for XADD and XTRIM. Approximate trimming (`~`) only removes whole blocks of entries, so most XADDs
+//! remove nothing.
+
+use super::args::{self, RefPolicy, is};
+use super::{apply, notify, stream_at};
+use crate::command::collections::remove_range;
+use crate::command::error::CommandError;
+use crate::command::execution::Execution;
+use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
+use ringdove_store::EntryKind;
+use ringdove_store::value::stream::{BLOCK_LEN_DEFAULT, Stream, StreamId, Update};
+use std::ops::Range;
+
+/// Without LIMIT, approximate trimming removes at most the entries of this many full blocks.
+const LIMIT_BLOCKS: usize = 100;
+
+#[derive(Clone, Copy)]
+enum Threshold {
+    MaxLen(usize),
+    MinId(StreamId),
+}
+
+/// The options `MAXLEN | MINID [= | ~] threshold`, `LIMIT count` and `KEEPREF | DELREF | ACKED`.
+#[derive(Default)]
+pub(super) struct Trim {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    limit: Option<usize>,
+    policy: Option<RefPolicy>,
+}
+
+fn syntax(text: &str) -> CommandError {
+    CommandError::err(format_args!("syntax error, {text}"))
+}
+
+impl Trim {
+    /// Takes one option from the front of `rest`. Returns false if `rest` doesn't begin with a trimming option.
+    pub fn take_option(&mut self, rest: &mut &[&[u8]]) -> Result<bool, CommandError> {
+        let taken = match **rest {
+            [word, next, ref tail @ ..] if is(word, "MAXLEN") || is(word, "MINID") => {
+                if self.threshold.is_some() {
+                    return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
+                }
+                let (text, taken) = match (next, tail) {
+                    (b"~" | b"=", &[text, ..]) => (text, 3),
+                    _ => (next, 2),
+                };
+                self.is_approximate = next == b"~";
+                self.threshold = Some(match is(word, "MINID") {
+                    true => Threshold::MinId(args::id(text)?),
+                    false => {
+                        Threshold::MaxLen(args::unsigned(text, "The MAXLEN argument must be >= 0.")? as usize)
+                    }
+                });
+                taken
+            }
+            [word, count, ..] if is(word, "LIMIT") => {
+                self.limit = Some(args::unsigned(count, "The LIMIT argument must be >= 0.")? as usize);
+                2
+            }
+            [word, ..] if self.policy.is_none() => {
+                self.policy = RefPolicy::parse(word);
+                usize::from(self.policy.is_some())
+            }
+            _ => 0,
+        };
+        *rest = &rest[taken..];
+        Ok(taken > 0)
+    }
+
+    /// Refuses options that don't fit together.
+    pub fn check(&self, needs_threshold: bool) -> Result<(), CommandError> {
+        match (self.threshold, self.limit) {
+            (None, Some(1..)) => Err(syntax("LIMIT cannot be used without specifying a trimming strategy")),
+            (None, _) if needs_threshold => Err(syntax("XTRIM must be called with a trimming strategy")),
+            (_, Some(_)) if !self.is_approximate => {
+                Err(syntax("LIMIT cannot be used without the special ~ option"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Trims the stream at `key`, and returns the number of removed entries.
+    pub fn run(&self, e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<usize, CommandError> {
+        let Some(threshold) = self.threshold else { return Ok(0) };
+        let block_len_max = BLOCK_LEN_DEFAULT as usize;
+        let Some(stream) = stream_at(e.keys, key)? else { return Ok(0) };
+        let entries = stream.entry_positions();
+        let kept = match threshold {
+            Threshold::MaxLen(len) => len,
+            Threshold::MinId(id) => id.previous().map_or(usize::MAX, |id| stream.count_after(id)),
+        };
+        let limit = match self.limit {
+            None if self.is_approximate => LIMIT_BLOCKS * block_len_max,
+            None | Some(0) => usize::MAX,
+            Some(limit) => limit,
+        };
+        let excess = entries.len().saturating_sub(kept).min(limit);
+        let mut count =
+            if self.is_approximate { whole_blocks(&stream, &entries, excess, block_len_max) } else { excess };
+        if count == 0 {
+            return Ok(0);
+        }
+        let mut update = Update::default();
+        if self.policy == Some(RefPolicy::Acked) && stream.group_count() > 0 {
+            let block_len_max = if self.is_approximate { block_len_max } else { 1 };
+            count = remove_acked(&stream, threshold, excess, block_len_max, &mut update);
+        } else {
+            if self.policy == Some(RefPolicy::Delete) {
+                remove_references(&stream, count, &mut update);
+            }
+            let start = if e.keys.mutation.is(Mutant::TrimIncludesHeader) { 0 } else { entries.start };
+            remove_range(e, key, EntryKind::Stream, start..entries.start + count)?;
+        }
+        apply(e, key, &mut update);
+        if count > 0 {
+            notify(e, "xtrim", key);
+        }
+        Ok(count)
+    }
+}
+
+/// How many of the first `count` entries form whole blocks. A block of more than `block_len_max` entries may be split.
+fn whole_blocks(stream: &Stream<'_>, entries: &Range<usize>, count: usize, block_len_max: usize) -> usize {
+    if count == 0 || count == entries.len() {
+        return count;
+    }
+    let from = count.saturating_sub(block_len_max);
+    let mut tags = stream.block_tags(entries.start + from);
+    let mut previous = tags.next();
+    let starts = (from + 1..count + 1).zip(tags).filter(|&(_, tag)| previous.replace(tag) != Some(tag));
+    starts.last().map_or(if count < block_len_max { 0 } else { count }, |(start, _)| start)
+}
+
+/// Removes the first `count` entries from all pending lists.
+fn remove_references(stream: &Stream<'_>, count: usize, update: &mut Update) {
+    let mut ids = stream.entries(StreamId::ALL).take(count).map(|entry| entry.id);
+    let Some(first) = ids.next() else { return };
+    let last = ids.last().unwrap_or(first);
+    for (_, group) in stream.groups() {
+        let trimmed = stream.pending_in(group.id, first..=last).filter(|it| stream.entry(it.id).is_some());
+        trimmed.for_each(|pending| update.remove_pending(&group, &pending));
+    }
+}
+
+/// Removes up to `count_max` entries that all groups have acknowledged, block by block. Returns how many were removed.
+fn remove_acked(
+    stream: &Stream<'_>,
+    threshold: Threshold,
+    count_max: usize,
+    block_len_max: usize,
+    update: &mut Update,
+) -> usize {
+    let groups: Vec<_> = stream.groups().map(|(_, group)| group).collect();
+    let read_by_all = groups.iter().map(|group| group.last_delivered_id).min().unwrap_or(StreamId::MAX);
+    let is_acked =
+        |id| id <= read_by_all && groups.iter().all(|group| stream.pending(group.id, id).is_none());
+    let (mut entries, mut block, mut count) = (stream.entries(StreamId::ALL).peekable(), Vec::new(), 0);
+    while let Some(&first) = entries.peek().filter(|entry| entry.id <= read_by_all) {
+        let neighbours = std::iter::from_fn(|| entries.next_if(|entry| entry.block_tag == first.block_tag));
+        block.extend(neighbours.take(block_len_max).map(|entry| entry.id));
+        if count + block.len() > count_max
+            || matches!(threshold, Threshold::MinId(id) if block.last() >= Some(&id))
+        {
+            break;
+        }
+        for id in block.drain(..).filter(|&id| is_acked(id)) {
+            update.remove_entry(id);
+            count += 1;
+        }
+    }
+    count
+}
