@@ -92,7 +92,9 @@ fn impurities(text: &str) -> Vec<(usize, &'static str)> {
 #[test]
 fn the_engine_is_pure() {
     let mut found = Vec::new();
-    for file in ["src/core", "src/store", "src/commands", "src/engine"].into_iter().flat_map(rust_files) {
+    for file in
+        ["src/core", "src/store", "src/script", "src/commands", "src/engine"].into_iter().flat_map(rust_files)
+    {
         found.extend(
             impurities(&read(&file)).iter().map(|(line, word)| format!("{}:{line}: {word}", file.display())),
         );
@@ -109,15 +111,16 @@ fn impurities_are_found() {
 }
 
 /// Each crate, with the crates that it may depend on. ARCHITECTURE.md shows the same layers.
-const LAYERS: [(&str, &[&str]); 8] = [
+const LAYERS: [(&str, &[&str]); 9] = [
     ("core", &[]),
     ("store", &["core"]),
-    ("commands", &["core", "store"]),
-    ("engine", &["core", "store", "commands"]),
-    ("sim", &["core", "store", "commands", "engine"]),
+    ("script", &["core"]),
+    ("commands", &["core", "store", "script"]),
+    ("engine", &["core", "store", "script", "commands"]),
+    ("sim", &["core", "store", "script", "commands", "engine"]),
     ("client", &["core"]),
-    ("server", &["core", "store", "commands", "engine", "client"]),
-    ("cli", &["core", "store", "commands", "engine", "client", "server"]),
+    ("server", &["core", "store", "script", "commands", "engine", "client"]),
+    ("cli", &["core", "store", "script", "commands", "engine", "client", "server"]),
 ];
 
 #[test]

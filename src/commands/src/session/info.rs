@@ -6,7 +6,7 @@ use ringdove_core::resp::ReplyWriter;
 use std::fmt::Write;
 
 /// The version of Redis whose commands and replies ringdove follows. Clients use it to decide which features to enable.
-pub(super) const REDIS_VERSION: &str = "7.2.4";
+pub(super) const REDIS_VERSION: &str = ringdove_core::script::REDIS_VERSION;
 
 /// The data from which the sections of INFO are built.
 struct Sources<'a> {

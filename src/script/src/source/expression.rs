@@ -1,0 +1,208 @@
+//! Checks and copies the expressions of a Lua 5.1 program.
+
+use super::lexer::Kind;
+use super::parser::{Parsed, Parser};
+
+const AND: u8 = 2;
+const COMPARISON: u8 = 3;
+const CONCATENATION: u8 = 4;
+const UNARY: u8 = 7;
+const POWER: u8 = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// An expression that can be assigned to.
+    Variable,
+    Call,
+    /// A number, or the result of arithmetic. Only a metamethod can make such a result a string.
+    Number,
+    Other,
+}
+
+/// The precedence of a binary operator, or 0 for any other token.
+fn precedence(token: &[u8]) -> u8 {
+    match token {
+        b"or" => 1,
+        b"and" => AND,
+        b"<" | b">" | b"<=" | b">=" | b"==" | b"~=" => COMPARISON,
+        b".." => CONCATENATION,
+        b"+" | b"-" => 5,
+        b"*" | b"/" | b"%" => 6,
+        b"^" => POWER,
+        _ => 0,
+    }
+}
+
+impl Parser<'_> {
+    pub fn expressions(&mut self) -> Parsed {
+        self.expression()?;
+        while self.accept(",")? {
+            self.expression()?;
+        }
+        Ok(())
+    }
+
+    pub fn expression(&mut self) -> Parsed<Form> {
+        self.operand(0)
+    }
+
+    /// Parses an expression whose binary operators have a higher precedence than `outer`.
+    fn operand(&mut self, outer: u8) -> Parsed<Form> {
+        self.nested(|parser| {
+            let mut form = parser.term()?;
+            while precedence(parser.token.text) > outer {
+                form = parser.binary(form)?;
+            }
+            Ok(form)
+        })
+    }
+
+    fn binary(&mut self, left: Form) -> Parsed<Form> {
+        let (operator, level) = (self.token.text, precedence(self.token.text));
+        self.copy()?;
+        self.add_level()?;
+        if level <= AND {
+            return self.conditional(|parser| parser.operand(level)).map(|_| Form::Other);
+        }
+        let start = self.out.len();
+        let right = self.operand(if level == POWER { UNARY } else { level })?;
+        let (is_slow, form) = match level {
+            // Strings are interned, so a test for equality compares addresses.
+            COMPARISON if matches!(operator, b"==" | b"~=") => (false, Form::Other),
+            COMPARISON => (left != Form::Number && right != Form::Number, Form::Other),
+            // A chain of concatenations is one instruction, but a tree that leans to the right.
+            CONCATENATION if self.token.text == b".." => return self.nested(|parser| parser.binary(right)),
+            CONCATENATION => (true, Form::Other),
+            // Arithmetic parses strings.
+            _ => (left != Form::Number || right != Form::Number, Form::Number),
+        };
+        if is_slow {
+            self.count_slow_operator(start);
+        }
+        Ok(form)
+    }
+
+    fn term(&mut self) -> Parsed<Form> {
+        let line = self.token.line;
+        let parsed = match (self.token.kind, self.token.text) {
+            (Kind::Number, _) => return self.copy().map(|()| Form::Number),
+            (Kind::String, _) | (_, b"nil" | b"true" | b"false") => self.copy(),
+            (_, b"not" | b"-" | b"#") => return self.unary(),
+            (_, b"...") => self.dots(),
+            (_, b"{") => self.table(),
+            (_, b"function") => self.copy().and_then(|()| self.function_body(line)),
+            _ => return self.suffixed(),
+        };
+        parsed.map(|()| Form::Other)
+    }
+
+    fn unary(&mut self) -> Parsed<Form> {
+        let operator = self.token.text;
+        self.copy()?;
+        let start = self.out.len();
+        if self.operand(UNARY)? != Form::Number && operator == b"-" {
+            self.count_slow_operator(start);
+        }
+        Ok(if operator == b"not" { Form::Other } else { Form::Number })
+    }
+
+    fn dots(&mut self) -> Parsed {
+        if !self.function.is_variadic {
+            return Err(self.token.error("cannot use '...' outside a vararg function"));
+        }
+        self.function.uses_dots = true;
+        let start = self.out.len();
+        self.copy()?;
+        self.count_slow_operator(start);
+        Ok(())
+    }
+
+    /// Parses a name or an expression in parentheses, followed by any indexes and calls.
+    pub fn suffixed(&mut self) -> Parsed<Form> {
+        let mut form = self.prefix()?;
+        loop {
+            let (parsed, next) = match (self.token.kind, self.token.text) {
+                (_, b".") => (self.member(), Form::Variable),
+                (_, b"[") => (self.index(), Form::Variable),
+                (_, b":") => (self.member().and_then(|()| self.arguments()), Form::Call),
+                (Kind::String, _) | (_, b"(" | b"{") => (self.arguments(), Form::Call),
+                _ => return Ok(form),
+            };
+            parsed?;
+            self.add_level()?;
+            form = next;
+        }
+    }
+
+    fn prefix(&mut self) -> Parsed<Form> {
+        let line = self.token.line;
+        if self.token.kind == Kind::Name {
+            self.function.uses_arg |= self.token.text == b"arg";
+            self.variable().map(|()| Form::Variable)
+        } else if self.accept("(")? {
+            let form = if self.expression()? == Form::Number { Form::Number } else { Form::Other };
+            self.close(")", "(", line).map(|()| form)
+        } else {
+            Err(self.token.error("unexpected symbol"))
+        }
+    }
+
+    fn member(&mut self) -> Parsed {
+        self.copy()?;
+        self.name()
+    }
+
+    fn index(&mut self) -> Parsed {
+        self.copy()?;
+        self.expression()?;
+        self.expect("]")
+    }
+
+    fn arguments(&mut self) -> Parsed {
+        let line = self.token.line;
+        match (self.token.kind, self.token.text) {
+            (Kind::String, _) => self.copy(),
+            (_, b"{") => self.table(),
+            (_, b"(") if line != self.out_line => {
+                Err(self.token.error("ambiguous syntax (function call x new statement)"))
+            }
+            (_, b"(") => {
+                self.copy()?;
+                if self.token.text != b")" {
+                    self.expressions()?;
+                }
+                self.close(")", "(", line)
+            }
+            _ => Err(self.token.error("function arguments expected")),
+        }
+    }
+
+    fn table(&mut self) -> Parsed {
+        let line = self.token.line;
+        self.copy()?;
+        while self.token.text != b"}" {
+            self.field_key()?;
+            self.expression()?;
+            if !self.accept(",")? && !self.accept(";")? {
+                break;
+            }
+        }
+        self.close("}", "{", line)
+    }
+
+    /// Parses `[key] =` or `name =`, if the field of a table starts that way.
+    fn field_key(&mut self) -> Parsed {
+        if self.token.text == b"[" {
+            self.index()?;
+            self.expect("=")?;
+        } else if self.token.kind == Kind::Name {
+            let mut next = self.token.clone();
+            next.advance()?;
+            if next.text == b"=" {
+                self.copy()?;
+                self.copy()?;
+            }
+        }
+        Ok(())
+    }
+}

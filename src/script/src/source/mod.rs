@@ -1,0 +1,83 @@
+//! Compiles Lua 5.1 source code to Luau bytecode.
+//!
+//! Luau's compiler never sees a client's text. `lexer` and `parser` first check the text against the grammar of
+//! Lua 5.1, and write an equivalent Luau program with the same line numbers. This translation:
+//!
+//! - reports syntax errors as Redis does, and rejects bytecode, compiler directives and Luau's additional syntax;
+//! - gives escapes in strings and the implicit `arg` table the meaning that they have in Lua 5.1;
+//! - bounds the depth of the syntax tree, which Luau's compiler walks recursively;
+//! - adds checkpoints. Luau only runs the watchdog at calls, returns and loop iterations, but one operator can take
+//!   many milliseconds on a huge string. So after every few operators, an operand passes through a function call.
+
+mod expression;
+mod lexer;
+mod parser;
+
+use crate::shebang;
+use mlua::chunk::Compiler;
+use ringdove_core::script::SOURCE_BYTES_MAX;
+
+/// The global variable through which translated code calls `select`. Scripts can neither read nor shadow this
+/// variable, because the translation renames their identifiers.
+pub(crate) const SELECT: &str = "__select";
+
+/// Luau replaces calls of its standard functions with instructions, which ignore the environment and skip the
+/// watchdog. These two lists prevent that for functions that the sandbox removes or replaces, or that can be slow.
+/// Luau also looks up the first list's variables at every use, instead of once when the code is loaded.
+const DYNAMIC_GLOBALS: [&str; 9] =
+    ["KEYS", "ARGV", "string", "bit32", "buffer", "integer", "vector", "typeof", "rawlen"];
+const DISABLED_BUILTINS: [&str; 11] = [
+    "tonumber",
+    "tostring",
+    "unpack",
+    "table.unpack",
+    "math.clamp",
+    "math.sign",
+    "math.round",
+    "math.lerp",
+    "math.isnan",
+    "math.isinf",
+    "math.isfinite",
+];
+
+/// The output of Luau's compiler. Luau does not verify bytecode, so only this module creates values of this type.
+pub(crate) struct Bytecode(Vec<u8>);
+
+impl Bytecode {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Compiles the body of a script. An error is a whole error reply.
+pub(crate) fn compile_script(body: &[u8]) -> Result<Bytecode, String> {
+    shebang::declared_flags(body)?;
+    check_size(body)
+        .and_then(|()| compile(shebang::strip(body)))
+        .map_err(|error| format!("ERR Error compiling script (new function): user_script:{error}"))
+}
+
+/// Compiles the code of a library. An error is a whole error reply.
+pub(crate) fn compile_library(code: &[u8]) -> Result<Bytecode, String> {
+    check_size(code)
+        .and_then(|()| compile(shebang::strip(code)))
+        .map_err(|error| format!("ERR Error compiling function: user_function:{error}"))
+}
+
+/// Compiles a chunk. An error has the form `LINE: TEXT`.
+pub(crate) fn compile(source: &[u8]) -> Result<Bytecode, String> {
+    check_size(source)?;
+    let compiler =
+        Compiler::new().set_mutable_globals(DYNAMIC_GLOBALS).set_disabled_builtins(DISABLED_BUILTINS);
+    compiler.compile(parser::translate(source)?).map(Bytecode).map_err(|error| match error {
+        mlua::Error::SyntaxError { message, .. } => message,
+        other => format!("1: {other}"),
+    })
+}
+
+fn check_size(source: &[u8]) -> Result<(), String> {
+    if source.len() > SOURCE_BYTES_MAX {
+        return Err(format!("1: the source code is longer than {SOURCE_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}

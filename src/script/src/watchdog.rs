@@ -1,0 +1,182 @@
+//! Pauses scripts, and aborts those that exceed the limit of time or memory.
+//!
+//! Luau calls [`Watchdog::interrupt`] at every call, return, loop iteration and step of a pattern match. The fields are
+//! atomic only because mlua requires callbacks to be `Send`; one thread at a time uses them.
+
+use crate::Abort;
+use mlua::{Error, Lua, Result, Thread, VmState};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::script::Stopwatch;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+
+/// How long a script may run without a pause.
+const SLICE_US_MAX: u64 = 200_000;
+/// The number of steps per reading of the stopwatch.
+const STEPS_PER_READING: u64 = 16;
+/// A larger heap can hold values on which a single step is slow, so the stopwatch is then read at every step.
+const SMALL_HEAP_BYTES_MAX: usize = 8 << 20;
+const NEVER: u64 = u64::MAX;
+
+/// Why a script is aborted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Refused = 1,
+    Time,
+    Memory,
+    ReplySize,
+}
+
+pub(crate) struct Watchdog {
+    stopwatch: Arc<dyn Stopwatch>,
+    memory_bytes_max: AtomicUsize,
+    /// The address of the coroutine that may pause. A yield in any other coroutine would return to the script.
+    outermost: AtomicUsize,
+    pause_at_us: AtomicU64,
+    is_pause_due: AtomicBool,
+    has_slow_steps: AtomicBool,
+    steps: AtomicU64,
+    last_reading_us: AtomicU64,
+    /// The longest time between two readings in this slice. The process may have been descheduled for that time, so
+    /// `spent_us` does not include it.
+    longest_gap_us: AtomicU64,
+    spent_us: AtomicU64,
+    /// A [`Cause`], or 0.
+    cause: AtomicU8,
+}
+
+/// Fails if the running script must be aborted. Long loops in Rust call this function now and then.
+pub(crate) fn check(lua: &Lua) -> Result<()> {
+    lua.app_data_ref::<Arc<Watchdog>>().map_or(Ok(()), |watchdog| watchdog.check(lua))
+}
+
+impl Watchdog {
+    pub fn install(lua: &Lua, stopwatch: Arc<dyn Stopwatch>) -> Arc<Watchdog> {
+        let watchdog = Arc::new(Watchdog {
+            stopwatch,
+            memory_bytes_max: usize::MAX.into(),
+            outermost: 0.into(),
+            pause_at_us: NEVER.into(),
+            is_pause_due: false.into(),
+            has_slow_steps: false.into(),
+            steps: 0.into(),
+            last_reading_us: NEVER.into(),
+            longest_gap_us: 0.into(),
+            spent_us: 0.into(),
+            cause: 0.into(),
+        });
+        lua.set_app_data(watchdog.clone());
+        watchdog
+    }
+
+    pub fn set_memory_limit(&self, lua: &Lua, bytes: usize) {
+        self.memory_bytes_max.store(bytes.max(1), Relaxed);
+        // This call only fails for a Lua state that mlua has not created.
+        let _ = lua.set_memory_limit(bytes.max(1));
+    }
+
+    pub fn memory_limit(&self) -> usize {
+        self.memory_bytes_max.load(Relaxed)
+    }
+
+    pub fn begin_slice(&self, pause_at_us: u64) {
+        self.outermost.store(0, Relaxed);
+        self.pause_at_us.store(pause_at_us, Relaxed);
+        self.is_pause_due.store(false, Relaxed);
+        self.has_slow_steps.store(false, Relaxed);
+        self.steps.store(0, Relaxed);
+        self.last_reading_us.store(NEVER, Relaxed);
+        self.longest_gap_us.store(0, Relaxed);
+        self.spent_us.store(0, Relaxed);
+        self.cause.store(0, Relaxed);
+    }
+
+    pub fn allow_pause_in(&self, thread: &Thread) {
+        self.outermost.store(thread.state().addr(), Relaxed);
+    }
+
+    /// Reads the stopwatch at every remaining step of this slice.
+    pub fn expect_slow_steps(&self) {
+        self.has_slow_steps.store(true, Relaxed);
+    }
+
+    /// Luau ignores a request to yield inside a metamethod or a function written in C, so the request is repeated.
+    #[inline]
+    pub fn interrupt(&self, lua: &Lua) -> Result<VmState> {
+        let pauses = self.step(lua)? && lua.state().addr() == self.outermost.load(Relaxed);
+        Ok(if pauses { VmState::Yield } else { VmState::Continue })
+    }
+
+    /// Counts a unit of work, and returns whether the script should pause. A resumed script repeats the step at which
+    /// it paused, so the first step of a slice never pauses.
+    #[inline]
+    pub fn step(&self, lua: &Lua) -> Result<bool> {
+        let steps = self.steps.load(Relaxed) + 1;
+        self.steps.store(steps, Relaxed);
+        if steps.is_multiple_of(STEPS_PER_READING)
+            || self.has_slow_steps.load(Relaxed)
+            || lua.used_memory() > SMALL_HEAP_BYTES_MAX
+        {
+            self.check(lua)?;
+        }
+        Ok(self.is_pause_due.load(Relaxed) && steps > 1)
+    }
+
+    /// Reads the stopwatch, and fails if the script must be aborted.
+    pub fn check(&self, lua: &Lua) -> Result<()> {
+        if let Some(cause) = self.cause() {
+            return Err(self.abort(cause));
+        } else if lua.used_memory() > self.memory_limit() {
+            return Err(self.abort(Cause::Memory));
+        }
+        let now_us = self.stopwatch.now_us();
+        let gap_us = now_us.saturating_sub(self.last_reading_us.load(Relaxed));
+        let longest_gap_us = self.longest_gap_us.load(Relaxed);
+        let spent_us = self.spent_us.load(Relaxed) + gap_us.min(longest_gap_us);
+        self.last_reading_us.store(now_us, Relaxed);
+        self.longest_gap_us.store(gap_us.max(longest_gap_us), Relaxed);
+        self.spent_us.store(spent_us, Relaxed);
+        self.is_pause_due.store(now_us >= self.pause_at_us.load(Relaxed), Relaxed);
+        if spent_us > SLICE_US_MAX { Err(self.abort(Cause::Time)) } else { Ok(()) }
+    }
+
+    /// Aborts the script, and returns the error to raise. Every later step fails too, so `pcall` cannot save the script.
+    #[cold]
+    pub fn abort(&self, cause: Cause) -> Error {
+        self.cause.store(self.cause().unwrap_or(cause) as u8, Relaxed);
+        self.expect_slow_steps();
+        Error::runtime("the script was aborted")
+    }
+
+    pub fn cause(&self) -> Option<Cause> {
+        let stored = self.cause.load(Relaxed);
+        [Cause::Refused, Cause::Time, Cause::Memory, Cause::ReplySize]
+            .into_iter()
+            .find(|&cause| cause as u8 == stored)
+    }
+
+    pub fn describe(&self, cause: Cause) -> Abort {
+        let reason = match cause {
+            Cause::Refused => return Abort::Refused,
+            Cause::Time => format!(
+                "it ran for {} ms in code that cannot be paused, such as a pattern match, a metamethod or a coroutine",
+                SLICE_US_MAX / 1000
+            ),
+            Cause::Memory => format!("scripts may use at most {} bytes of memory", self.memory_limit()),
+            Cause::ReplySize => format!("its reply is longer than {OPERATION_BYTES_MAX} bytes"),
+        };
+        Abort::Limit(format!("ERR The script was aborted and its writes were undone, because {reason}"))
+    }
+}
+
+/// Runs `create` without the allocator's limit. Under a limit, mlua wraps every allocation in a protected call, which
+/// costs several times as much as creating a short string.
+///
+/// `create` must not run Lua code, and must allocate a bounded amount between calls of [`check`], which notices an excess.
+pub(crate) fn with_deferred_memory_check<T>(lua: &Lua, create: impl FnOnce() -> Result<T>) -> Result<T> {
+    let limit = lua.set_memory_limit(0)?;
+    let created = create();
+    lua.set_memory_limit(limit)?;
+    created
+}
