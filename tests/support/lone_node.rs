@@ -5,18 +5,20 @@
 use bytes::Bytes;
 use ringdove_commands::session::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, Op,
-    OpId, Stats, Submitted,
+    OpId, ScriptLocation, Stats, Submitted,
 };
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Publication, Registry};
+use ringdove_core::script::ScriptHash;
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Survival, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::{Engine, Output};
 use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::sink::EngineSink;
 use std::hint::black_box;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -181,6 +183,12 @@ impl NodeInfo for Node {
     }
 }
 
+impl Node {
+    fn sink(&mut self) -> EngineSink<'_> {
+        EngineSink { engine: self.engine.as_mut().expect("scripts need an engine"), now: now(), sink: 1 }
+    }
+}
+
 impl Backend for Node {
     fn partition_count(&self) -> u16 {
         PARTITIONS
@@ -213,6 +221,15 @@ impl Backend for Node {
     }
     fn entropy(&mut self) -> u64 {
         4
+    }
+    fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
+        self.sink().cache_script(body)
+    }
+    fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
+        self.sink().find_script(hash)
+    }
+    fn find_function(&mut self, name: &[u8]) -> TableVersion {
+        self.sink().find_function(name)
     }
     fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
         Ok(0)

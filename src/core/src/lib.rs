@@ -1,7 +1,8 @@
 //! The types and protocols that all other ringdove crates share, including the client.
 //!
 //! Start with [`ids`], which defines the identifiers of nodes, partitions, epochs and records. Then read [`table`]: the
-//! partition table says which nodes hold each partition, and it is the state that Raft replicates.
+//! partition table says which nodes hold each partition, and it is the state that Raft replicates. The table
+//! includes the [`catalog`] of scripts and functions.
 //!
 //! The other modules fall into four groups:
 //!
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
+pub mod catalog;
 pub mod client_wire;
 pub mod database;
 pub mod dedup;
@@ -40,6 +42,7 @@ pub mod quorum;
 pub mod random;
 pub mod resp;
 pub mod script;
+mod shared_bytes;
 pub mod table;
 pub mod text;
 pub mod time;

@@ -17,6 +17,7 @@ mod tests;
 pub use apply::Applied;
 pub use stores::Stores;
 
+use crate::catalog::{Catalog, CatalogRequest};
 use crate::database::DatabaseMaps;
 use crate::ids::{
     Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId,
@@ -77,6 +78,8 @@ pub struct Table {
     pub swaps: BTreeMap<NodeId, u64>,
     /// The data directories of the members. Exists since level 4.
     pub stores: Stores,
+    /// The scripts and function libraries. Exists since level 4.
+    pub catalog: Catalog,
 }
 
 /// Settings that are fixed when a cluster forms. Only the replica counts may change later.
@@ -422,6 +425,8 @@ pub enum TableChange {
         /// The in-sync replicas whose nodes have not returned, or have returned with shorter logs.
         absent: Vec<NodeId>,
     },
+    /// Applies a member's request to change the catalog. Requires level 4.
+    Catalog(NodeId, CatalogRequest),
 }
 
 /// A request to swap two databases.
@@ -454,6 +459,7 @@ impl Table {
             places: DatabaseMaps::default(),
             swaps: BTreeMap::new(),
             stores: Stores::default(),
+            catalog: Catalog::default(),
         }
     }
 

@@ -14,6 +14,7 @@
 //! check for reads relies on it.
 
 mod availability;
+mod catalog;
 mod compaction;
 mod database_limits;
 mod databases;

@@ -393,6 +393,7 @@ impl TableStep {
             places,
             swaps,
             stores,
+            catalog,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -402,6 +403,7 @@ impl TableStep {
             && before.members == *members
             && before.maps == *maps
             && before.stores == *stores
+            && before.catalog.version() == catalog.version()
             && before.retired == *retired
             && before.level == *level
             && before.notifications == *notifications

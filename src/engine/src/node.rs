@@ -11,7 +11,7 @@
 //! |---|---|
 //! | used by most other parts | `SharedView`, `Process`, `WorkQueues`, [`Stats`] |
 //! | contact with other nodes | [`Peers`], [`Membership`], `Addresses`, `ClockSync` |
-//! | requests of clients | [`Router`], `PubSub` |
+//! | requests of clients | [`Router`], `PubSub`, `CatalogClient` |
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests`, `LevelUpgrade` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
 //! | leaving a cluster | `Departure`, `Shutdown` |
@@ -19,6 +19,7 @@
 mod addresses;
 mod availability;
 pub mod bootstrap;
+mod catalog;
 mod clocks;
 mod departure;
 pub mod directories;
@@ -45,6 +46,7 @@ mod view;
 mod voter;
 
 pub use crate::interface::{Arrival, DiscardedData, Engine, Output};
+pub(crate) use catalog::latest_version;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
@@ -64,6 +66,7 @@ use crate::peers::Peers;
 use crate::router::Router;
 use crate::stats::Stats;
 use addresses::Addresses;
+use catalog::CatalogClient;
 use clocks::ClockSync;
 use departure::Departure;
 use directories::Directories;
@@ -104,6 +107,8 @@ pub struct Node {
     pub(crate) router: Router,
     /// Subscriptions, and publications in flight.
     pub(crate) pubsub: PubSub,
+    /// The cached scripts, and the SCRIPT and FUNCTION commands in progress.
+    pub(crate) catalog: CatalogClient,
     /// This node's voter id and role in Raft.
     pub(crate) voting: Voting,
     /// Whether the cluster has a working leader and a majority.
@@ -149,6 +154,7 @@ impl Node {
             clock: ClockSync::new(me),
             router: Router::default(),
             pubsub: PubSub::default(),
+            catalog: CatalogClient::default(),
             voting: Voting::new(me),
             quorum: Quorum::default(),
             controller: Controller::new(ControllerConfig {

@@ -2,12 +2,13 @@
 
 use crate::interface::Engine;
 use ringdove_commands::op::{Lookup, Op, Submitted};
-use ringdove_commands::session::{Backend, OpId};
-use ringdove_core::ids::{Level, PartitionId};
+use ringdove_commands::session::{Backend, OpId, ScriptLocation};
+use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::script::ScriptHash;
 use ringdove_core::time::Now;
 
 /// Adapts an engine to [`Backend`] for one reply sink, such as a connection.
@@ -63,6 +64,18 @@ impl Backend for EngineSink<'_> {
 
     fn entropy(&mut self) -> u64 {
         self.engine.random()
+    }
+
+    fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
+        self.engine.cache_script(body)
+    }
+
+    fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
+        self.engine.find_script(hash)
+    }
+
+    fn find_function(&mut self, name: &[u8]) -> TableVersion {
+        self.engine.find_function(name)
     }
 
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {

@@ -1,11 +1,13 @@
 //! The `Backend` trait, through which the front end runs the commands of all kinds of clients.
 
 use super::host::{Op, OpId, Submitted};
+use super::script_cache::ScriptLocation;
 use crate::op::Lookup;
-use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::script::ScriptHash;
 
 /// Runs commands for a front end.
 pub trait Backend {
@@ -23,6 +25,15 @@ pub trait Backend {
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Checks the script of an EVAL, and puts it into the node's own cache. Returns the script's hash.
+    ///
+    /// # Errors
+    /// The error reply for a script that is too long or does not compile.
+    fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String>;
+    /// Finds the script of an EVALSHA. A script that only this node has is added to the catalog in the background.
+    fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation;
+    /// The version of the partition table that a primary must have before it looks this function up.
+    fn find_function(&mut self, name: &[u8]) -> TableVersion;
     /// Prefetches the entries of the keys that the next commands use, so that their cache misses overlap. Each key is
     /// given as its partition and its hash. `writes` is true if some of the keys will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}

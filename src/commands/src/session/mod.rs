@@ -34,6 +34,7 @@ mod olric;
 mod pubsub;
 #[cfg(test)]
 mod pubsub_tests;
+mod script_cache;
 mod state;
 pub mod telemetry;
 #[cfg(test)]
@@ -54,5 +55,6 @@ pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,
     Stats, Submitted,
 };
+pub use script_cache::{ScriptCache, ScriptLocation};
 pub use state::Session;
 pub use telemetry::Telemetry;

@@ -1,14 +1,16 @@
 //! A node for tests. It holds all partitions, and replies either at once or when the test releases the operation.
 
+use super::script_cache::{ScriptCache, ScriptLocation};
 use super::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, LinkInfo,
     NodeInfo, Op, OpId, Stats, Submitted,
 };
 use crate::command::{Request, execute};
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence};
+use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
+use ringdove_core::script::ScriptHash;
 use ringdove_core::table::{
     Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
 };
@@ -48,6 +50,7 @@ pub struct TestNode {
     pub inline: usize,
     pub waiting: VecDeque<(OpId, Vec<u8>)>,
     pub registry: Registry,
+    script_cache: ScriptCache,
     /// Messages that were published, with the connections that they are for.
     pub messages: VecDeque<(u64, Arc<Delivery>)>,
     shards: Vec<(Shard, Hlc, RecordLog)>,
@@ -98,6 +101,7 @@ impl TestNode {
             inline: 0,
             waiting: VecDeque::new(),
             registry: Registry::default(),
+            script_cache: ScriptCache::default(),
             messages: VecDeque::new(),
             shards: (0..partitions).map(|_| (Shard::new(), Hlc::default(), RecordLog::new())).collect(),
             arena: Arena::new(),
@@ -270,6 +274,15 @@ impl Backend for TestNode {
         self.entropy =
             self.entropy.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.entropy
+    }
+    fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
+        self.script_cache.insert(&self.table.catalog, body)
+    }
+    fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
+        self.script_cache.get(hash).map_or(ScriptLocation::Catalog(self.table.version), ScriptLocation::Local)
+    }
+    fn find_function(&mut self, _: &[u8]) -> TableVersion {
+        self.table.version
     }
     fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
         Ok(0)

@@ -140,6 +140,7 @@ impl Table {
             TableChange::Swap { swap, by, epochs } => self.swap(swap, *by, epochs),
             TableChange::Return { partition, epoch, isr } => self.bring_back(*partition, *epoch, isr),
             TableChange::Enter(member, voter) => self.enter(member, *voter),
+            TableChange::Catalog(by, request) => self.change_catalog(*by, request),
             TableChange::NoteVoters(voters) => self.note_voters(voters),
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)

@@ -37,6 +37,8 @@ impl Table {
         check(self.places.is_valid(), || "a database without a map".into())?;
         check(self.swaps.len() <= MEMBER_COUNT_MAX, || "too many swaps".into())?;
         check(self.stores.voters.len() <= VOTERS_MAX, || "too many voters".into())?;
+        // The entries of a catalog are checked when it is decoded.
+        check(self.catalog.version() <= self.version, || "the catalog is newer than its table".into())?;
         let are_members = self.stores.of.keys().all(|node| self.members.contains_key(node));
         check(are_members, || "a data directory without a member".into())?;
         for (node, member) in &self.members {

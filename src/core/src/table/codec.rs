@@ -4,7 +4,7 @@
 //! starts with a marker: a 0 in place of the incarnation (the cluster's identity), which is never 0 in an installed
 //! table. The level comes next, and determines the fields that follow.
 
-use super::{Assignment, ClusterSettings, MapDefinition, Member, Stores, Table};
+use super::{Assignment, ClusterSettings, MapDefinition, Member, Table};
 use crate::ids::{Incarnation, Level, NodeId, TableVersion};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
@@ -20,7 +20,7 @@ const HEAD_COUNT: usize = 2;
 /// The number of trailing fields added in level 3.
 const LEVEL_3_COUNT: usize = 3;
 /// The number of trailing fields added in level 4.
-const LEVEL_4_COUNT: usize = 1;
+const LEVEL_4_COUNT: usize = 2;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -39,6 +39,7 @@ impl Serialize for Table {
             places,
             swaps,
             stores,
+            catalog,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
@@ -65,6 +66,7 @@ impl Serialize for Table {
         }
         if *level >= Level::DURABLE {
             fields.serialize_element(stores)?;
+            fields.serialize_element(catalog)?;
         }
         fields.end()
     }
@@ -112,7 +114,11 @@ impl<'de> Visitor<'de> for TableVisitor {
             places = take(&mut fields)?;
             swaps = take(&mut fields)?;
         }
-        let stores: Stores = if level >= Level::DURABLE { take(&mut fields)? } else { Stores::default() };
+        let (mut stores, mut catalog) = Default::default();
+        if level >= Level::DURABLE {
+            stores = take(&mut fields)?;
+            catalog = take(&mut fields)?;
+        }
         Ok(Table {
             incarnation,
             version,
@@ -128,6 +134,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             places,
             swaps,
             stores,
+            catalog,
         })
     }
 }

@@ -1,11 +1,12 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
 use super::requests::PendingRequests;
-use ringdove_commands::session::{Backend, Op, OpId, Submitted};
-use ringdove_core::ids::{Level, PartitionId};
+use ringdove_commands::session::{Backend, Op, OpId, ScriptLocation, Submitted};
+use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::script::ScriptHash;
 use ringdove_engine::sink::EngineSink;
 
 /// An engine, and the operations that it has not answered yet.
@@ -49,6 +50,18 @@ impl Backend for TrackedEngine<'_> {
 
     fn entropy(&mut self) -> u64 {
         self.sink.entropy()
+    }
+
+    fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
+        self.sink.cache_script(body)
+    }
+
+    fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
+        self.sink.find_script(hash)
+    }
+
+    fn find_function(&mut self, name: &[u8]) -> TableVersion {
+        self.sink.find_function(name)
     }
 
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {

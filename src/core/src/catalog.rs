@@ -1,0 +1,267 @@
+//! The catalog: the definitions that every node of a cluster needs, such as scripts and function libraries.
+//!
+//! The catalog is part of the partition table, so Raft orders its changes, every member journals it, and a new
+//! incarnation of the cluster inherits it. Successive tables share one catalog until a change copies its index.
+//!
+//! - `change.rs` validates and applies the requests of members, each at most once.
+//! - `delta.rs` encodes a catalog, either whole or for a reader that has an earlier version.
+
+mod change;
+mod delta;
+#[cfg(test)]
+mod tests;
+
+pub use change::{CatalogChange, CatalogRequest, OnConflict, Receipt, Refusal};
+pub use delta::{CatalogDelta, TableDelta};
+
+use crate::ids::{NodeId, TableVersion};
+use crate::script::{FunctionInfo, Library, SOURCE_BYTES_MAX, ScriptHash};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The maximum size of all entries together. Scripts are evicted to stay within this limit.
+pub const CATALOG_BYTES_MAX: usize = 4 << 20;
+/// The maximum size of the entries that are never evicted. The rest of the catalog can hold the longest script.
+pub const PERMANENT_BYTES_MAX: usize = CATALOG_BYTES_MAX - SOURCE_BYTES_MAX - OVERHEAD_BYTES;
+/// The bytes that each entry and each function count in addition to their text. They bound the size of the indexes.
+const OVERHEAD_BYTES: usize = 256;
+
+/// The source code of a script, with its hash.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Script {
+    /// The hash of `body`.
+    pub hash: ScriptHash,
+    /// The source code.
+    #[serde(with = "crate::shared_bytes")]
+    pub body: Arc<[u8]>,
+}
+
+/// How a script got into the catalog. Cached scripts are evicted first, and never displace loaded scripts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Origin {
+    /// A node had the script from EVAL, and shared it when a client used its hash.
+    Cached,
+    /// A client sent SCRIPT LOAD.
+    Loaded,
+}
+
+/// The contents of an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Definition {
+    Script(Script, Origin),
+    Library(Arc<Library>),
+}
+
+/// The name of an entry.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Script(ScriptHash),
+    Library(Arc<[u8]>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Entry {
+    /// The version of the table that added the entry.
+    version: TableVersion,
+    /// The total size of all entries that were ever added before this one. It identifies the entry, and gives its age.
+    offset: u64,
+    definition: Definition,
+}
+
+/// The state of a catalog apart from its entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Header {
+    version: TableVersion,
+    /// The offset of the next entry.
+    next_offset: u64,
+    script_flushes: u64,
+    /// The outcome of each member's latest request.
+    receipts: BTreeMap<NodeId, Receipt>,
+}
+
+/// A catalog's contents. The fields after `entries` are derived from the entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct State {
+    header: Header,
+    entries: BTreeMap<Key, Entry>,
+    /// The scripts in the order of their eviction, by origin and offset.
+    eviction_order: BTreeMap<(Origin, u64), ScriptHash>,
+    /// Each function's library and its index there, by the function's name in lower case.
+    functions: BTreeMap<Arc<[u8]>, (Arc<Library>, usize)>,
+    cached_bytes: usize,
+    loaded_bytes: usize,
+    permanent_bytes: usize,
+}
+
+/// The scripts and function libraries of a cluster. Clones share their contents.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Catalog(Arc<State>);
+
+impl Catalog {
+    /// The version of the table that last changed the catalog; 0 if the catalog was never changed.
+    pub fn version(&self) -> TableVersion {
+        self.0.header.version
+    }
+
+    /// Whether the catalog was never changed, which is always so below level 4.
+    pub fn is_unused(&self) -> bool {
+        self.version() == TableVersion(0)
+    }
+
+    /// The source code of a script.
+    pub fn script(&self, hash: &ScriptHash) -> Option<&[u8]> {
+        match &self.0.entries.get(&Key::Script(*hash))?.definition {
+            Definition::Script(script, _) => Some(&script.body),
+            Definition::Library(_) => None,
+        }
+    }
+
+    /// A function and its library. As in Redis, the case of a function's name does not matter.
+    pub fn function(&self, name: &[u8]) -> Option<(&Library, &FunctionInfo)> {
+        if name.len() > PERMANENT_BYTES_MAX {
+            return None;
+        }
+        let (library, index) = self.0.functions.get(&*lower_case(name))?;
+        Some((library, &library.functions[*index]))
+    }
+
+    /// The library with exactly this name.
+    pub fn library(&self, name: &[u8]) -> Option<&Library> {
+        self.0.entries.get(&Key::Library(name.into()))?.definition.as_library()
+    }
+
+    /// All libraries, ordered by name.
+    pub fn libraries(&self) -> impl Iterator<Item = &Library> {
+        let entries = self.0.entries.range(Key::Library(Arc::default())..);
+        entries.map_while(|(_, entry)| entry.definition.as_library())
+    }
+
+    /// The number of scripts.
+    pub fn script_count(&self) -> usize {
+        self.0.eviction_order.len()
+    }
+
+    /// The number of functions in all libraries.
+    pub fn function_count(&self) -> usize {
+        self.0.functions.len()
+    }
+
+    /// The size of all entries, which is at most [`CATALOG_BYTES_MAX`]. Their encoding is shorter.
+    pub fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    /// The size of the scripts.
+    pub fn script_bytes(&self) -> usize {
+        self.0.cached_bytes + self.0.loaded_bytes
+    }
+
+    /// How often the scripts have been flushed. A node empties its own cache of scripts when this number changes.
+    pub fn script_flushes(&self) -> u64 {
+        self.0.header.script_flushes
+    }
+
+    /// The outcome of the latest request of `member` that was applied.
+    pub fn receipt(&self, member: NodeId) -> Option<&Receipt> {
+        self.0.header.receipts.get(&member)
+    }
+}
+
+impl State {
+    fn bytes(&self) -> usize {
+        self.cached_bytes + self.loaded_bytes + self.permanent_bytes
+    }
+
+    /// The total towards which a definition counts.
+    fn total_of(&mut self, definition: &Definition) -> &mut usize {
+        match definition {
+            Definition::Script(_, Origin::Cached) => &mut self.cached_bytes,
+            Definition::Script(_, Origin::Loaded) => &mut self.loaded_bytes,
+            Definition::Library(_) => &mut self.permanent_bytes,
+        }
+    }
+
+    /// Inserts an entry, which replaces any entry of the same name.
+    fn insert(&mut self, entry: Entry) {
+        let key = entry.definition.key();
+        self.remove(&key);
+        *self.total_of(&entry.definition) += entry.definition.bytes();
+        match &entry.definition {
+            Definition::Script(script, origin) => {
+                self.eviction_order.insert((*origin, entry.offset), script.hash);
+            }
+            Definition::Library(library) => {
+                for (index, function) in library.functions.iter().enumerate() {
+                    let name = Arc::from(&*lower_case(function.name.as_bytes()));
+                    self.functions.insert(name, (library.clone(), index));
+                }
+            }
+        }
+        self.entries.insert(key, entry);
+    }
+
+    fn remove(&mut self, key: &Key) {
+        let Some(entry) = self.entries.remove(key) else { return };
+        *self.total_of(&entry.definition) -= entry.definition.bytes();
+        match &entry.definition {
+            Definition::Script(_, origin) => {
+                self.eviction_order.remove(&(*origin, entry.offset));
+            }
+            Definition::Library(library) => {
+                for function in &library.functions {
+                    self.functions.remove(&*lower_case(function.name.as_bytes()));
+                }
+            }
+        }
+    }
+
+    fn remove_if(&mut self, is_removed: impl Fn(&Entry) -> bool) {
+        let removed = self.entries.iter().filter(|(_, entry)| is_removed(entry));
+        let keys: Vec<Key> = removed.map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.remove(key));
+    }
+}
+
+impl Definition {
+    fn key(&self) -> Key {
+        match self {
+            Definition::Script(script, _) => Key::Script(script.hash),
+            Definition::Library(library) => Key::Library(library.name.as_bytes().into()),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Definition::Script(script, _) => script.bytes(),
+            Definition::Library(library) => library_bytes(library),
+        }
+    }
+
+    fn as_library(&self) -> Option<&Library> {
+        match self {
+            Definition::Library(library) => Some(library),
+            Definition::Script(..) => None,
+        }
+    }
+}
+
+impl Script {
+    fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.body.len()
+    }
+}
+
+/// The size with which a library counts towards [`PERMANENT_BYTES_MAX`].
+pub fn library_bytes(library: &Library) -> usize {
+    let function_bytes = |function: &FunctionInfo| {
+        OVERHEAD_BYTES + function.name.len() + function.description.as_ref().map_or(0, Vec::len)
+    };
+    let functions: usize = library.functions.iter().map(function_bytes).sum();
+    OVERHEAD_BYTES + library.name.len() + library.code.len() + functions
+}
+
+fn lower_case(name: &[u8]) -> SmallVec<[u8; 64]> {
+    name.iter().map(u8::to_ascii_lowercase).collect()
+}

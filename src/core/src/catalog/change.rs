@@ -1,0 +1,269 @@
+//! Changes of the catalog.
+//!
+//! A change is validated when its Raft entry is applied, so concurrent changes cannot contradict each other. The
+//! catalog records the outcome in a [`Receipt`], which also prevents a repeated request from being applied again.
+
+use super::{
+    CATALOG_BYTES_MAX, Catalog, Definition, Entry, Key, OVERHEAD_BYTES, Origin, PERMANENT_BYTES_MAX, Script,
+    State, library_bytes, lower_case,
+};
+use crate::ids::{Level, NodeId, TableVersion};
+use crate::script::{Library, SOURCE_BYTES_MAX};
+use crate::table::Table;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A refusal quotes at most this many characters of a name.
+const QUOTED_CHARS_MAX: usize = 128;
+
+/// One atomic change of the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CatalogChange {
+    /// Adds a script for SCRIPT LOAD.
+    LoadScript(Script),
+    /// Adds a script from a node's own cache, if that evicts no loaded script.
+    ShareScript {
+        /// The script.
+        script: Script,
+        /// The node's [`Catalog::script_flushes`]. The change has no effect after a later flush.
+        flushes: u64,
+    },
+    /// Removes all scripts, also from the caches of the nodes.
+    FlushScripts,
+    /// Adds all of these libraries, or none.
+    AddLibraries(Vec<Arc<Library>>, OnConflict),
+    /// Removes the library with this name.
+    DeleteLibrary(Vec<u8>),
+}
+
+/// What happens to existing libraries when libraries are added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnConflict {
+    /// The change is refused if a library of the same name exists.
+    Refuse,
+    /// Libraries of the same names are replaced.
+    Replace,
+    /// All existing libraries are removed.
+    Flush,
+}
+
+/// Why a change was not made. The text is the error reply, without the leading `-`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    /// A library of this name exists.
+    #[error("ERR Library '{0}' already exists")]
+    LibraryExists(String),
+    /// Another library has a function of this name.
+    #[error("ERR Function {0} already exists")]
+    FunctionExists(String),
+    /// There is no such library.
+    #[error("ERR Library not found")]
+    NoLibrary,
+    /// The libraries would exceed [`PERMANENT_BYTES_MAX`].
+    #[error("ERR The function libraries would exceed their limit of 3 MiB; remove some with FUNCTION DELETE")]
+    Full,
+}
+
+/// A member's request to make some changes, in order. A member has one request in progress at a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogRequest {
+    /// Each member numbers its requests from 1. A request is skipped unless its number exceeds that of the receipt.
+    pub number: u64,
+    /// The changes. Only the last change [may be refused](CatalogChange::may_be_refused).
+    pub changes: Vec<CatalogChange>,
+}
+
+/// The outcome of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The request's number.
+    pub number: u64,
+    /// Why the request's last change was not made, if it was refused.
+    pub refusal: Option<Refusal>,
+}
+
+impl CatalogChange {
+    /// An upper bound on the length of the encoded change.
+    pub fn bytes(&self) -> usize {
+        match self {
+            CatalogChange::LoadScript(script) | CatalogChange::ShareScript { script, .. } => script.bytes(),
+            CatalogChange::FlushScripts => OVERHEAD_BYTES,
+            CatalogChange::AddLibraries(libraries, _) => {
+                libraries.iter().map(|library| library_bytes(library)).sum::<usize>().max(OVERHEAD_BYTES)
+            }
+            CatalogChange::DeleteLibrary(name) => OVERHEAD_BYTES + name.len(),
+        }
+    }
+
+    /// Whether the contents of the catalog can make this change fail.
+    pub fn may_be_refused(&self) -> bool {
+        matches!(self, CatalogChange::AddLibraries(..) | CatalogChange::DeleteLibrary(_))
+    }
+
+    /// Whether the change adds entries.
+    pub fn adds(&self) -> bool {
+        match self {
+            CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } => true,
+            CatalogChange::AddLibraries(libraries, _) => !libraries.is_empty(),
+            CatalogChange::FlushScripts | CatalogChange::DeleteLibrary(_) => false,
+        }
+    }
+}
+
+impl CatalogRequest {
+    /// The maximum of [`CatalogRequest::bytes`]. One request can restore all libraries of a catalog.
+    pub const BYTES_MAX: usize = PERMANENT_BYTES_MAX;
+
+    /// An upper bound on the length of the encoded changes.
+    pub fn bytes(&self) -> usize {
+        self.changes.iter().map(CatalogChange::bytes).sum()
+    }
+
+    /// Whether the request keeps the limits that every correct member keeps.
+    pub fn is_valid(&self) -> bool {
+        let fits = |change: &CatalogChange| match change {
+            CatalogChange::LoadScript(script) | CatalogChange::ShareScript { script, .. } => {
+                script.body.len() <= SOURCE_BYTES_MAX
+            }
+            _ => true,
+        };
+        self.bytes() <= Self::BYTES_MAX
+            && self.changes.iter().all(fits)
+            && !self.changes.iter().rev().skip(1).any(CatalogChange::may_be_refused)
+    }
+}
+
+impl Table {
+    /// Whether `request` is valid, comes from a member, and has not been applied yet.
+    pub fn accepts_request(&self, by: NodeId, request: &CatalogRequest) -> bool {
+        self.level >= Level::SCRIPTS
+            && self.members.contains_key(&by)
+            && self.catalog.receipt(by).is_none_or(|last| last.number < request.number)
+            && request.is_valid()
+    }
+
+    /// Applies a member's request as part of the next version of the table. Returns false if the request is skipped.
+    pub(crate) fn change_catalog(&mut self, by: NodeId, request: &CatalogRequest) -> bool {
+        if !self.accepts_request(by, request) {
+            return false;
+        }
+        Arc::make_mut(&mut self.catalog.0).header.version = self.version.next();
+        let mut refusal = None;
+        for change in &request.changes {
+            match self.catalog.satisfied_since(change) {
+                Ok(None) => Arc::make_mut(&mut self.catalog.0).apply(change),
+                Ok(Some(_)) => {}
+                Err(refused) => refusal = Some(refused),
+            }
+        }
+        let receipts = &mut Arc::make_mut(&mut self.catalog.0).header.receipts;
+        receipts.retain(|node, _| self.members.contains_key(node));
+        receipts.insert(by, Receipt { number: request.number, refusal });
+        true
+    }
+}
+
+impl Catalog {
+    /// Validates a change. If the change would have no effect, returns a table version since which that has been so.
+    ///
+    /// # Errors
+    /// If this catalog would refuse the change.
+    pub fn satisfied_since(&self, change: &CatalogChange) -> Result<Option<TableVersion>, Refusal> {
+        let state = &*self.0;
+        let room_for_scripts = CATALOG_BYTES_MAX - state.permanent_bytes;
+        let is_satisfied = match change {
+            CatalogChange::LoadScript(script) => {
+                // A script that may soon be evicted is added again, which makes it the newest.
+                let is_safe = |entry: &&Entry| {
+                    let age_bytes = (state.header.next_offset - entry.offset).min(state.loaded_bytes as u64);
+                    matches!(entry.definition, Definition::Script(_, Origin::Loaded))
+                        && age_bytes <= (room_for_scripts / 4 * 3).max(script.bytes()) as u64
+                };
+                let entry = state.entries.get(&Key::Script(script.hash));
+                return Ok(entry.filter(is_safe).map(|entry| entry.version));
+            }
+            CatalogChange::ShareScript { script, flushes } => {
+                *flushes != self.script_flushes()
+                    || self.script(&script.hash).is_some()
+                    || state.loaded_bytes + script.bytes() > room_for_scripts
+            }
+            CatalogChange::FlushScripts => false,
+            CatalogChange::AddLibraries(libraries, on_conflict) => {
+                self.check_libraries(libraries, *on_conflict)?;
+                libraries.iter().all(|library| self.library(library.name.as_bytes()) == Some(library))
+                    && (*on_conflict != OnConflict::Flush || self.libraries().count() == libraries.len())
+            }
+            CatalogChange::DeleteLibrary(name) => {
+                self.library(name).map(|_| false).ok_or(Refusal::NoLibrary)?
+            }
+        };
+        Ok(is_satisfied.then_some(self.version()))
+    }
+
+    fn check_libraries(&self, added: &[Arc<Library>], on_conflict: OnConflict) -> Result<(), Refusal> {
+        let quoted = |name: &str| name.chars().take(QUOTED_CHARS_MAX).collect();
+        let mut names = BTreeSet::new();
+        for Library { name, .. } in added.iter().map(Arc::as_ref) {
+            let exists = on_conflict == OnConflict::Refuse && self.library(name.as_bytes()).is_some();
+            if exists || !names.insert(name) {
+                return Err(Refusal::LibraryExists(quoted(name)));
+            }
+        }
+        let is_removed =
+            |library: &Library| on_conflict == OnConflict::Flush || names.contains(&library.name);
+        let mut functions = BTreeSet::new();
+        for function in added.iter().flat_map(|library| &library.functions) {
+            let name = function.name.as_bytes();
+            let exists = self.function(name).is_some_and(|(library, _)| !is_removed(library));
+            if exists || !functions.insert(lower_case(name)) {
+                return Err(Refusal::FunctionExists(quoted(&function.name)));
+            }
+        }
+        let freed: usize = self.libraries().filter(|library| is_removed(library)).map(library_bytes).sum();
+        let needed: usize = added.iter().map(|library| library_bytes(library)).sum();
+        match self.0.permanent_bytes - freed + needed <= PERMANENT_BYTES_MAX {
+            true => Ok(()),
+            false => Err(Refusal::Full),
+        }
+    }
+}
+
+impl State {
+    /// Makes a change that has been validated.
+    fn apply(&mut self, change: &CatalogChange) {
+        match change {
+            CatalogChange::LoadScript(script) => self.add(Definition::Script(script.clone(), Origin::Loaded)),
+            CatalogChange::ShareScript { script, .. } => {
+                self.add(Definition::Script(script.clone(), Origin::Cached))
+            }
+            CatalogChange::FlushScripts => {
+                while self.evict_script() {}
+                self.header.script_flushes = self.header.script_flushes.wrapping_add(1);
+            }
+            CatalogChange::AddLibraries(libraries, on_conflict) => {
+                if *on_conflict == OnConflict::Flush {
+                    self.remove_if(|entry| entry.definition.as_library().is_some());
+                }
+                // Remove all replaced libraries first, because a function may move from one of them to another.
+                let definitions = || libraries.iter().cloned().map(Definition::Library);
+                definitions().for_each(|definition| self.remove(&definition.key()));
+                definitions().for_each(|definition| self.add(definition));
+            }
+            CatalogChange::DeleteLibrary(name) => self.remove(&Key::Library(name.as_slice().into())),
+        }
+    }
+
+    /// Adds the newest entry, and evicts scripts to make room for it.
+    fn add(&mut self, definition: Definition) {
+        let offset = self.header.next_offset;
+        self.header.next_offset += definition.bytes() as u64;
+        self.insert(Entry { version: self.header.version, offset, definition });
+        while self.bytes() > CATALOG_BYTES_MAX && self.evict_script() {}
+    }
+
+    /// Removes the script that is next in the order of eviction. Returns false if there are no scripts.
+    fn evict_script(&mut self) -> bool {
+        self.eviction_order.pop_first().map(|(_, hash)| self.remove(&Key::Script(hash))).is_some()
+    }
+}
