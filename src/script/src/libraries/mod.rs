@@ -10,6 +10,8 @@ mod cmsgpack;
 mod limits;
 mod shape;
 mod structs;
+#[cfg(test)]
+mod tests;
 
 use mlua::{Lua, Result, Table};
 

@@ -18,12 +18,15 @@ const DEPTH_MAX: u32 = 1000;
 pub(super) fn encode(lua: &Lua, value: &Value, settings: Settings) -> Result<Vec<u8>> {
     let mut encoder = Encoder { out: Vec::with_capacity(128), settings, meter: Meter::new(lua) };
     match value {
-        Value::Table(table) => encoder.table(table, 1)?,
+        Value::Table(table) => encoder.table(table, 1).map_err(|error| *error)?,
         scalar => encoder.scalar(scalar)?,
     }
     check_output(&encoder.out, 0)?;
     Ok(encoder.out)
 }
+
+/// A result with a boxed error, which keeps the stack frames of the recursion small.
+type SmallResult<T> = std::result::Result<T, Box<Error>>;
 
 /// The entries of a table that have not been written yet.
 enum Entries<'a> {
@@ -39,7 +42,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     /// This is the only recursive function. It leaves all work to other functions, to keep its stack frame small.
-    fn table(&mut self, table: &Table, depth: u32) -> Result<()> {
+    fn table(&mut self, table: &Table, depth: u32) -> SmallResult<()> {
         let mut entries = self.open(table, depth)?;
         while let Some(subtable) = self.write_until_subtable(&mut entries)? {
             self.table(&subtable, depth + 1)?;
@@ -48,9 +51,9 @@ impl Encoder<'_> {
     }
 
     #[inline(never)]
-    fn open<'t>(&mut self, table: &'t Table, depth: u32) -> Result<Entries<'t>> {
+    fn open<'t>(&mut self, table: &'t Table, depth: u32) -> SmallResult<Entries<'t>> {
         if depth > self.settings.get(Setting::EncodeDepth).min(DEPTH_MAX) {
-            return Err(Error::runtime(format_args!("Cannot serialise, excessive nesting ({depth})")));
+            return Err(Error::runtime(format_args!("Cannot serialise, excessive nesting ({depth})")).into());
         }
         let (bracket, entries) = match self.array_length(table)? {
             Some(length) => (b'[', Entries::Array(table, 1..=length)),
@@ -85,7 +88,7 @@ impl Encoder<'_> {
 
     /// Writes entries until a value is a table, and returns that table. Writes the closing bracket after the last entry.
     #[inline(never)]
-    fn write_until_subtable(&mut self, entries: &mut Entries<'_>) -> Result<Option<Table>> {
+    fn write_until_subtable(&mut self, entries: &mut Entries<'_>) -> SmallResult<Option<Table>> {
         loop {
             let value = match entries {
                 Entries::Array(table, indexes) => {
@@ -157,6 +160,7 @@ impl Encoder<'_> {
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result<()> {
+        check_output(&self.out, bytes.len())?;
         self.out.push(b'"');
         for mut chunk in bytes.chunks(CHECK_INTERVAL_BYTES) {
             check_output(&self.out, chunk.len())?;

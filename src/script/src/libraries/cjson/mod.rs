@@ -11,6 +11,7 @@ mod settings;
 use mlua::{Lua, Result, Table, Value};
 
 use super::arguments::{Arguments, register};
+use crate::watchdog::with_deferred_memory_check;
 pub(crate) use settings::Settings;
 use settings::SharedSettings;
 
@@ -43,7 +44,8 @@ fn instance(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
     let shared = settings.clone();
     register(lua, &library, "decode", move |lua, args| {
         expect_one(&args)?;
-        decode::decode(lua, &args.string(1)?.as_bytes(), shared.get())
+        let text = args.string(1)?.as_bytes();
+        with_deferred_memory_check(lua, || decode::decode(lua, &text, shared.get()))
     })?;
     register(lua, &library, "new", |lua, _| instance(lua, &SharedSettings::default()))?;
     for (name, parameters) in settings::FUNCTIONS {

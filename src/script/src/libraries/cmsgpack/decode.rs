@@ -4,6 +4,7 @@ use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 use rmp::Marker;
 
 use crate::libraries::limits::{Meter, STACK_SLOTS_MAX};
+use crate::watchdog::with_deferred_memory_check;
 
 /// Redis needs two stack slots for each level.
 const DEPTH_MAX: usize = STACK_SLOTS_MAX / 2;
@@ -21,7 +22,7 @@ pub(super) fn decode(lua: &Lua, input: &mut &[u8], limit: usize) -> Result<Multi
                 "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
             return Err(Error::runtime(text));
         }
-        values.push_back(decoder.value()?);
+        values.push_back(with_deferred_memory_check(lua, || decoder.value())?);
     }
     *input = decoder.rest;
     Ok(values)
