@@ -4,11 +4,12 @@
 //! partitions that one thread works on at a time) has a [`Notifications`] queue. Commands, expiry and eviction add
 //! events to the queue, which releases them once their writes are committed. The primary's node then sends the events
 //! to all other nodes, and each node publishes them to its own subscribers (see `node/notifications.rs` in the engine).
-//! The command table defines the events of each command.
+//! The command table defines the events of each command. The messages that scripts publish wait in the same queue.
 
 use crate::database::DatabaseMaps;
 use crate::ids::{MapId, PartitionId, Sequence};
 use crate::key::KeyRef;
+use crate::pubsub::OwnedPublication;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt;
@@ -120,6 +121,15 @@ pub struct Event {
     pub key: Box<[u8]>,
 }
 
+/// Something that is published once a write is committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// A keyspace event.
+    Event(Event),
+    /// A message that a script has published.
+    Publication(OwnedPublication),
+}
+
 /// An event in the form in which nodes send it to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WireEvent<'a> {
@@ -175,7 +185,7 @@ pub struct Notifications {
     logged: usize,
     /// The queued events in the order in which they occurred, each with the record that must be committed before the
     /// event is released.
-    waiting: VecDeque<(PartitionId, Sequence, Event)>,
+    waiting: VecDeque<(PartitionId, Sequence, Notice)>,
     /// True if some queued events may be ready for release.
     pub is_due: bool,
 }
@@ -199,9 +209,21 @@ impl Notifications {
         if self.classes.has(class) && key.map.database().is_some() {
             let after = Sequence(self.last.0 + logged.saturating_sub(self.logged) as u64);
             let event = Event { map: key.map, name, key: key.key.into() };
-            self.waiting.push_back((self.partition, after, event));
+            self.waiting.push_back((self.partition, after, Notice::Event(event)));
             self.is_due = true;
         }
+    }
+
+    /// Queues the messages of a script, to be released when `partition` has committed the record `after`.
+    pub fn add_publications(
+        &mut self,
+        partition: PartitionId,
+        after: Sequence,
+        messages: Vec<OwnedPublication>,
+    ) {
+        self.waiting
+            .extend(messages.into_iter().map(|message| (partition, after, Notice::Publication(message))));
+        self.is_due = true;
     }
 
     /// The number of queued events.
@@ -215,12 +237,12 @@ impl Notifications {
     }
 
     /// Removes and returns the events from index `from` on, for an operation that may still be undone.
-    pub fn take_from(&mut self, from: usize) -> Vec<Event> {
+    pub fn take_from(&mut self, from: usize) -> Vec<Notice> {
         self.waiting.drain(from.min(self.waiting.len())..).map(|(.., event)| event).collect()
     }
 
     /// Puts back the events that `take_from` removed. `logged` is the current number of records in the log.
-    pub fn put(&mut self, events: Vec<Event>, logged: usize) {
+    pub fn put(&mut self, events: Vec<Notice>, logged: usize) {
         let after = Sequence(self.last.0 + logged.saturating_sub(self.logged) as u64);
         self.waiting.extend(events.into_iter().map(|event| (self.partition, after, event)));
         self.is_due = true;
@@ -232,7 +254,7 @@ impl Notifications {
     pub fn release(
         &mut self,
         committed: impl Fn(PartitionId) -> Option<Sequence>,
-        mut publish: impl FnMut(Event),
+        mut publish: impl FnMut(Notice),
     ) {
         self.is_due = false;
         for (partition, after, event) in std::mem::take(&mut self.waiting) {

@@ -7,7 +7,7 @@
 mod in_flight;
 mod registry;
 
-pub use in_flight::{InFlight, Waiting};
+pub use in_flight::{InFlight, Requester, Waiting};
 pub use registry::{Counts, Registry, SubscribeError};
 
 use bytes::Bytes;
@@ -39,6 +39,17 @@ pub struct Publication<'a> {
     pub channel: &'a [u8],
     /// The message.
     pub payload: &'a [u8],
+}
+
+/// A message of a script, which is kept until the script's writes are committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnedPublication {
+    /// Whether the channel is a [`Kind::Shard`].
+    pub sharded: bool,
+    /// The channel.
+    pub channel: Box<[u8]>,
+    /// The message.
+    pub payload: Box<[u8]>,
 }
 
 /// A message as it is delivered to subscribers. All subscriptions to the same name share one `Delivery`.

@@ -110,6 +110,20 @@ pub struct Library {
     pub functions: Vec<FunctionInfo>,
 }
 
+/// A script or function that is running, as FUNCTION STATS shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningScript {
+    /// The client's command, such as FCALL, with its arguments.
+    pub command: Vec<Vec<u8>>,
+    /// How long ago the script started.
+    pub duration_ms: u64,
+}
+
+/// The reply to SCRIPT KILL after it has killed this many scripts.
+pub fn reply_to_kill(killed: u64) -> &'static [u8] {
+    if killed > 0 { b"+OK\r\n" } else { b"-NOTBUSY No scripts in execution right now.\r\n" }
+}
+
 /// Measures how long scripts run. The time of an input does not advance while the engine handles that input, so the
 /// driver supplies this clock as well.
 pub trait Stopwatch: Send + Sync {

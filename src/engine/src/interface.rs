@@ -11,7 +11,7 @@
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
 //! [`Engine::next_wake_us`]. The `now` of an input must be read *after* that input was received, because the lease
-//! check for reads relies on it.
+//! check for reads relies on it. While [`Engine::has_script_due`], they must also call [`Engine::run_scripts`].
 
 mod availability;
 mod catalog;

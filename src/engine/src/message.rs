@@ -325,6 +325,11 @@ pub enum Message<'a> {
     /// Whether the sender's disk is full. If so, primaries refuse writes that the sender would have to store. A node
     /// repeats this message while its disk stays full.
     DiskFull(bool),
+    /// Asks the receiver to kill its running scripts. The answer is a [`Message::Published`] with their number.
+    KillScripts {
+        /// The sender's number for this request.
+        number: u64,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -353,6 +358,7 @@ impl Message<'_> {
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Store(_) | Message::DiskFull(_) => Level(4),
+            Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
             _ => Level::FIRST,

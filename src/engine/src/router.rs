@@ -190,6 +190,28 @@ impl Router {
         self.parked.entry(parked.op.encoded().partition()).or_default().push_back(parked);
     }
 
+    /// Parks an operation ahead of all others of its partition.
+    pub fn park_first(&mut self, parked: Parked) {
+        self.parked_count += 1;
+        self.parked.entry(parked.op.encoded().partition()).or_default().push_front(parked);
+    }
+
+    /// The operation that is parked at a partition for `reply_to`.
+    pub fn find_parked(&self, partition: PartitionId, reply_to: ReplyTo) -> Option<&Parked> {
+        self.parked.get(&partition)?.iter().find(|parked| parked.reply_to == reply_to)
+    }
+
+    /// Removes and returns the operation that is parked at a partition for `reply_to`.
+    pub fn take_parked(&mut self, partition: PartitionId, reply_to: ReplyTo) -> Option<Parked> {
+        let queue = self.parked.get_mut(&partition)?;
+        let taken = queue.remove(queue.iter().position(|parked| parked.reply_to == reply_to)?);
+        if queue.is_empty() {
+            self.parked.remove(&partition);
+        }
+        self.parked_count -= 1;
+        taken
+    }
+
     /// Whether operations are parked at a partition: later ones must not overtake them.
     pub fn has_parked(&self, partition: PartitionId) -> bool {
         self.parked_count > 0 && self.parked.contains_key(&partition)

@@ -62,6 +62,14 @@ impl Backend for EngineSink<'_> {
         self.engine.stop_waiting(self.now, self.sink);
     }
 
+    fn kill_scripts(&mut self, request_id: OpId, out: &mut Vec<u8>) -> Submitted {
+        self.engine.kill_scripts(self.now, self.request_id(request_id), out)
+    }
+
+    fn running_script(&self) -> Option<ringdove_core::script::RunningScript> {
+        self.engine.running_script()
+    }
+
     fn entropy(&mut self) -> u64 {
         self.engine.random()
     }

@@ -173,6 +173,12 @@ impl<'a> Keyspace<'a> {
         self.context.token.sequence.0 += records as u64;
     }
 
+    /// Replaces the context's random bits between the commands of a batch, and returns the new bits.
+    pub fn next_entropy(&mut self) -> u64 {
+        self.context.entropy = mix(self.context.entropy, u64::MAX / 2);
+        self.context.entropy
+    }
+
     /// Upper bounds on the reply size of the value at `key`, even if the value has expired. Both are 0 if the key has
     /// no entry. Doesn't count as a lookup.
     pub fn reply_len(&self, key: &KeyRef<'_>) -> ReplyLen {

@@ -404,6 +404,7 @@ impl State {
         };
         match plan {
             Plan::Session(_) => ok(b"+PONG\r\n".to_vec()),
+            Plan::Script(_) => ok(b"-ERR the fake cluster runs no scripts\r\n".to_vec()),
             Plan::One { partition, .. } => {
                 let primary = self.table.partitions[partition.index()].primary;
                 if self.redirects && primary != node {

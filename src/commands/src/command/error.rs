@@ -37,6 +37,20 @@ pub enum CommandError {
         "CROSSSLOT Keys in request don't hash to the same slot: give them a common {{tag}}, or use a database from 1 to 15"
     )]
     CrossSlot,
+    /// The keys that a script declares are in several slots.
+    #[error(
+        "CROSSSLOT Keys in request don't hash to the same slot: give the script's keys a common hash tag such as \
+         {{queue}}, use a database from 1 to 15, or create the cluster with --together 0"
+    )]
+    ScriptCrossSlot,
+    /// No script has the given hash.
+    #[error("NOSCRIPT No matching script. Please use EVAL.")]
+    NoScript,
+    /// Some members of the cluster cannot run scripts.
+    #[error(
+        "ERR Scripts and functions are not available until all nodes of the cluster run ringdove 0.2.0 or later"
+    )]
+    ScriptsNeedUpgrade,
     /// The keys of a read are in several slots, and their values are too large to be copied to one node.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot, and their values exceed {bytes_max} bytes: give them a \

@@ -37,6 +37,7 @@ mod list;
 mod lock;
 mod number;
 mod plan;
+mod script;
 mod server;
 mod set;
 mod size;
@@ -57,6 +58,8 @@ pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, PartRequest, Step};
 pub(crate) use number::database;
 pub use plan::{Plan, has_many_slots, plan};
+pub use script::{Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command};
+pub(crate) use script::{ScriptHeader, redirected_slot};
 pub(crate) use server::basic::answer_anywhere;
 pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,

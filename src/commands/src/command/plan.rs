@@ -3,6 +3,7 @@
 use super::error::CommandError;
 use super::gather::Gather;
 use super::keys::scan::slot_argument;
+use super::script::ScriptCall;
 use super::spec::{CommandSpec, Route, SessionOp};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{PartitionId, Slot};
@@ -20,6 +21,8 @@ pub enum Plan {
         /// The slot of its keys.
         slot: Slot,
     },
+    /// As a script, at the primary of this slot. Without a slot, the first key that the script uses decides.
+    Script(Option<Slot>),
     /// In parts at several partitions. The receiving node combines their replies.
     Gather(Box<Gather>),
 }
@@ -53,6 +56,7 @@ pub fn plan(
                 None => Err(CommandError::CrossSlot),
             }
         }
+        Route::Script(source) => ScriptCall::parse(source, args)?.slot(spread).map(Plan::Script),
         Route::Slot => {
             let slot = slot_argument(args)?;
             Ok(one(spread.together().unwrap_or(slot), partitions))

@@ -4,6 +4,7 @@ use super::blocking::{AwaitedKeys, Blocking, Until};
 use super::error::CommandError;
 use super::events::{Events, Misses};
 use super::execution::Execution;
+use super::script::ScriptSource;
 use super::server::olric::DMapOp;
 use super::size::{self, ElementBound, Size};
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
@@ -100,7 +101,7 @@ impl Flags {
     pub const FAST: Flags = Flags(1 << 4);
     /// Allowed before authentication.
     pub const NO_AUTH: Flags = Flags(1 << 5);
-    /// Not allowed in scripts. Ringdove has no scripts, so this flag only appears in COMMAND INFO.
+    /// Not allowed in scripts.
     pub const NOSCRIPT: Flags = Flags(1 << 6);
     /// The command is answered even while the cluster has no quorum.
     pub const STALE: Flags = Flags(1 << 7);
@@ -118,6 +119,8 @@ impl Flags {
     /// May also read keys that its arguments don't name.
     pub const ANY_KEY: Flags = Flags(1 << 12);
 
+    /// The operation runs scripts. The engine runs it in time slices, through a [`ScriptRun`](super::ScriptRun).
+    pub const SCRIPT: Flags = Flags(1 << 31);
     /// Publishes, subscribes, or reports subscriptions.
     pub const PUBSUB: Flags = Flags(1 << 13);
     /// The command may block until a key is written. Rows set this flag by calling `blocking`.
@@ -191,6 +194,8 @@ pub enum Route {
     Key,
     /// At the partition of the slot that is its third argument.
     Slot,
+    /// At the partition of the keys that a script declares or uses, wrapped in `RD.EVAL`.
+    Script(ScriptSource),
     /// One command per key, each at the partition of its key; a single command if all keys share one slot.
     PerKey(Gathering),
     /// At the partition of the command's keys, which the command only reads. If the keys are in several slots, the
@@ -537,6 +542,16 @@ impl CommandSpec {
     #[inline(always)]
     pub const fn is_write(&self) -> bool {
         self.flags.has(Flags::WRITE)
+    }
+
+    /// Whether the command may change keys or publish messages, either itself or through a script.
+    #[inline]
+    pub fn has_effects(&self) -> bool {
+        match self.route {
+            Route::Script(_) => !self.flags.has(Flags::READONLY),
+            Route::Session(SessionOp::Publish(_)) => true,
+            _ => self.is_write(),
+        }
     }
 
     /// The minimum number of arguments, including the command's name.

@@ -39,6 +39,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::cross_slot::SPECS,
     super::lock::basic::SPECS,
     super::transaction::SPECS,
+    super::script::SPECS,
     super::server::pubsub::SPECS,
     super::server::basic::SPECS,
     super::server::monitoring::SPECS,

@@ -451,7 +451,8 @@ fn each_case(others: &[&str], mut visit: impl FnMut(&str, MapId, &str, &str)) {
 fn writes() -> BTreeSet<&'static str> {
     let specs = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     let writes = specs.filter(|spec| spec.is_write() && !matches!(spec.route, Route::Session(_)));
-    writes.map(|spec| spec.name).collect()
+    // A script only writes through the other commands.
+    writes.filter(|spec| !spec.flags.has(super::Flags::SCRIPT)).map(|spec| spec.name).collect()
 }
 
 fn spec_of(form: &str) -> &'static CommandSpec {

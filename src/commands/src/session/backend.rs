@@ -44,6 +44,16 @@ pub trait Backend {
     fn use_hints(&self, _next: Option<&Lookup<'_>>, _later: Option<&Lookup<'_>>) {}
     /// Cancels the blocked operations (such as BLPOP) of a client that has disconnected.
     fn stop_waiting(&mut self) {}
+    /// Kills the running scripts and functions on all nodes, and undoes their writes. The reply is that of SCRIPT KILL,
+    /// and arrives as for [`Backend::submit`].
+    fn kill_scripts(&mut self, _op_id: OpId, out: &mut Vec<u8>) -> Submitted {
+        out.extend_from_slice(ringdove_core::script::reply_to_kill(0));
+        Submitted::Done
+    }
+    /// The script or function that has been running on this node for the longest time.
+    fn running_script(&self) -> Option<ringdove_core::script::RunningScript> {
+        None
+    }
     /// Returns 64 random bits.
     fn entropy(&mut self) -> u64;
     /// Accepts the loss of data or of members, so that the cluster can continue. Returns the number of lost

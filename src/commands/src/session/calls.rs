@@ -7,11 +7,13 @@
 
 mod any_order;
 mod fan_out;
+mod scripts;
 #[cfg(test)]
 mod tests;
 
 pub use any_order::{Call, Calls};
 pub(super) use fan_out::FanOut;
+pub(super) use scripts::{Followed, ScriptRequest, ScriptSender};
 
 use super::backend::Backend;
 use super::host::OpId;
@@ -45,6 +47,8 @@ pub(super) enum Dispatch {
     Session(SessionOp),
     /// The command is a single operation, which the caller has to submit.
     One { partition: PartitionId, slot: Slot },
+    /// The command runs a script in this slot, and the caller has to pass the command to its [`ScriptSender`].
+    Script(Option<Slot>),
     /// All parts have replied, and the combined reply has been appended to the output.
     Answered(OpOutcome),
     /// Parts are in progress.
@@ -74,6 +78,8 @@ pub(super) fn begin(
     Ok(match plan(spec, args, proto, spread, entropy)? {
         Plan::Session(op) => Dispatch::Session(op),
         Plan::One { partition, slot } => Dispatch::One { partition, slot },
+        Plan::Script(_) if backend.level() < Level::SCRIPTS => return Err(CommandError::ScriptsNeedUpgrade),
+        Plan::Script(slot) => Dispatch::Script(slot),
         // Nodes of the first release don't support copying a value from one partition to another.
         Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level(3) => {
             return Err(CommandError::CrossSlot);

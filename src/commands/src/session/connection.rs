@@ -8,6 +8,7 @@ mod completion;
 mod large;
 mod messages;
 mod olric;
+mod scripts;
 mod timing;
 mod transactions;
 
@@ -18,7 +19,7 @@ use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 use super::answer::{Answer, answer};
 use super::backend::Backend;
 use super::batch::{Batch, Key, Lookups, Stop};
-use super::calls::{self, Command, Dispatch, FanOut};
+use super::calls::{self, Command, Dispatch, FanOut, ScriptSender};
 use super::cluster;
 use super::host::{ClientInfo, ConnectionId, Host, Op, OpId, Submitted};
 use super::olric::{Progress, translate_error};
@@ -126,6 +127,7 @@ impl Connection {
                 pending_bytes: 0,
                 barrier: false,
                 split: None,
+                scripts: ScriptSender::default(),
                 turn_us: 0,
                 messages_after: 0,
                 translates_excess: false,
@@ -494,6 +496,7 @@ struct Pipeline {
     barrier: bool,
     /// A transaction that runs non-atomically, one command at a time. Its commands begin before any later command.
     split: Option<Box<Split>>,
+    scripts: ScriptSender,
     /// How long the connection has run in its current turn, in microseconds.
     turn_us: u64,
     /// Pub/sub messages are held back until all commands with a lower number than this have replied.
@@ -673,6 +676,7 @@ impl Pipeline {
             Dispatch::One { partition, slot } => {
                 self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
             }
+            Dispatch::Script(slot) => self.begin_script(spec, slot, args, wants_reply, host)?,
             Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,
             Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
             Dispatch::Answered(_) => self.push_scratch(wants_reply),

@@ -30,7 +30,7 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("commandstats", false, command_stats),
     ("errorstats", true, error_stats),
     ("latencystats", false, latency_stats),
-    ("cluster", true, cluster),
+    ("cluster", true, |text, _| cluster(text)),
     ("keyspace", true, keyspace),
 ];
 
@@ -51,15 +51,30 @@ pub(super) fn info(
     node_info: &impl NodeInfo,
     reply: &mut ReplyWriter<'_>,
 ) {
+    let sources = Sources { node_info, stats: node_info.stats(), telemetry };
+    write_sections(names, SECTIONS, |text, section| section(text, &sources), reply);
+}
+
+/// INFO in a script. A partition has no access to the node's statistics, so this shows only the fields that never change.
+pub(crate) fn write_static_info(names: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+    let sections = [("server", true, build as fn(&mut Text)), ("cluster", true, cluster)];
+    write_sections(names, sections, |text, section| section(text), reply);
+}
+
+fn write_sections<S>(
+    names: &[&[u8]],
+    sections: impl IntoIterator<Item = (&'static str, bool, S)>,
+    write_section: impl Fn(&mut Text, S),
+    reply: &mut ReplyWriter<'_>,
+) {
     let is_named = |wanted: &[&str]| {
         let is_one = |name: &&[u8]| wanted.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
         names.iter().any(is_one)
     };
     let shows_usual = names.is_empty() || is_named(&["default"]);
     let shows_all = is_named(&["all", "everything"]);
-    let sources = Sources { node_info, stats: node_info.stats(), telemetry };
     let mut text = Text(String::new());
-    for (name, is_usual, write_section) in SECTIONS {
+    for (name, is_usual, section) in sections {
         if shows_all || (shows_usual && is_usual) || is_named(&[name]) {
             if !text.0.is_empty() {
                 text.0.push_str("\r\n");
@@ -67,17 +82,21 @@ pub(super) fn info(
             let title =
                 if name == "cpu" { "CPU".to_owned() } else { name[..1].to_ascii_uppercase() + &name[1..] };
             let _ = write!(text.0, "# {title}\r\n");
-            write_section(&mut text, &sources);
+            write_section(&mut text, section);
         }
     }
     reply.verbatim(text.0.as_bytes());
 }
 
-fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
+fn build(text: &mut Text) {
     text.line("redis_version", REDIS_VERSION);
     text.line("ringdove_version", env!("CARGO_PKG_VERSION"));
     text.line("redis_mode", "cluster");
     text.line("arch_bits", usize::BITS);
+}
+
+fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
+    build(text);
     text.line("process_id", stats.process_id);
     text.line("run_id", super::cluster::redis_id(node_info.me()));
     text.line("tcp_port", stats.tcp_port);
@@ -227,7 +246,7 @@ fn latency_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
     }
 }
 
-fn cluster(text: &mut Text, _: &Sources<'_>) {
+fn cluster(text: &mut Text) {
     text.line("cluster_enabled", 1);
 }
 

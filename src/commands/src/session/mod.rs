@@ -56,5 +56,6 @@ pub use host::{
     Stats, Submitted,
 };
 pub use script_cache::{ScriptCache, ScriptLocation};
+pub(crate) use info::write_static_info;
 pub use state::Session;
 pub use telemetry::Telemetry;

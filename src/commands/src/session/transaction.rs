@@ -67,6 +67,8 @@ pub(super) struct Transaction {
     pub whole_cluster: Option<&'static str>,
     /// The flags of all commands together.
     pub flags: Flags,
+    /// True if a command runs a script.
+    pub has_scripts: bool,
     /// True if a command was refused, in which case EXEC runs none of the commands.
     is_aborted: bool,
 }
@@ -134,6 +136,7 @@ impl Session {
         transaction.commands.push(args);
         transaction.route = transaction.route.and(locality);
         transaction.flags = transaction.flags | spec.flags;
+        transaction.has_scripts |= matches!(spec.route, Route::Script(_));
         if matches!(spec.route, Route::PerPartition(_)) && locality == Locality::CrossSlot {
             transaction.whole_cluster.get_or_insert(spec.name);
         }

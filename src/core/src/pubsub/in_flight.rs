@@ -1,16 +1,27 @@
 //! Tracks the messages that this node has published, until each of the other nodes has reported how many of its
-//! subscribers received the message.
+//! subscribers received the message. SCRIPT KILL waits for the other nodes in the same way.
 
 use crate::ids::NodeId;
 use crate::outcome::RequestId;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
+/// The origin of a request to all nodes.
+#[derive(Clone, Copy, Debug)]
+pub enum Requester {
+    /// A PUBLISH, whose reply is the total number of receivers.
+    Publisher(RequestId),
+    /// A script that has published a message and has already ended.
+    Script,
+    /// A SCRIPT KILL. Each node reports the number of scripts that it has killed, in place of receivers.
+    Killer(RequestId),
+}
+
 /// A publication in progress.
 #[derive(Clone, Debug)]
 pub struct Waiting {
-    /// The publishing operation, whose reply is the total number of receivers.
-    pub request_id: RequestId,
+    /// Who waits for the total.
+    pub requester: Requester,
     /// The number of receivers reported so far.
     pub receivers: u64,
     /// The nodes that have yet to answer.
@@ -81,9 +92,9 @@ mod tests {
         let (a, b) = (NodeId(2), NodeId(3));
         let mut in_flight = InFlight::default();
         for number in [1, 2, 3] {
-            let request_id = RequestId { sink: 1, number };
+            let requester = Requester::Publisher(RequestId { sink: 1, number });
             let awaited = SmallVec::from_slice(&[a, b]);
-            in_flight.begin(number, Waiting { request_id, receivers: 1, awaited, deadline_us: number * 100 });
+            in_flight.begin(number, Waiting { requester, receivers: 1, awaited, deadline_us: number * 100 });
         }
         assert!(in_flight.answered(a, 1, 5).expect("owed").is_none());
         assert_eq!(in_flight.answered(a, 1, 5).unwrap_err(), UnexpectedAnswer, "once is enough");

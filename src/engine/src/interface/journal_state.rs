@@ -4,6 +4,7 @@ use crate::journal::{Buffer, Compaction, Item, Position, Replay};
 use crate::lane::Lanes;
 use crate::node::DiscardedData;
 use ringdove_core::ids::PartitionId;
+use ringdove_core::mutants::Mutant;
 
 /// What the engine has read from the journal, and what it still has to write or sync.
 #[derive(Default)]
@@ -81,7 +82,7 @@ impl JournalState {
     }
 
     /// See [`Engine::rewrite`](super::Engine::rewrite).
-    pub(super) fn compact(&mut self, lanes: &mut Lanes, at: Position, bytes_max: usize) {
+    pub(super) fn compact(&mut self, lanes: &mut Lanes, at: Position, bytes_max: usize) -> bool {
         if self.compaction.turn().is_none() {
             self.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
         }
@@ -91,9 +92,16 @@ impl JournalState {
         {
             self.compaction.turn_to(unsaved);
         }
-        let Some(turn) = self.compaction.turn() else { return };
-        let Some((partition, lane)) = lanes.enter(PartitionId(turn as u16)) else { return };
-        let Some(journal) = &mut lane.journal else { return };
+        let Some(turn) = self.compaction.turn() else { return true };
+        let Some((partition, lane)) = lanes.enter(PartitionId(turn as u16)) else { return true };
+        let Some(journal) = &mut lane.journal else { return true };
+        if partition.paused_script().is_some() && !lane.view.config.mutation.is(Mutant::CompactDuringScript) {
+            if !self.compaction.reads() && partition.replica.as_ref().is_some_and(|replica| !replica.is_saved)
+            {
+                lane.unsaved.push_back(partition.id);
+            }
+            return false;
+        }
         if lane.compacting != Some(partition.id) {
             self.compaction.start_again();
         }
@@ -104,6 +112,7 @@ impl JournalState {
             replica.kept = None;
             self.written.push((at, partition.id, replica.attempt));
         }
+        true
     }
 
     /// See [`Engine::has_unsynced`](super::Engine::has_unsynced).

@@ -75,6 +75,12 @@ impl Engine {
             Message::Events { number, missed, events } => {
                 self.node.handle_events(from, number, missed, events)
             }
+            Message::KillScripts { number } => {
+                if self.node.peers.arrived(from, number) != Arrival::Again {
+                    let receivers = self.kill_local_scripts();
+                    self.node.peers.send(from, &Message::Published { number, receivers });
+                }
+            }
             Message::Databases(databases) => self.node.peers.set_databases(from, databases),
             Message::Published { number, receivers } => self.node.pubsub.handle_answer(
                 &mut self.node.queues,

@@ -158,8 +158,8 @@ impl Engine {
     }
 
     /// Runs one step of compaction: appends about `bytes_max` bytes of the partition whose turn it is. `at` is the
-    /// current end of the journal.
-    pub fn rewrite(&mut self, at: Position, bytes_max: usize) {
+    /// current end of the journal. Returns false if compaction has to wait for a paused script.
+    pub fn rewrite(&mut self, at: Position, bytes_max: usize) -> bool {
         self.journal_state.compact(&mut self.lanes, at, bytes_max)
     }
 

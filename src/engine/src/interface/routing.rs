@@ -68,18 +68,22 @@ impl Engine {
 
     /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
+        if let Some(reason) = self.try_run(&mut parked) {
+            self.park_or_refuse(Parked { reason, ..parked });
+        }
+    }
+
+    /// Retries a parked operation. Returns the reason if the operation has to wait longer.
+    pub(super) fn try_run(&mut self, parked: &mut Parked) -> Option<Unavailable> {
         if let ReplyTo::Local(_) = parked.reply_to
             && let Some(partition) = parked.op.encoded().moved_to(&self.node.view.table)
         {
             parked.op.set_partition(partition);
         }
-        let Parked { reply_to, ref op, deadline_us, .. } = parked;
-        let reason = match reply_to {
+        let Parked { reply_to, ref op, deadline_us, .. } = *parked;
+        match reply_to {
             ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(Unavailable::TryAgain),
             _ => self.run_encoded(op.encoded(), reply_to, deadline_us),
-        };
-        if let Some(reason) = reason {
-            self.park_or_refuse(Parked { reason, ..parked });
         }
     }
 

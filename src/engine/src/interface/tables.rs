@@ -136,6 +136,7 @@ impl Engine {
             let survivor = table.carried_by.filter(|_| !table.incarnation.skips_from(former));
             for lane in self.lanes().lanes_mut() {
                 lane.each(|partition, state| {
+                    partition.undo_script(state);
                     if table.carried_by.is_some() {
                         divergent += partition.divergent_writes(state, survivor);
                     }

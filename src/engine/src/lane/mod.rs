@@ -8,6 +8,7 @@
 //! - [`state`](LaneState): state that the partitions of a lane share.
 //! - `eviction.rs`: eviction, and freeing cleared entries.
 //! - `timers.rs`: housekeeping, in bounded steps.
+//! - `scripts.rs`: the Lua interpreter, and the turns of scripts.
 //! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
 
 mod eviction;
@@ -15,6 +16,7 @@ mod memory;
 mod node_view;
 mod outbox;
 mod peer_view;
+mod scripts;
 mod snapshots;
 mod state;
 mod timers;
@@ -24,6 +26,7 @@ pub use node_view::NodeView;
 pub(crate) use outbox::forward_reply;
 pub use outbox::{ForNode, Outbox, Parked, ToPeer};
 pub use peer_view::{PeerView, PeerViews, Returns};
+pub use scripts::Scripts;
 pub use snapshots::SnapshotPace;
 pub use state::LaneState;
 pub use timers::Survey;
@@ -81,7 +84,8 @@ impl Lane {
     /// Sets which classes of keyspace notifications are published.
     fn observe(&mut self, classes: Classes) {
         let notifications = &mut self.state.notifications;
-        match classes.is_on() {
+        // Messages of scripts wait in the same queue, whatever the classes.
+        match classes.is_on() || notifications.as_ref().is_some_and(|queue| !queue.is_empty()) {
             true => notifications.get_or_insert_default().classes = classes,
             false => *notifications = None,
         }

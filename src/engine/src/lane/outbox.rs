@@ -9,7 +9,7 @@ use ringdove_commands::op::{Failure, OwnedOp, ReplyBytes};
 use ringdove_core::frame::empty;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::limits::{BATCH_BYTES_MAX, OPERATION_BYTES_MAX};
-use ringdove_core::notifications::Event;
+use ringdove_core::notifications::Notice;
 use ringdove_core::outcome::{RequestId, Unavailable};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -65,8 +65,8 @@ pub struct ForNode {
     pub reports: Vec<Report>,
     /// Nodes to ask for their partition table.
     pub pulls: BTreeSet<NodeId>,
-    /// Keyspace notifications to publish.
-    pub events: Vec<Event>,
+    /// Keyspace notifications and messages of scripts to publish.
+    pub events: Vec<Notice>,
 }
 
 /// Outgoing messages to one peer.
@@ -214,8 +214,8 @@ impl Outbox {
         self.for_node().to_retry.push_back(parked);
     }
 
-    /// Publishes a keyspace notification.
-    pub fn notify(&mut self, event: Event) {
+    /// Publishes a keyspace notification or a message of a script.
+    pub fn notify(&mut self, event: Notice) {
         self.for_node().events.push(event);
     }
 

@@ -1,6 +1,6 @@
 //! State that is shared within a lane, which is a group of partitions that one thread works on at a time.
 
-use super::{Memory, NodeView, Outbox, PeerView, PeerViews, Returns, SnapshotPace};
+use super::{Memory, NodeView, Outbox, PeerView, PeerViews, Returns, Scripts, SnapshotPace};
 use crate::config::EngineConfig;
 use crate::journal::Buffer;
 use crate::partition::partition_set::PartitionSet;
@@ -50,7 +50,7 @@ pub struct LaneState {
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(crate) has_freed_memory: bool,
-    /// Keyspace notifications waiting to be published; `None` if notifications are off.
+    /// Keyspace notifications and messages of scripts that wait to be published. `None` if neither is in use.
     pub notifications: Option<Box<Notifications>>,
     /// True if this node has skipped some partition tables, and a replica may have been rebuilt meanwhile without the
     /// learners on this node noticing.
@@ -65,6 +65,8 @@ pub struct LaneState {
     pub(crate) needs_tick: PartitionSet,
     /// Decides when snapshots may send their chunks.
     pub snapshots: SnapshotPace,
+    /// The Lua interpreter, and the partitions whose scripts wait for a turn.
+    pub scripts: Scripts,
     entropy: u64,
     attempts: u64,
 }
@@ -107,6 +109,7 @@ impl LaneState {
             dirty: Vec::new(),
             needs_tick: PartitionSet::default(),
             snapshots: SnapshotPace::default(),
+            scripts: Scripts::default(),
             entropy: entropy | 1,
             attempts: 0,
         }
@@ -120,6 +123,7 @@ impl LaneState {
         self.unsaved.clear();
         self.notifications = None;
         self.dirty.clear();
+        self.scripts.forget_partitions();
         self.snapshots.forget_partitions();
     }
 

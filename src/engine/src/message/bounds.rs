@@ -40,7 +40,9 @@ impl Message<'_> {
             Message::Sealed(Sealed { partitions, .. }) => {
                 partitions.iter().all(|promise| all_in_range(&[promise.epoch.0, promise.last.0]))
             }
-            Message::Publish { number, .. } | Message::Events { number, .. } => all_in_range(&[*number]),
+            Message::Publish { number, .. }
+            | Message::Events { number, .. }
+            | Message::KillScripts { number } => all_in_range(&[*number]),
             Message::Published { number, receivers } => all_in_range(&[*number]) && *receivers <= LOAD_MAX,
             Message::Databases(databases) => databases.iter().all(|database| {
                 let DatabaseLoad { number, keys, bytes, room } = *database;

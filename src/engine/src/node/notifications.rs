@@ -1,32 +1,47 @@
-//! Delivers keyspace notifications from this node's partitions to the subscribers on all nodes.
+//! Delivers keyspace notifications and the messages of scripts from this node's partitions to the subscribers on all nodes.
 
 use super::Node;
 use crate::peers::Arrival;
 use ringdove_core::ids::NodeId;
-use ringdove_core::notifications::{Event, WireEvent};
+use ringdove_core::notifications::{Notice, WireEvent};
 
 /// A message is sent once it holds this many bytes of events.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 impl Node {
     /// Publishes the events of committed writes to local subscribers, and sends them to the other nodes.
-    pub(super) fn notify(&mut self, events: &[Event]) {
+    pub(super) fn notify(&mut self, notices: &[Notice]) {
         let table = self.view.table.clone();
         let others: Vec<NodeId> =
             self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect();
         let mut encoded = Vec::new();
-        for (left, event) in (0..events.len()).rev().zip(events) {
+        for notice in notices {
+            let event = match notice {
+                Notice::Event(event) => event,
+                Notice::Publication(publication) => {
+                    self.send_events(&others, &mut encoded);
+                    self.publish_for_script(publication);
+                    continue;
+                }
+            };
             let Some(wire_event) = event.to_wire(table.notifications, &table.places) else { continue };
             self.pubsub.publish_event(&mut self.queues, &mut self.stats, &wire_event);
-            if others.is_empty() {
-                continue;
+            if !others.is_empty() {
+                wire_event.encode(&mut encoded);
             }
-            wire_event.encode(&mut encoded);
-            if left == 0 || encoded.len() >= MESSAGE_BYTES_MAX {
-                let number = self.router.number();
-                others.iter().for_each(|&node| self.peers.send_events(node, number, &encoded));
-                encoded.clear();
+            if encoded.len() >= MESSAGE_BYTES_MAX {
+                self.send_events(&others, &mut encoded);
             }
+        }
+        self.send_events(&others, &mut encoded);
+    }
+
+    /// Sends the encoded events, if there are any, and clears the buffer.
+    fn send_events(&mut self, to: &[NodeId], encoded: &mut Vec<u8>) {
+        if !encoded.is_empty() {
+            let number = self.router.number();
+            to.iter().for_each(|&node| self.peers.send_events(node, number, encoded));
+            encoded.clear();
         }
     }
 

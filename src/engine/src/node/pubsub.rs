@@ -1,20 +1,23 @@
 //! Delivers published messages to the subscribers on this node, and forwards them to the other members for their
-//! subscribers.
+//! subscribers. SCRIPT KILL reaches the other members in the same way.
 
 use super::queues::WorkQueues;
 use super::{Node, Output};
 use crate::interface::append_error;
 use crate::lane::NodeView;
 use crate::message::Message;
-use crate::peers::{Arrival, Peers};
+use crate::peers::{Arrival, Peer, Peers};
 use crate::stats::Stats;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
-use ringdove_core::pubsub::{Delivery, InFlight, NAME_BYTES_MAX, Publication, Registry, Waiting};
+use ringdove_core::pubsub::{
+    Delivery, InFlight, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, Requester, Waiting,
+};
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::script::reply_to_kill;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
@@ -138,7 +141,7 @@ impl PubSub {
         receivers: u64,
     ) {
         match self.publications.answered(from, number, receivers) {
-            Ok(Some(ended)) => reply_to_publisher(queues, &ended),
+            Ok(Some(ended)) => reply_to_requester(queues, &ended),
             Ok(None) => {}
             Err(_) => stats.refused.unasked += 1,
         }
@@ -156,14 +159,24 @@ impl PubSub {
             !view.table.members.contains_key(&node)
                 || peer.is_none_or(|peer| now_us >= peer.heard_us + SILENCE_US)
         });
-        ended.iter().for_each(|ended| reply_to_publisher(queues, ended));
+        ended.iter().for_each(|ended| reply_to_requester(queues, ended));
     }
 }
 
-fn reply_to_publisher(queues: &mut WorkQueues, ended: &Waiting) {
-    let mut reply = Vec::new();
-    ReplyWriter::new(&mut reply, Proto::default()).count(ended.receivers);
-    queues.complete(ended.request_id, reply.into());
+fn reply_to_requester(queues: &mut WorkQueues, ended: &Waiting) {
+    if let Requester::Publisher(request_id) | Requester::Killer(request_id) = ended.requester {
+        let mut reply = Vec::new();
+        write_total(ended.requester, ended.receivers, &mut reply);
+        queues.complete(request_id, reply.into());
+    }
+}
+
+fn write_total(requester: Requester, total: u64, out: &mut Vec<u8>) {
+    match requester {
+        Requester::Publisher(_) => ReplyWriter::new(out, Proto::default()).count(total),
+        Requester::Killer(_) => out.extend_from_slice(reply_to_kill(total)),
+        Requester::Script => {}
+    }
 }
 
 impl Node {
@@ -182,47 +195,97 @@ impl Node {
     ) -> Submitted {
         const AROUND: usize = 64;
         self.view.set_now(now);
-        let &Publication { sharded, channel, payload } = publication;
+        let &Publication { channel, payload, .. } = publication;
         if channel.len() > NAME_BYTES_MAX || channel.len() + payload.len() + AROUND > OPERATION_BYTES_MAX {
             append_error(out, "ERR The channel's name or the message is too long");
             return Submitted::Done;
         }
-        let Node { view, peers, stats, router, pubsub, .. } = self;
-        let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::new());
-        let mut has_capacity = pubsub.publications() + router.len() < view.config.waiting_max;
-        for (node, peer) in peers.iter().filter(|(_, peer)| peer.linked) {
-            let is_responsive = now.mono_us < peer.heard_us + SILENCE_US;
-            // Only wait for members, but send to all linked nodes. A joining node can have subscribers before the local
-            // partition table lists it.
-            if is_responsive && view.table.members.contains_key(&node) {
-                awaited.push(node);
-            }
-            // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but
-            // too slowly.
-            has_capacity &= peer.has_capacity() || !is_responsive;
-            if peer.has_capacity() {
-                linked.push(node);
-            }
-        }
-        if !has_capacity {
+        // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but too
+        // slowly.
+        let is_slow =
+            |peer: &Peer| peer.linked && now.mono_us < peer.heard_us + SILENCE_US && !peer.has_capacity();
+        if self.pubsub.publications() + self.router.len() >= self.view.config.waiting_max
+            || self.peers.iter().any(|(_, peer)| is_slow(peer))
+        {
             // No subscriber has received the message, so the publisher may send it again.
             append_error(out, LINK_FULL);
             return Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
         }
-        stats.published += 1;
-        if !linked.is_empty() {
-            let number = router.number();
-            let message = Message::Publish { number, sharded, channel, payload };
-            linked.iter().for_each(|&node| peers.send(node, &message));
-            if !awaited.is_empty() {
-                let deadline_us = now.mono_us + ANSWER_TIMEOUT_US.min(view.config.op_timeout_us);
-                let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
-                self.pubsub.await_answers(number, Waiting { request_id, receivers, awaited, deadline_us });
-                return Submitted::Pending(payload.len());
+        match self.publish_as(Requester::Publisher(request_id), publication, out) {
+            Submitted::Pending(_) => Submitted::Pending(payload.len()),
+            submitted => submitted,
+        }
+    }
+
+    /// Delivers the message of a committed script. The script cannot retry, so a node whose link is full misses the
+    /// message.
+    pub(super) fn publish_for_script(
+        &mut self,
+        OwnedPublication { sharded, channel, payload }: &OwnedPublication,
+    ) {
+        self.publish_as(
+            Requester::Script,
+            &Publication { sharded: *sharded, channel, payload },
+            &mut Vec::new(),
+        );
+    }
+
+    fn publish_as(
+        &mut self,
+        requester: Requester,
+        publication: &Publication<'_>,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        let &Publication { sharded, channel, payload } = publication;
+        self.stats.published += 1;
+        let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
+        self.broadcast(
+            requester,
+            receivers,
+            |number| Message::Publish { number, sharded, channel, payload },
+            out,
+        )
+    }
+
+    /// Asks all other nodes to kill their scripts. The local node has killed `killed` scripts.
+    pub(crate) fn broadcast_kill(
+        &mut self,
+        request_id: RequestId,
+        killed: u64,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        self.broadcast(Requester::Killer(request_id), killed, |number| Message::KillScripts { number }, out)
+    }
+
+    /// Sends a request to all linked nodes. The reply is made from the sum of their counts and `local_count`.
+    fn broadcast<'m>(
+        &mut self,
+        requester: Requester,
+        local_count: u64,
+        request: impl FnOnce(u64) -> Message<'m>,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        let Node { view, peers, router, pubsub, .. } = self;
+        let (number, now_us) = (router.number(), view.now.mono_us);
+        let (message, is_urgent) = (request(number), matches!(requester, Requester::Killer(_)));
+        let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::new());
+        for (node, peer) in peers.iter() {
+            if peer.linked && (is_urgent || peer.has_capacity()) && message.since() <= peers.level(node) {
+                linked.push(node);
+                // Only wait for members, but send to all linked nodes. A joining node can have subscribers before the
+                // local partition table lists it.
+                if now_us < peer.heard_us + SILENCE_US && view.table.members.contains_key(&node) {
+                    awaited.push(node);
+                }
             }
         }
-        let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
-        ReplyWriter::new(out, Proto::default()).count(receivers);
-        Submitted::Done
+        linked.iter().for_each(|&node| peers.send(node, &message));
+        if awaited.is_empty() {
+            write_total(requester, local_count, out);
+            return Submitted::Done;
+        }
+        let deadline_us = now_us + ANSWER_TIMEOUT_US.min(view.config.op_timeout_us);
+        pubsub.await_answers(number, Waiting { requester, receivers: local_count, awaited, deadline_us });
+        Submitted::Pending(0)
     }
 }

@@ -166,6 +166,9 @@ impl Partition {
         if self.promised < epoch {
             // The remaining parts of a buffered operation would be refused.
             self.partial_group.clear();
+            if !lane.view.config.mutation.is(Mutant::ScriptOutlivesSeal) {
+                self.undo_script(lane);
+            }
             self.flush(lane);
             self.promised = epoch;
             self.stop_serving(lane);

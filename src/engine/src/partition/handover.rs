@@ -66,6 +66,7 @@ impl Partition {
         primary.handover = Some(Box::new(handover));
         tracing::debug!(partition = %self.id, %epoch, %to, "handover started");
         lane.mark_for_tick(self.id);
+        self.undo_script(lane);
         self.advance_handover(lane);
     }
 

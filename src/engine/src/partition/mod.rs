@@ -326,6 +326,7 @@ impl Partition {
             return;
         }
         debug_assert!(assignment.epoch >= self.epoch, "epochs never go back within an incarnation");
+        self.undo_script(lane);
         let new_epoch = assignment.epoch != self.epoch;
         // True if the partition started empty in an epoch that this node has not seen yet. If this node is in sync, no
         // write was acknowledged without it, so an empty replica is complete.

@@ -5,6 +5,7 @@
 //! - `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `blocked.rs`: operations that wait for a key.
+//! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
@@ -13,6 +14,7 @@ mod follower;
 mod pending;
 mod promotion;
 mod replies;
+mod script;
 mod sender;
 mod sharing;
 
@@ -40,6 +42,7 @@ use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
 use ringdove_store::{Keyspace, KeyspaceContext};
+use script::{Script, SnapshotShare};
 use smallvec::SmallVec;
 
 /// The receiver of the reply to an operation executed here.
@@ -65,6 +68,8 @@ pub struct Primary {
     old_leases: Vec<OldLease>,
     /// The handover in progress.
     pub handover: Option<Box<Handover>>,
+    /// The script that is paused.
+    script: Option<Box<Script>>,
     /// True if the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
     /// recovered without the local replica.
     replaceable: bool,
@@ -88,6 +93,7 @@ pub struct Primary {
     /// When the first absent replica left the in-sync set; `None` if snapshots must not wait for absent replicas to
     /// return.
     pub(super) absent_since_us: Option<u64>,
+    snapshot_share: SnapshotShare,
 }
 
 /// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
@@ -170,6 +176,9 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
+        if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
+            return self.execute_script(lane, op, reply_to, out);
+        }
         if is_sealed {
             return Executed::NotNow(Unavailable::TryAgain);
         }
@@ -230,7 +239,10 @@ impl Partition {
     ) -> Option<(&'a mut Primary, Context<'a>)> {
         let is_sealed = self.promised > self.epoch;
         let (primary, cx) = self.as_primary(lane)?;
-        let may = !is_sealed && primary.handover.is_none() && !primary.is_short(cx.lane);
+        let may = !is_sealed
+            && primary.handover.is_none()
+            && !primary.is_short(cx.lane)
+            && !primary.has_paused_script();
         may.then_some((primary, cx))
     }
 
@@ -402,14 +414,20 @@ impl Primary {
     #[cold]
     fn fits_other_limits(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let is_full = |follower: &Follower| lane.view.full.contains(&follower.node);
-        self.out_of_disk(lane, op).is_none()
+        self.out_of_disk(lane, op.bytes()).is_none()
             && !self.followers.iter().any(is_full)
             && !lane.view.outgrown.contains(&op.map)
     }
 
+    /// The error for a write that does not fit.
+    #[cold]
+    fn capacity_error(&self, lane: &LaneState, op: &Op<'_>) -> String {
+        self.out_of_disk(lane, op.bytes()).map_or_else(|| lane.view.out_of_memory(op.map), str::to_owned)
+    }
+
     /// The error for a write if a disk with a replica of this partition has no space for it.
-    fn out_of_disk(&self, lane: &LaneState, op: &Op<'_>) -> Option<&'static str> {
-        lane.view.out_of_disk(op.bytes(), self.followers.iter().map(|follower| follower.node))
+    fn out_of_disk(&self, lane: &LaneState, bytes: usize) -> Option<&'static str> {
+        lane.view.out_of_disk(bytes, self.followers.iter().map(|follower| follower.node))
     }
 
     /// Runs an operation, and logs its effects. A blocking pop takes elements only from the keys that `sources` allows.
@@ -428,36 +446,19 @@ impl Primary {
     ) -> Result<Executed, Recheck> {
         let start = out.len();
         if op.spec.is_write() {
-            if let Some(id) = op.exactly_once
-                && !cx.lane.view.config.mutation.is(Mutant::NoDedup)
-            {
-                let now_ms = cx.replica.hlc.last().wall_ms().max(cx.lane.view.now.wall_ms);
-                match cx.replica.dedup.check(&id, now_ms) {
-                    Verdict::Fresh => {}
-                    Verdict::Duplicate(reply) => {
-                        out.extend_from_slice(reply);
-                        let release =
-                            Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
-                        return Ok(self.answer(cx, reply_to, release, None, out, start));
-                    }
-                    Verdict::Forgotten => {
-                        out.extend_from_slice(&ReplyBytes::from(FORGOTTEN));
-                        return Ok(Executed::Failed(FORGOTTEN.outcome));
-                    }
-                }
+            if let Some(executed) = self.answer_retry(cx, op, reply_to, out) {
+                return Ok(executed);
             }
             if op.spec.flags.has(Flags::DENYOOM) && !self.has_capacity(cx.lane, op) {
                 if !cx.lane.has_freed_memory {
                     return Ok(Executed::Full);
                 }
-                let error = self.out_of_disk(cx.lane, op).map(str::to_owned);
-                ReplyWriter::new(out, op.proto)
-                    .error(&error.unwrap_or_else(|| cx.lane.view.out_of_memory(op.map)));
+                ReplyWriter::new(out, op.proto).error(&self.capacity_error(cx.lane, op));
                 return Ok(Executed::Done);
             }
         }
         cx.lane.stats.operations += 1;
-        let (mut logged, ((lookups, hits), at_ms)) = self.with_keyspace(cx, |keys| {
+        let (logged, ((lookups, hits), at_ms)) = self.with_keyspace(cx, |keys| {
             let Op { args, map, proto, key_hash, large, .. } = *op;
             command::execute(op.spec, Request { args, map, proto, key_hash, large, sources }, keys, out);
             (keys.lookups_and_hits(), keys.retry_at_ms())
@@ -472,25 +473,87 @@ impl Primary {
             cx.lane.stats.hits += hits;
             cx.lane.stats.misses += lookups - hits;
         }
-        // The reply to a write without effects is not stored, because running the write again does no harm.
-        if logged > 0
-            && let Some(tag) = op.exactly_once
-        {
+        Ok(self.conclude(cx, op, reply_to, logged, out, start))
+    }
+
+    /// Answers an exactly-once write that has run before. Returns `None` if the write has to run.
+    #[inline(always)]
+    fn answer_retry(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        out: &mut Vec<u8>,
+    ) -> Option<Executed> {
+        let id = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup))?;
+        let (start, now_ms) = (out.len(), cx.replica.hlc.last().wall_ms().max(cx.lane.view.now.wall_ms));
+        match cx.replica.dedup.check(id, now_ms) {
+            Verdict::Fresh => None,
+            Verdict::Duplicate(reply) => {
+                out.extend_from_slice(reply);
+                let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
+                Some(self.answer(cx, reply_to, release, None, out, start))
+            }
+            Verdict::Forgotten => {
+                out.extend_from_slice(&ReplyBytes::from(FORGOTTEN));
+                Some(Executed::Failed(FORGOTTEN.outcome))
+            }
+        }
+    }
+
+    /// Ends an operation that has logged `logged` effects. Releases its reply, which is `out[start..]`, or holds the
+    /// reply back.
+    #[inline(always)]
+    fn conclude(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        logged: usize,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Executed {
+        // A write without effects is treated like a read, because running the write again does no harm.
+        if logged > 0 && op.spec.is_write() {
+            return self.conclude_write(cx, op, reply_to, logged, out, start);
+        }
+        let wrote = self.account_as_one(cx, logged);
+        let sequence = if wrote { cx.replica.last } else { self.pending_sequence(op, cx.replica) };
+        let condition = match op.spec.flags.has(Flags::FENCED) {
+            true => self.next_fence(cx),
+            false => ReleaseCondition::Leases,
+        };
+        self.answer(cx, reply_to, Release { sequence, condition }, Some(op), out, start)
+    }
+
+    /// Like [`Primary::conclude`], for an operation that must not run again.
+    #[inline(always)]
+    fn conclude_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        mut logged: usize,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Executed {
+        if let Some(tag) = op.exactly_once {
             self.remember(cx, &tag, &out[start..]);
             logged += 1;
         }
+        self.account_as_one(cx, logged);
+        let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
+        self.answer(cx, reply_to, release, Some(op), out, start)
+    }
+
+    /// Like [`Primary::account`], for effects that replicas must apply all at once.
+    #[inline(always)]
+    fn account_as_one(&mut self, cx: &mut Context<'_>, logged: usize) -> bool {
         if logged > 1 && !cx.lane.view.config.mutation.is(Mutant::SplitOperations) {
             // Without followers the log is empty, and this does nothing.
             self.log.join_last(logged);
         }
-        let wrote = self.account(cx, logged);
-        let sequence = if wrote { cx.replica.last } else { self.pending_sequence(op, cx.replica) };
-        let condition = match op.spec.is_write() && wrote {
-            true => ReleaseCondition::Commit,
-            false if op.spec.flags.has(Flags::FENCED) => self.next_fence(cx),
-            false => ReleaseCondition::Leases,
-        };
-        Ok(self.answer(cx, reply_to, Release { sequence, condition }, Some(op), out, start))
+        self.account(cx, logged)
     }
 
     /// The number of replicas that take part in every write, including this one.
@@ -599,7 +662,9 @@ impl Primary {
         let before = log.count();
         let mut keys =
             Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, log, context);
-        if let Some(notifications) = &mut lane.notifications {
+        if let Some(notifications) = &mut lane.notifications
+            && notifications.classes.is_on()
+        {
             notifications.begin(partition, replica.last, before);
             keys.notifications = Some(notifications);
         }
@@ -610,7 +675,8 @@ impl Primary {
     /// Stores the reply to an exactly-once write, and logs the reply after the write's effects.
     fn remember(&mut self, cx: &mut Context<'_>, tag: &RequestTag, reply: &[u8]) {
         let Context { lane, replica, .. } = cx;
-        let update = DedupUpdate::of(tag, replica.hlc.last().wall_ms(), reply);
+        // A script that only publishes has not advanced the partition's clock.
+        let update = DedupUpdate::of(tag, replica.hlc.last().wall_ms().max(lane.view.now.wall_ms), reply);
         replica.dedup.record(&update);
         let log = if self.has_subscribers() { &mut self.log } else { &mut lane.lone_log };
         log.push(&Effect::Remember(update));

@@ -317,7 +317,9 @@ impl Journal {
         if !engine.turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
             return None;
         }
-        engine.rewrite(self.appender.end(), bytes as usize);
+        if !engine.rewrite(self.appender.end(), bytes as usize) {
+            return None;
+        }
         let written = engine.unwritten_bytes() as u64;
         if compacts {
             self.compaction.count(written, Instant::now());

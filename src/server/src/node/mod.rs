@@ -1,7 +1,7 @@
 //! Runs one node: drives the engine, and performs its network, clock, disk and Raft I/O.
 //!
 //! All tasks run on one thread, in a `LocalRuntime`. This file defines [`NodeCore`], the state that the tasks share,
-//! and the tasks that flush the engine, tick it and send snapshot chunks. The main submodules are:
+//! and the tasks that flush the engine, tick it, resume scripts and send snapshot chunks. The main submodules are:
 //!
 //! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join.
 //! - [`links`]: passes events from the QUIC mesh to the engine.
@@ -93,6 +93,7 @@ struct Shared {
     flush: Wake,
     /// Notified when a snapshot chunk is due to be sent.
     chunks: Wake,
+    scripts: Wake,
     sinks: RefCell<HashMap<u64, Rc<dyn ReplySink>>>,
     next_sink: Cell<u64>,
     log_orders: mpsc::UnboundedSender<LogOrder>,
@@ -155,6 +156,7 @@ impl NodeCore {
             mesh: OnceCell::new(),
             flush: Wake::default(),
             chunks: Wake::default(),
+            scripts: Wake::default(),
             sinks: RefCell::new(HashMap::new()),
             next_sink: Cell::new(1),
             log_orders,
@@ -196,6 +198,9 @@ impl NodeCore {
         }
         if engine.has_chunk_due(now) {
             self.0.chunks.notify();
+        }
+        if engine.has_script_due() {
+            self.0.scripts.notify();
         }
         result
     }
@@ -307,6 +312,16 @@ impl NodeCore {
         loop {
             self.0.chunks.notified().await;
             turn.step(|| self.with(Engine::send_chunk)).await;
+        }
+    }
+
+    /// Gives long scripts their turns, alternating with all other work.
+    pub async fn run_scripts(self) {
+        loop {
+            self.0.scripts.notified().await;
+            // Yielding also lets the runtime check its sockets and timers.
+            tokio::task::yield_now().await;
+            self.with(Engine::run_scripts);
         }
     }
 

@@ -168,6 +168,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
         tokio::task::spawn_local(core.clone().run_flusher()),
         tokio::task::spawn_local(core.clone().run_ticker()),
         tokio::task::spawn_local(core.clone().run_chunks()),
+        tokio::task::spawn_local(core.clone().run_scripts()),
         tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders)),
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
         tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), requests)),

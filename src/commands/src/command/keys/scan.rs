@@ -11,6 +11,8 @@ use ringdove_core::glob::glob_matches;
 use ringdove_core::ids::{MapId, SLOT_COUNT, Slot};
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_store::{Keyspace, Shard};
 
 const G: Group = Group::GENERIC;
 const LIST: Flags = Flags::READONLY.and(Flags::UNBOUNDED);
@@ -84,20 +86,57 @@ impl<'a> ScanArgs<'a> {
 /// Runs SCAN on one partition, and replies with `[next cursor, entries visited, keys]`. The cursor is local to the
 /// partition: it lacks the high bits that identify the partition in a client's cursor.
 fn scan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let ScanArgs { cursor, pattern, count, kind } = ScanArgs::parse(e.args)?;
-    let (map, mut found, mut seen, mut matching) = (e.map, Vec::new(), 0, 0);
-    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
-    let next = e.keys.scan(cursor, count, |view| {
-        seen += 1;
-        let right_kind = view.map == map
-            && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(view.value.type_name().as_bytes()));
-        if right_kind && pattern.is_none_or(|pattern| glob_matches(pattern, view.key)) {
-            matching += 1;
-            writer.bulk(view.key);
-        }
-    });
-    reply_page(e, next, seen, matching, &found);
+    let page = Page::read(e.keys, e.map, ScanArgs::parse(e.args)?);
+    reply_page(e, page.next, page.seen, page.matching, &page.found);
     Ok(())
+}
+
+/// Runs SCAN on a map that is stored in this partition alone, and replies in the format that clients receive.
+pub(in crate::command) fn scan_whole_map(
+    keys: &Keyspace<'_>,
+    map: MapId,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    let args = ScanArgs::parse(args)?;
+    let page = Page::read(keys, map, ScanArgs { cursor: args.cursor % Shard::CURSOR_END, ..args });
+    reply.array(2);
+    reply.bulk(page.next.to_string().as_bytes());
+    reply.array(page.matching);
+    reply.out.extend_from_slice(&page.found);
+    Ok(())
+}
+
+/// The result of one SCAN in one partition.
+#[derive(Default)]
+struct Page {
+    next: u64,
+    /// The number of entries visited.
+    seen: usize,
+    /// The number of keys that are encoded in `found`.
+    matching: usize,
+    found: Vec<u8>,
+}
+
+impl Page {
+    fn read(
+        keys: &Keyspace<'_>,
+        map: MapId,
+        ScanArgs { cursor, pattern, count, kind }: ScanArgs<'_>,
+    ) -> Page {
+        let mut page = Page::default();
+        let mut writer = ReplyWriter::new(&mut page.found, Proto::default());
+        page.next = keys.scan(cursor, count, |view| {
+            page.seen += 1;
+            let right_kind = view.map == map
+                && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(view.value.type_name().as_bytes()));
+            if right_kind && pattern.is_none_or(|pattern| glob_matches(pattern, view.key)) {
+                page.matching += 1;
+                writer.bulk(view.key);
+            }
+        });
+        page
+    }
 }
 
 /// Replies with the next cursor, the number of entries visited, and `count` encoded results.
@@ -112,7 +151,7 @@ pub(super) fn reply_page(e: &mut Execution<'_, '_>, next: u64, seen: usize, coun
 /// Replies with an array of the keys for which `select` is true, at most `count_max`.
 fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -> bool) {
     let (map, mut found, mut count, mut cursor) = (e.map, Vec::new(), 0, 0);
-    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
+    let mut writer = ReplyWriter::new(&mut found, e.reply.proto);
     loop {
         cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
             if view.map == map && count < count_max && select(view.key) {

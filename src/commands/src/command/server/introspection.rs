@@ -134,7 +134,7 @@ pub fn write_keys(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), Com
         Err(_) => return Err(CommandError::err("Invalid command specified")),
     };
     let keys: Vec<_> = spec.keys.of(args).collect();
-    if keys.is_empty() {
+    if keys.is_empty() && !matches!(spec.route, Route::Script(_)) {
         return Err(CommandError::err("The command has no key arguments"));
     }
     reply.array(keys.len());
@@ -270,6 +270,7 @@ fn complexity(spec: &CommandSpec) -> &'static str {
         _ if spec.flags.has(Flags::TRANSACTION) => "Depends on commands in the transaction",
         Route::PerKey(_) | Route::Copies => "O(N) where N is the number of keys",
         Route::PerPartition(_) => "O(N) where N is the number of keys or partitions visited",
+        Route::Script(_) => "Depends on the script",
         Route::Slot => "O(N) where N is the number of keys in the slot's partition",
         Route::Key | Route::Session(_) => "O(1)",
     }

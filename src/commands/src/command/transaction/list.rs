@@ -59,7 +59,9 @@ impl CommandList {
 }
 
 /// Takes the next command from `words`, which is untrusted input from a client. Returns `None` at the end.
-pub(super) fn next_command<'a>(words: &mut &'a [&'a [u8]]) -> Result<Option<&'a [&'a [u8]]>, CommandError> {
+pub(in crate::command) fn next_command<'a>(
+    words: &mut &'a [&'a [u8]],
+) -> Result<Option<&'a [&'a [u8]]>, CommandError> {
     let Some((count, rest)) = words.split_first() else { return Ok(None) };
     let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0);

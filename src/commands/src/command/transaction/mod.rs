@@ -5,12 +5,14 @@
 //! arguments.
 //!
 //! Connections build `RD.EXEC` from the commands between MULTI and EXEC, but any client may also send it directly. The
-//! whole transaction is therefore validated before any command runs.
+//! whole transaction is therefore validated before any command runs. A transaction that contains scripts travels as
+//! `RD.EVAL` instead, and runs in `script/run.rs`.
 
 mod list;
 pub(super) mod size;
 
 pub use list::CommandList;
+pub(super) use list::next_command;
 
 use super::blocking::Sources;
 use super::error::CommandError;
@@ -19,17 +21,18 @@ use super::execution::{Execution, Request, execute};
 use super::keys::scan::slot_argument;
 use super::number::database;
 use super::plan::common_slot;
+use super::script::ScriptCall;
 use super::server::basic::{answer_anywhere, is_answered_anywhere};
 use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use super::table::resolve;
-use list::next_command;
 use ringdove_core::database::{DatabaseMaps, Spread};
-use ringdove_core::ids::Slot;
+use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_store::Keyspace;
 use size::Size;
 
 const R: Group = Group::RINGDOVE;
@@ -59,7 +62,7 @@ const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> Comman
 /// Where a command in a transaction has to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locality {
-    /// The command touches no keys, and has the same reply on every node.
+    /// The command names no keys, so it runs wherever the rest of the transaction runs.
     Anywhere,
     /// All of the command's keys are in this slot.
     Slot(Slot),
@@ -85,6 +88,11 @@ pub fn locality_of(
             Err(CommandError::err("SELECT of another database is not allowed inside a transaction"))
         }
         Route::Session(op) if is_answered_anywhere(op) => Ok(Locality::Anywhere),
+        Route::Script(source) => match ScriptCall::parse(source, args) {
+            Ok(call) => Ok(call.slot(spread)?.map_or(Locality::Anywhere, Locality::Slot)),
+            // The command fails wherever it runs.
+            Err(_) => Ok(spread.together().map_or(Locality::Anywhere, Locality::Slot)),
+        },
         // The last key has no value, so the command fails wherever it runs.
         Route::Key | Route::PerKey(_) if spec.keys.step == 2 && args.len().is_multiple_of(2) => {
             Ok(Locality::Anywhere)
@@ -113,25 +121,25 @@ fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
 }
 
 /// A command of a transaction.
-struct Part<'a> {
-    spec: &'static CommandSpec,
+pub(super) struct Part<'a> {
+    pub spec: &'static CommandSpec,
     args: Words<'a>,
 }
 
 /// A slice of a transaction's arguments.
 type Words<'a> = &'a [&'a [u8]];
 
-/// Splits a transaction into the pairs of watched keys and versions, and the commands after them.
-fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), CommandError> {
-    let watched =
-        args.get(WATCHED_AT).and_then(|count| parse_integer(count)).ok_or(CommandError::NotInteger)?;
+/// Splits a transaction into the pairs of watched keys and versions, and the commands after them. `args` begins with the
+/// number of watched keys.
+pub(super) fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), CommandError> {
+    let watched = args.first().and_then(|count| parse_integer(count)).ok_or(CommandError::NotInteger)?;
     let watched = usize::try_from(watched).ok().and_then(|count| count.checked_mul(2));
-    watched.and_then(|count| args[WATCHED_AT + 1..].split_at_checked(count)).ok_or(CommandError::Syntax)
+    watched.and_then(|count| args[1..].split_at_checked(count)).ok_or(CommandError::Syntax)
 }
 
 /// All keys that a transaction reads or writes. Stops at the first invalid argument.
 pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
-    let (watched, mut rest) = split(args).unwrap_or_default();
+    let (watched, mut rest) = split(args.get(WATCHED_AT..).unwrap_or_default()).unwrap_or_default();
     let commands = std::iter::from_fn(move || next_command(&mut rest).ok().flatten());
     let keys = commands.filter_map(|args| Some(resolve(args).ok()?.keys.of(args))).flatten();
     watched.iter().step_by(2).copied().chain(keys)
@@ -149,45 +157,15 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             "the transaction was sent to a partition that its slot doesn't belong to",
         ));
     }
-    let (watched, mut rest) = split(e.args)?;
-    if watched.iter().step_by(2).any(|key| spread.slot(key) != slot) {
-        return Err(CommandError::CrossSlot);
-    }
-    let mut parts = Vec::new();
-    while let Some(args) = next_command(&mut rest)? {
-        let spec = resolve(args)?;
-        match locality_of(spec, args, spread, context.places)? {
-            Locality::Anywhere => {}
-            Locality::Slot(other) if other == slot => {}
-            Locality::Slot(_) | Locality::CrossSlot => return Err(CommandError::CrossSlot),
-        }
-        let missing = [Flags::WRITE, Flags::DENYOOM].into_iter().any(|flag| {
-            // A command may only have flags that the transaction's mode has too, because the primary has checked
-            // preconditions such as free memory only for the mode's flags.
-            spec.flags.has(flag) && !e.spec.flags.has(flag)
-        });
-        if missing {
-            return Err(CommandError::err(format_args!(
-                "'{}' is not allowed in '{}'",
-                spec.name, e.spec.name
-            )));
-        }
-        parts.push(Part { spec, args });
-    }
+    let (watched, commands) = split(&e.args[WATCHED_AT..])?;
+    let parts = validate(watched, commands, Some(slot), e.spec, spread, context.places)?;
     let size = size::check(watched.iter().step_by(2).copied(), &parts, e.keys, e.map)?;
 
     let (start, logged_bytes) = (e.reply.out.len(), e.keys.logged_bytes());
-    let counted = e.keys.lookups_and_hits();
-    for pair in watched.chunks_exact(2) {
-        let expected = parse_integer(pair[1]).ok_or(CommandError::NotInteger)?;
-        let version = e.keys.peek(KeyRef::new(e.map, pair[0])).map_or(0, |view| view.version.0);
-        if u64::try_from(expected) != Ok(version) {
-            e.keys.set_lookups_and_hits(counted);
-            e.reply.null_array();
-            return Ok(());
-        }
+    if has_changed(watched, e.keys, e.map)? {
+        e.reply.null_array();
+        return Ok(());
     }
-    e.keys.set_lookups_and_hits(counted);
     e.reply.array(parts.len());
     let (mut unbounded, mut is_full) = (Size::default(), false);
     for part in parts {
@@ -196,7 +174,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         // replies would probably be discarded too.
         let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
         if !is_skipped {
-            run_part(e, part.spec, part.args);
+            run_part(e.keys, e.map, part.spec, part.args, &mut e.reply);
         }
         if part.is_measured() {
             let replied = e.reply.out.len() - before.0;
@@ -217,22 +195,79 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn run_part(e: &mut Execution<'_, '_>, spec: &'static CommandSpec, args: &[&[u8]]) {
-    let proto = e.reply.proto;
+/// Checks that all keys of a transaction are in `slot`, and that the operation `mode` may run all its commands.
+pub(super) fn validate<'a>(
+    watched: Words<'a>,
+    mut commands: Words<'a>,
+    slot: Option<Slot>,
+    mode: &CommandSpec,
+    spread: Spread,
+    places: &DatabaseMaps,
+) -> Result<Vec<Part<'a>>, CommandError> {
+    if watched.iter().step_by(2).any(|key| Some(spread.slot(key)) != slot) {
+        return Err(CommandError::CrossSlot);
+    }
+    let (mut parts, runs_scripts) = (Vec::new(), mode.flags.has(Flags::SCRIPT));
+    while let Some(args) = next_command(&mut commands)? {
+        let spec = resolve(args)?;
+        match locality_of(spec, args, spread, places)? {
+            Locality::Anywhere => {}
+            Locality::Slot(other) if Some(other) == slot => {}
+            Locality::Slot(_) | Locality::CrossSlot => return Err(CommandError::CrossSlot),
+        }
+        // The primary has checked preconditions such as free memory only for the mode's flags. An operation that runs
+        // scripts checks the memory itself.
+        let lacks = |flag: Flags| spec.flags.has(flag) && !mode.flags.has(flag);
+        let is_script = matches!(spec.route, Route::Script(_));
+        if lacks(Flags::WRITE) || (!runs_scripts && (is_script || lacks(Flags::DENYOOM))) {
+            return Err(CommandError::err(format_args!("'{}' is not allowed in '{}'", spec.name, mode.name)));
+        }
+        parts.push(Part { spec, args });
+    }
+    Ok(parts)
+}
+
+/// Whether the version of any watched key differs from the expected one.
+pub(super) fn has_changed(
+    watched: Words<'_>,
+    keys: &mut Keyspace<'_>,
+    map: MapId,
+) -> Result<bool, CommandError> {
+    let counted = keys.lookups_and_hits();
+    for pair in watched.chunks_exact(2) {
+        let expected = parse_integer(pair[1]).ok_or(CommandError::NotInteger)?;
+        let version = keys.peek(KeyRef::new(map, pair[0])).map_or(0, |view| view.version.0);
+        keys.set_lookups_and_hits(counted);
+        if u64::try_from(expected) != Ok(version) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Runs one command of a transaction or a script. The command never blocks.
+pub(super) fn run_part(
+    keys: &mut Keyspace<'_>,
+    map: MapId,
+    spec: &'static CommandSpec,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) {
     if let Route::Session(op) = spec.route {
-        let mut reply = ReplyWriter::new(e.reply.out, proto);
-        if let Err(error) = answer_anywhere(op, args, e.keys.context().now, &mut reply) {
+        if let Err(error) = answer_anywhere(op, args, keys.context().now, reply) {
             reply.error(&error.to_string());
         }
         return;
     }
-    let (counted, logged) = (e.keys.lookups_and_hits(), e.keys.logged());
+    let (counted, logged) = (keys.lookups_and_hits(), keys.logged());
     let request =
-        Request { args, map: e.map, proto, key_hash: None, large: None, sources: Sources::NonBlocking };
-    execute(spec, request, e.keys, e.reply.out);
+        Request { args, map, proto: reply.proto, key_hash: None, large: None, sources: Sources::NonBlocking };
+    execute(spec, request, keys, reply.out);
     if !spec.flags.has(Flags::READONLY) {
-        e.keys.set_lookups_and_hits(counted);
+        keys.set_lookups_and_hits(counted);
     }
     // Fencing tokens of one key have to grow, even if one transaction locks it twice.
-    e.keys.advance_token(e.keys.logged() - logged);
+    keys.advance_token(keys.logged() - logged);
+    // Otherwise each SRANDMEMBER would pick the same member.
+    keys.next_entropy();
 }

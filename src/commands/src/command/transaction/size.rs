@@ -24,7 +24,7 @@ const OVERHEAD_BYTES: usize = 128;
 const KEY_OVERHEAD_BYTES: usize = 64;
 /// The maximum bytes of records that a transaction may write. It leaves room for the deduplication record of an
 /// exactly-once write.
-const WRITTEN_BYTES_MAX: usize = OPERATION_RECORDS_BYTES_MAX - (128 << 10);
+pub(in crate::command) const WRITTEN_BYTES_MAX: usize = OPERATION_RECORDS_BYTES_MAX - (128 << 10);
 /// Estimated lengths are capped at this value, which is far above the limits, so that their sums can't overflow.
 const LEN_MAX: usize = 1 << 30;
 

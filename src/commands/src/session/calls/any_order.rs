@@ -2,7 +2,7 @@
 //! soon as it completes, regardless of the order of arrival. A call that spans several partitions is split into
 //! *parts*.
 
-use super::{Command, Dispatch, FanOut};
+use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender};
 use crate::command::{CommandError, SessionOp, resolve};
 use crate::op::{Op, ReplyBytes, Submitted};
 use crate::session::backend::Backend;
@@ -41,6 +41,7 @@ pub struct Calls {
     /// The split calls that are in progress, with their call numbers. The key is a part's operation ID without the
     /// index bits.
     fan_outs: HashedMap<(u64, FanOut)>,
+    scripts: ScriptSender,
 }
 
 impl Calls {
@@ -68,6 +69,10 @@ impl Calls {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
                 let op = Op { exactly_once, ..Op::new(spec, partition, map, PROTO, args) };
                 return Ok(backend.submit(op_id, op, out));
+            }
+            Dispatch::Script(slot) => {
+                let request = ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once };
+                return self.scripts.send_script(request, spec, args, backend, out);
             }
             Dispatch::Session(SessionOp::Publish(kind)) => {
                 return Ok(backend.publish(op_id, &super::publication(kind, args), out));
@@ -99,7 +104,11 @@ impl Calls {
         backend: &mut impl Backend,
     ) -> Option<(u64, ReplyBytes)> {
         if operation & PART == 0 {
-            return Some((operation, reply));
+            return match self.scripts.follow(OpId(operation), &reply, backend) {
+                Followed::Unchanged => Some((operation, reply)),
+                Followed::Pending => None,
+                Followed::Replied(reply) => Some((operation, reply)),
+            };
         }
         let of = operation >> INDEX_BITS;
         let (call, fan_out) = self.fan_outs.get_mut(&of)?;

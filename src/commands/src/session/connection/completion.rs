@@ -3,6 +3,7 @@
 
 use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, Progress, State};
 use crate::command::{Flags, lookup};
+use crate::session::calls::Followed;
 use crate::session::{Backend, Host};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
@@ -19,6 +20,11 @@ impl Pending {
 
 impl Pipeline {
     pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
+        match self.scripts.follow(op_id, reply, host.backend()) {
+            Followed::Unchanged => {}
+            Followed::Pending => return,
+            Followed::Replied(reply) => return self.complete(op_id, reply.outcome(), &reply, host),
+        }
         let now = host.now();
         let number = op_id.0 >> PART_BITS;
         let first = self.next - self.pending.len() as u64;

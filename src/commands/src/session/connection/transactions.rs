@@ -73,6 +73,9 @@ impl Pipeline {
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
             return Ok(false);
         }
+        if matches!(spec.route, Route::Script(_)) && host.table().level < Level::SCRIPTS {
+            return Err(CommandError::ScriptsNeedUpgrade);
+        }
         let spread = self.spread(host);
         let locality = if is_publication(spec) {
             Locality::Anywhere
@@ -99,14 +102,16 @@ impl Pipeline {
 
     /// EXEC: runs all commands as one operation if their keys are in one slot.
     pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
-        let Transaction { watched, commands, route, whole_cluster, flags, .. } =
+        let Transaction { watched, commands, route, whole_cluster, flags, has_scripts, .. } =
             transaction::exec(&mut self.session)?;
         let spread = self.spread(host);
         let watched_slot = watched.first().map(|watched| spread.slot(&watched.key));
         let slot = match (route, watched_slot) {
-            (TransactionRoute::Slot(slot), None) => slot,
-            (TransactionRoute::Slot(slot), Some(watched)) if slot == watched => slot,
-            (TransactionRoute::Anywhere, Some(watched)) => watched,
+            (TransactionRoute::Slot(slot), None) => Some(slot),
+            (TransactionRoute::Slot(slot), Some(watched)) if slot == watched => Some(slot),
+            (TransactionRoute::Anywhere, Some(watched)) => Some(watched),
+            // The first key that a script uses decides.
+            (TransactionRoute::Anywhere, None) if has_scripts => None,
             (_, Some(_)) => {
                 let cross_slot = || CommandError::Text(WATCHED_SLOT.to_owned());
                 return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, false)));
@@ -123,34 +128,51 @@ impl Pipeline {
                 return Ok(());
             }
         };
-        let mode: &[u8] = match flags {
-            _ if flags.has(Flags::DENYOOM) => b"GROW",
-            _ if flags.has(Flags::WRITE) => b"WRITE",
-            _ => b"READ",
-        };
         let without = flags.has(Flags::PUBSUB).then(|| without_publications(&commands));
-        let (number, count) = (slot.0.to_string(), watched.len().to_string());
+        let sent = without.as_ref().unwrap_or(&commands);
+        let count = watched.len().to_string();
         let versions: Vec<String> = watched.iter().map(|watched| watched.version.to_string()).collect();
-        let mut args: Vec<&[u8]> = vec![b"RD.EXEC", mode, number.as_bytes(), count.as_bytes()];
-        let pairs = watched.iter().zip(&versions);
-        args.extend(pairs.flat_map(|(watched, version)| [&*watched.key, version.as_bytes()]));
-        args.extend(without.as_ref().unwrap_or(&commands).words());
-        let spec = resolve(&args)?;
-        if without.is_none() {
-            return self.begin_other(spec, &args, wants_reply, host);
-        }
-        let partition = slot.partition(host.table().settings.partitions);
-        let op = Op::new(spec, partition, spread.map, self.session.proto(), &args);
-        match host.backend().submit(op_id(self.next, 0), op, &mut self.scratch) {
+        let pairs =
+            watched.iter().zip(&versions).flat_map(|(watched, version)| [&*watched.key, version.as_bytes()]);
+        let watched = std::iter::once(count.as_bytes()).chain(pairs);
+        let submitted = if let Some(slot) = slot.filter(|_| !has_scripts) {
+            let mode: &[u8] = match flags {
+                _ if flags.has(Flags::DENYOOM) => b"GROW",
+                _ if flags.has(Flags::WRITE) => b"WRITE",
+                _ => b"READ",
+            };
+            let number = slot.0.to_string();
+            let mut args: Vec<&[u8]> = vec![b"RD.EXEC", mode, number.as_bytes()];
+            watched.chain(sent.words()).for_each(|word| args.push(word));
+            let spec = resolve(&args)?;
+            if without.is_none() {
+                return self.begin_other(spec, &args, wants_reply, host);
+            }
+            let op =
+                Op::new(spec, slot.partition(spread.partitions), spread.map, self.session.proto(), &args);
+            host.backend().submit(op_id(self.next, 0), op, &mut self.scratch)
+        } else {
+            let (request, watched): (_, Vec<&[u8]>) = (self.script_request(slot), watched.collect());
+            self.scripts.send_transaction(request, &watched, sent, host.backend(), &mut self.scratch)?
+        };
+        let publishes = without.is_some();
+        match submitted {
             Submitted::Done | Submitted::Failed(_) => {
-                self.scratch = self.publish_all(&commands, &self.scratch, host);
+                if publishes {
+                    self.scratch = self.publish_all(&commands, &self.scratch, host);
+                }
                 self.push_scratch(wants_reply);
             }
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
-                self.push(State::Publishing(bytes, Box::new(commands)), wants_reply);
+                let state = if publishes {
+                    State::Publishing(bytes, Box::new(commands))
+                } else {
+                    State::Waiting(bytes)
+                };
+                self.push(state, wants_reply);
                 // Later messages must be published after those of this transaction.
-                self.barrier = true;
+                self.barrier = publishes || self.scripts.may_redirect();
             }
         }
         Ok(())

@@ -197,7 +197,7 @@ pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes
 impl Partition {
     /// Retries the blocked operations whose timers have expired.
     pub(super) fn tick_blocked(&mut self, lane: &mut LaneState) {
-        if self.promised > self.epoch {
+        if self.promised > self.epoch || self.paused_script().is_some() {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
@@ -218,7 +218,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return false };
         let now_us = cx.lane.view.now.mono_us;
         let waits = primary.blocked.as_mut().is_some_and(|blocked| blocked.claim(node, id, now_us));
-        if waits && !is_sealed {
+        if waits && !is_sealed && !primary.has_paused_script() {
             primary.serve(&mut cx);
         }
         waits

@@ -104,6 +104,7 @@ impl Partition {
     /// Ends this node's term as primary. The outcome of uncommitted writes is unknown, and waiting reads are retried at
     /// the next primary.
     pub(crate) fn step_down(&mut self, lane: &mut LaneState) {
+        self.undo_script(lane);
         let role = std::mem::replace(&mut self.role, Role::Unassigned);
         let Role::Primary(mut primary) = role else {
             self.role = role;

@@ -98,7 +98,7 @@ impl Partition {
     /// Anti-entropy: sends the digest to the in-sync followers that were sent all records.
     pub fn send_digest(&self, lane: &mut LaneState) {
         let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return };
-        if primary.unsent() > 0 {
+        if primary.unsent() > 0 || primary.has_paused_script() {
             return;
         }
         // Send the digest after the records, so that followers compare it at the same sequence even in a busy

@@ -150,6 +150,9 @@ impl Primary {
     /// Sends a chunk if `SnapshotPace` allows it now, and otherwise queues the snapshot there. After the last chunk,
     /// sends `SnapshotEnd`.
     pub(in crate::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
+        if self.has_paused_script() && !cx.lane.view.config.mutation.is(Mutant::SnapshotDuringScript) {
+            return;
+        }
         let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
         // No replica may complete while a learner is reattaching. A learner that has missed partition tables can
         // therefore assume that no replica was rebuilt meanwhile.

@@ -1,0 +1,226 @@
+//! Checks and runs the commands that a script calls.
+
+use super::operation::redirection;
+use crate::command::error::CommandError;
+use crate::command::keys::scan::scan_whole_map;
+use crate::command::number::database;
+use crate::command::server::basic::is_answered_anywhere;
+use crate::command::spec::{CommandSpec, Flags, Gathering, Route, SessionOp};
+use crate::command::table::resolve;
+use crate::command::transaction::run_part;
+use crate::command::transaction::size::WRITTEN_BYTES_MAX;
+use crate::session::write_static_info;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, OwnedPublication};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_script::{Host, Refused};
+use ringdove_store::Keyspace;
+
+/// The maximum memory that an operation may hold in order to undo its writes.
+const UNDO_BYTES_MAX: usize = 256 << 20;
+/// The bytes that each published message counts in addition to its channel and its payload.
+const PUBLICATION_OVERHEAD_BYTES: usize = 128;
+/// The maximum number of a key's bytes that an error quotes.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// The state that all scripts of one operation share.
+#[derive(Debug, Default)]
+pub(super) struct OperationState {
+    /// The slot of all keys in a sharded database; `None` if no key has been used or declared.
+    pub slot: Option<Slot>,
+    /// The error for commands that need memory, if memory was full when the operation began.
+    pub out_of_memory: Option<String>,
+    /// Whether a command that needs memory has run.
+    pub has_grown: bool,
+    /// The messages to publish once the writes are committed.
+    pub publications: Vec<OwnedPublication>,
+    published_bytes: usize,
+}
+
+impl OperationState {
+    /// Fails if the operation has written more than its replicas can receive at once.
+    pub fn check_size(&self, keys: &Keyspace<'_>) -> Result<(), CommandError> {
+        if keys.logged_bytes() + self.published_bytes > WRITTEN_BYTES_MAX {
+            Err(CommandError::err(
+                "The script wrote or published more than 64 MiB, so its writes were undone",
+            ))
+        } else if keys.undo_bytes() > UNDO_BYTES_MAX {
+            Err(CommandError::err("The script's undo log exceeded 256 MiB, so its writes were undone"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The state of one script.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ScriptState {
+    /// The map of the script's keys. SELECT changes it until the script ends.
+    pub map: MapId,
+    pub may_write: bool,
+    /// Whether the script may allocate although memory is full. As in Redis, a script may do so after its first write.
+    pub ignores_memory: bool,
+}
+
+/// Why a command of a script did not run.
+enum CallError {
+    /// The script receives this error, and may catch it.
+    Reply(CommandError),
+    /// The whole operation is undone, and the client receives this error.
+    Abort(CommandError),
+}
+
+fn reply_error(text: &str) -> CallError {
+    CallError::Reply(CommandError::err(text))
+}
+
+/// Connects a script to a partition for one time slice.
+pub(super) struct ScriptHost<'a, 'k> {
+    pub keys: &'a mut Keyspace<'k>,
+    pub operation: &'a mut OperationState,
+    pub script: ScriptState,
+    /// The reason why the host has aborted the script.
+    pub abort: Option<CommandError>,
+}
+
+impl Host for ScriptHost<'_, '_> {
+    fn call(&mut self, args: &[&[u8]], proto: Proto, out: &mut Vec<u8>) -> Result<(), Refused> {
+        let mut reply = ReplyWriter::new(out, proto);
+        match self.try_call(args, &mut reply) {
+            Ok(()) => {}
+            Err(CallError::Reply(error)) => reply.error(&error.to_string()),
+            Err(CallError::Abort(error)) => {
+                self.abort.get_or_insert(error);
+                return Err(Refused);
+            }
+        }
+        Ok(())
+    }
+
+    fn may_call(&self, args: &[&[u8]]) -> Result<bool, String> {
+        match resolve(args) {
+            Ok(_) => Ok(true),
+            Err(CommandError::Arity(_)) => Err("Wrong number of args for redis.acl_check_cmd()".to_owned()),
+            Err(_) => Err("Invalid command passed to redis.acl_check_cmd()".to_owned()),
+        }
+    }
+}
+
+impl ScriptHost<'_, '_> {
+    fn try_call(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CallError> {
+        let spec = resolve(args).map_err(|error| match error {
+            CommandError::Arity(_) => reply_error("Wrong number of args calling Redis command from script"),
+            _ => reply_error("Unknown Redis command called from script"),
+        })?;
+        let not_allowed = || reply_error("This Redis command is not allowed from script");
+        if spec.flags.has_any(Flags::NOSCRIPT | Flags::FENCED) {
+            return Err(not_allowed());
+        }
+        if spec.has_effects() && !self.script.may_write {
+            return Err(reply_error("Write commands are not allowed from read-only scripts."));
+        }
+        match spec.route {
+            Route::Key | Route::PerKey(_) | Route::Copies | Route::PerPartition(_) => {
+                self.run(spec, args, reply)?
+            }
+            Route::Session(SessionOp::Publish(kind)) => self.publish(kind, args, reply)?,
+            Route::Session(SessionOp::Select) => self.select(args[1], reply)?,
+            Route::Session(SessionOp::Info) => write_static_info(&args[1..], reply),
+            Route::Session(SessionOp::ClusterKeySlot) => reply.integer(Slot::of(args[2]).0.into()),
+            Route::Session(op) if is_answered_anywhere(op) => {
+                run_part(self.keys, self.script.map, spec, args, reply)
+            }
+            _ => return Err(not_allowed()),
+        }
+        self.operation.check_size(self.keys).map_err(CallError::Abort)
+    }
+
+    fn run(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), CallError> {
+        self.check_keys(spec, args).map_err(CallError::Abort)?;
+        if spec.flags.has(Flags::DENYOOM) {
+            if let Some(error) = self.operation.out_of_memory.as_ref().filter(|_| !self.script.ignores_memory)
+            {
+                return Err(CallError::Reply(CommandError::Text(error.clone())));
+            }
+            self.operation.has_grown = true;
+        }
+        self.script.ignores_memory |= spec.is_write();
+        if spec.route == Route::PerPartition(Gathering::Scan) {
+            return scan_whole_map(self.keys, self.script.map, args, reply).map_err(CallError::Reply);
+        }
+        run_part(self.keys, self.script.map, spec, args, reply);
+        Ok(())
+    }
+
+    fn spread(&self, map: MapId) -> Spread {
+        Spread { map, partitions: self.keys.context().partition_count }
+    }
+
+    /// Fails unless all keys of a command are in the script's slot.
+    fn check_keys(&self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
+        let spread = self.spread(self.script.map);
+        let name = || spec.name.to_ascii_uppercase();
+        if spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1 {
+            return Err(other_databases(&name()));
+        }
+        if spread.together().is_some() {
+            return Ok(());
+        }
+        if matches!(spec.route, Route::PerPartition(_)) {
+            return Err(CommandError::Text(format!(
+                "CROSSSLOT The script called {}, which works on the keys of all slots, so its writes were undone. Use a \
+                 database from 1 to 15, or create the cluster with --together 0",
+                name()
+            )));
+        }
+        match (spec.keys.of(args).find(|key| Some(Slot::of(key)) != self.operation.slot), self.operation.slot)
+        {
+            (None, _) => Ok(()),
+            (Some(key), None) => Err(redirection(Slot::of(key))),
+            (Some(key), Some(_)) => Err(CommandError::Text(format!(
+                "CROSSSLOT The script used the key '{}', which is not in the slot of its other keys, so its writes were \
+                 undone. Give the keys a common hash tag such as {{queue}}, use a database from 1 to 15, or create the \
+                 cluster with --together 0",
+                key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii()
+            ))),
+        }
+    }
+
+    /// Queues a message until the commit. The reply is 0, because the subscribers are not known yet.
+    fn publish(&mut self, kind: Kind, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CallError> {
+        let (channel, payload) = (args[1], args[2]);
+        if channel.len() > NAME_BYTES_MAX {
+            return Err(reply_error("The channel's name or the message is too long"));
+        }
+        self.operation.published_bytes += channel.len() + payload.len() + PUBLICATION_OVERHEAD_BYTES;
+        let (sharded, channel, payload) = (kind == Kind::Shard, channel.into(), payload.into());
+        self.operation.publications.push(OwnedPublication { sharded, channel, payload });
+        reply.integer(0);
+        Ok(())
+    }
+
+    /// Switches to another database, which is only possible if one partition holds all databases.
+    fn select(&mut self, number: &[u8], reply: &mut ReplyWriter<'_>) -> Result<(), CallError> {
+        let context = self.keys.context();
+        let map = context.places.map_of(database(number).map_err(CallError::Reply)?);
+        if map != self.script.map && context.partition_count > 1 {
+            return Err(CallError::Abort(other_databases("SELECT")));
+        }
+        self.script.map = map;
+        reply.ok();
+        Ok(())
+    }
+}
+
+fn other_databases(command: &str) -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT The script called {command}, which reaches other databases, so its writes were undone. A script can \
+         only do that in a cluster that was created with --together 0"
+    ))
+}

@@ -1,0 +1,106 @@
+//! The arguments of the commands that run scripts, and of the operation that carries them to a partition.
+//!
+//! The operation is `RD.EVAL READ|WRITE slot version command…`. The command is the client's EVAL, EVALSHA or FCALL. It
+//! may also be the word `EXEC`, followed by watched keys and commands as in `RD.EXEC`. The primary must have the
+//! partition table of `version` before it looks up scripts and functions.
+//!
+//! If no keys are declared and the database is sharded, the slot is `ANY`. Such an operation may run at any partition.
+//! When a script uses its first key, the operation is undone, and its reply redirects the sender to that key's slot.
+
+use super::{READ, ScriptSource, WRITE};
+use crate::command::error::CommandError;
+use crate::command::keys::scan::slot_argument;
+use crate::command::spec::CommandSpec;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{SLOT_COUNT, Slot, TableVersion};
+use ringdove_core::number::parse_integer;
+use smallvec::SmallVec;
+
+const SLOT_AT: usize = 2;
+const VERSION_AT: usize = 3;
+const COMMAND_AT: usize = 4;
+const ANY_SLOT: &[u8] = b"ANY";
+const REDIRECT: &str = "SCRIPTSLOT ";
+
+/// The arguments of EVAL, EVALSHA or FCALL.
+pub(crate) struct ScriptCall<'a> {
+    /// The script's source code, its hash, or the name of a function.
+    pub source: &'a [u8],
+    pub keys: &'a [&'a [u8]],
+    pub args: &'a [&'a [u8]],
+}
+
+impl<'a> ScriptCall<'a> {
+    /// Splits a command whose arity has been checked.
+    pub fn parse(source: ScriptSource, command: &'a [&'a [u8]]) -> Result<ScriptCall<'a>, CommandError> {
+        let count = parse_integer(command[2]).ok_or_else(|| match source {
+            ScriptSource::Function => CommandError::err("Bad number of keys provided"),
+            ScriptSource::Body | ScriptSource::Hash => CommandError::NotInteger,
+        })?;
+        let count =
+            usize::try_from(count).map_err(|_| CommandError::err("Number of keys can't be negative"))?;
+        let (keys, args) = command[3..]
+            .split_at_checked(count)
+            .ok_or_else(|| CommandError::err("Number of keys can't be greater than number of args"))?;
+        Ok(ScriptCall { source: command[1], keys, args })
+    }
+
+    /// The slot in which the script runs. Returns `None` if the database is sharded and the script declares no keys.
+    pub fn slot(&self, spread: Spread) -> Result<Option<Slot>, CommandError> {
+        if let Some(slot) = spread.together() {
+            return Ok(Some(slot));
+        }
+        let mut slots = self.keys.iter().map(|key| Slot::of(key));
+        let first = slots.next();
+        if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(CommandError::ScriptCrossSlot) }
+    }
+}
+
+/// The arguments of `RD.EVAL` that precede the command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScriptHeader {
+    pub writes: bool,
+    pub slot: Option<Slot>,
+    pub version: TableVersion,
+}
+
+impl ScriptHeader {
+    /// Calls `send` with the row and the arguments of the operation that wraps `command`.
+    pub fn wrap<R>(self, command: &[&[u8]], send: impl FnOnce(&'static CommandSpec, &[&[u8]]) -> R) -> R {
+        let (spec, mode): (&'static CommandSpec, &[u8]) =
+            if self.writes { (&WRITE, b"WRITE") } else { (&READ, b"READ") };
+        let (mut slot, mut version) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let slot = self.slot.map_or(ANY_SLOT, |number| slot.format(number.0).as_bytes());
+        let mut args = SmallVec::<[&[u8]; 32]>::new();
+        args.extend_from_slice(&[b"RD.EVAL", mode, slot, version.format(self.version.0).as_bytes()]);
+        args.extend_from_slice(command);
+        send(spec, &args)
+    }
+}
+
+/// The slot of an `RD.EVAL` operation, or `None` if the operation may run at any partition.
+pub(super) fn slot_of(args: &[&[u8]]) -> Result<Option<Slot>, CommandError> {
+    if args[SLOT_AT] == ANY_SLOT { Ok(None) } else { slot_argument(args).map(Some) }
+}
+
+/// The version of the partition table that a primary needs for an `RD.EVAL` operation.
+pub fn required_version(args: &[&[u8]]) -> TableVersion {
+    let version = parse_integer(args[VERSION_AT]).and_then(|version| u64::try_from(version).ok());
+    TableVersion(version.unwrap_or(0))
+}
+
+/// The client's command in an `RD.EVAL` operation.
+pub fn wrapped_command<'a>(args: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
+    &args[COMMAND_AT..]
+}
+
+/// The error that tells the sender of an operation to send it again, for this slot.
+pub(super) fn redirection(slot: Slot) -> CommandError {
+    CommandError::Text(format!("{REDIRECT}{}", slot.0))
+}
+
+/// The slot that a reply names, if the reply is a redirection.
+pub(crate) fn redirected_slot(reply: &[u8]) -> Option<Slot> {
+    let number = reply.strip_prefix(b"-")?.strip_prefix(REDIRECT.as_bytes())?.trim_ascii_end();
+    u16::try_from(parse_integer(number)?).ok().filter(|&slot| slot < SLOT_COUNT).map(Slot)
+}

@@ -1,0 +1,286 @@
+//! Runs an `RD.EVAL` operation in time slices. The operation is one script, or a transaction that contains scripts.
+
+use super::ScriptSource;
+use super::host::{OperationState, ScriptHost, ScriptState};
+use super::operation::{ScriptCall, slot_of, wrapped_command};
+use crate::command::error::CommandError;
+use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
+use crate::command::table::{lookup, resolve};
+use crate::command::transaction::{self, next_command, run_part};
+use crate::op::Op;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::Level;
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::pubsub::OwnedPublication;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::script::{ScriptFlags, ScriptHash, Stopwatch};
+use ringdove_core::table::Table;
+use ringdove_script::{Abort, Coroutine, Interpreter, Invocation, Program, Step};
+use ringdove_store::Keyspace;
+
+/// What a time slice needs besides the partition's keys.
+pub struct Environment<'a> {
+    /// The interpreter. All slices of an operation must use the same one.
+    pub interpreter: &'a mut Interpreter,
+    /// The partition table, whose catalog holds the scripts and functions.
+    pub table: &'a Table,
+    /// The interpreter's clock.
+    pub stopwatch: &'a dyn Stopwatch,
+    /// The reading of `stopwatch` at which the slice ends.
+    pub pause_at_us: u64,
+}
+
+/// How a time slice has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slice {
+    /// The reply has been appended to the output, and the caller must commit the writes.
+    Done,
+    /// The operation needs another slice. Nothing has been appended to the output.
+    Paused,
+    /// An error has been appended to the output, and the caller must roll back the writes.
+    Aborted,
+}
+
+/// The progress of an operation.
+#[derive(Default)]
+pub struct ScriptRun {
+    operation: OperationState,
+    /// How many arguments at the end of the operation belong to commands that have not begun. `None` before the first
+    /// slice.
+    words_left: Option<usize>,
+    /// The script that is paused.
+    current: Option<(Coroutine, ScriptState)>,
+    /// The part of a transaction's reply that earlier slices have written.
+    reply: Vec<u8>,
+}
+
+impl ScriptRun {
+    /// Prepares an operation. If memory is full, `out_of_memory` is the error for commands that need memory.
+    pub fn new(out_of_memory: Option<String>) -> ScriptRun {
+        let mut run = ScriptRun::default();
+        run.operation.out_of_memory = out_of_memory;
+        run
+    }
+
+    /// Whether a command that needs memory has run.
+    pub fn has_grown(&self) -> bool {
+        self.operation.has_grown
+    }
+
+    /// Takes the messages that the scripts have published.
+    pub fn take_publications(&mut self) -> Vec<OwnedPublication> {
+        std::mem::take(&mut self.operation.publications)
+    }
+
+    /// Runs the next time slice of `op`. `keys` must be in the transaction that covers the whole operation.
+    pub fn advance(
+        &mut self,
+        env: &mut Environment<'_>,
+        op: &Op<'_>,
+        keys: &mut Keyspace<'_>,
+        out: &mut Vec<u8>,
+    ) -> Slice {
+        let start = out.len();
+        let mut reply = ReplyWriter::new(out, op.proto);
+        if let Err(error) = self.run_slice(env, op, keys, &mut reply) {
+            reply.out.truncate(start);
+            reply.error(&error.to_string());
+            self.operation = OperationState::default();
+            return Slice::Aborted;
+        }
+        if self.current.is_some() || self.words_left != Some(0) {
+            self.reply.extend(out.drain(start..));
+            return Slice::Paused;
+        }
+        if !self.reply.is_empty() {
+            out.splice(start..start, self.reply.drain(..));
+        }
+        Slice::Done
+    }
+
+    fn run_slice(
+        &mut self,
+        env: &mut Environment<'_>,
+        op: &Op<'_>,
+        keys: &mut Keyspace<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), CommandError> {
+        let start = reply.out.len();
+        let words_left = match self.words_left {
+            Some(words_left) => {
+                self.resume_script(env, keys, reply)?;
+                words_left
+            }
+            None => self.begin(env, op, keys, reply)?,
+        };
+        let mut rest = &op.args[op.args.len() - words_left..];
+        let is_too_long =
+            |run: &ScriptRun, out: &[u8]| run.reply.len() + out.len() - start > OPERATION_BYTES_MAX;
+        while self.current.is_none()
+            && let Some(args) = next_command(&mut rest)?
+        {
+            let spec = resolve(args)?;
+            match spec.route {
+                Route::Script(_) => self.start_script(env, op, spec, args, keys, reply)?,
+                _ => run_part(keys, op.map, spec, args, reply),
+            }
+            self.operation.check_size(keys)?;
+            if is_too_long(self, reply.out) || env.stopwatch.now_us() >= env.pause_at_us {
+                break;
+            }
+        }
+        self.words_left = Some(rest.len());
+        if is_too_long(self, reply.out) {
+            return Err(CommandError::err(
+                "The reply is too long for a transaction, so its writes were undone",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Validates the operation, and starts its script or its transaction. Returns the value for `words_left`.
+    fn begin(
+        &mut self,
+        env: &mut Environment<'_>,
+        op: &Op<'_>,
+        keys: &mut Keyspace<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<usize, CommandError> {
+        let context = keys.context();
+        if context.level < Level::SCRIPTS {
+            return Err(CommandError::ScriptsNeedUpgrade);
+        }
+        let spread = Spread { map: op.map, partitions: context.partition_count };
+        // SWAPDB may have changed the slot of a database since the operation was sent.
+        let slot = spread.together().or(slot_of(op.args)?);
+        if slot.is_some_and(|slot| slot.partition(spread.partitions) != context.partition) {
+            return Err(CommandError::err(
+                "the script was sent to a partition that its slot doesn't belong to",
+            ));
+        }
+        self.operation.slot = slot;
+        let command = wrapped_command(op.args);
+        let spec = lookup(command[0]).ok_or(CommandError::Syntax)?;
+        if spec.route != Route::Session(SessionOp::Exec) {
+            self.start_script(env, op, spec, command, keys, reply)?;
+            return Ok(0);
+        }
+        let (watched, commands) = transaction::split(&command[1..])?;
+        let parts = transaction::validate(watched, commands, slot, op.spec, spread, context.places)?;
+        self.operation.has_grown = parts.iter().any(|part| part.spec.flags.has(Flags::DENYOOM));
+        if let Some(error) = self.operation.out_of_memory.as_ref().filter(|_| self.operation.has_grown) {
+            return Err(CommandError::Text(error.clone()));
+        }
+        if transaction::has_changed(watched, keys, op.map)? {
+            reply.null_array();
+            return Ok(0);
+        }
+        reply.array(parts.len());
+        Ok(commands.len())
+    }
+
+    /// Starts a script. If the script cannot start, its reply is an error, and a transaction continues.
+    fn start_script(
+        &mut self,
+        env: &mut Environment<'_>,
+        op: &Op<'_>,
+        spec: &CommandSpec,
+        command: &[&[u8]],
+        keys: &mut Keyspace<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), CommandError> {
+        let source = match spec.route {
+            Route::Script(source) if spec.accepts(command.len()) => source,
+            _ => return Err(CommandError::Syntax),
+        };
+        let spread = Spread { map: op.map, partitions: keys.context().partition_count };
+        let prepared = ScriptCall::parse(source, command).and_then(|call| {
+            let (program, flags) = find_program(env.table, source, call.source)?;
+            Ok((call, program, self.apply_flags(flags, op.spec.is_write() && spec.has_effects(), spread)?))
+        });
+        let (call, program, script) = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                reply.error(&error.to_string());
+                return Ok(());
+            }
+        };
+        let entropy = keys.next_entropy();
+        let invocation = Invocation { program, keys: call.keys, args: call.args, proto: op.proto, entropy };
+        self.step(script, keys, |host| env.interpreter.start(invocation, host, env.pause_at_us, reply.out))
+    }
+
+    fn resume_script(
+        &mut self,
+        env: &mut Environment<'_>,
+        keys: &mut Keyspace<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), CommandError> {
+        let Some((coroutine, script)) = self.current.take() else { return Ok(()) };
+        self.step(script, keys, |host| env.interpreter.resume(coroutine, host, env.pause_at_us, reply.out))
+    }
+
+    /// Lets the interpreter run a script until the script ends or pauses.
+    fn step(
+        &mut self,
+        script: ScriptState,
+        keys: &mut Keyspace<'_>,
+        interpret: impl FnOnce(&mut ScriptHost<'_, '_>) -> Step,
+    ) -> Result<(), CommandError> {
+        let mut host = ScriptHost { keys, operation: &mut self.operation, script, abort: None };
+        match (interpret(&mut host), host.abort) {
+            (_, Some(error)) => return Err(error),
+            (Step::Done, None) => {}
+            (Step::Paused(coroutine), None) => self.current = Some((coroutine, host.script)),
+            (Step::Aborted(Abort::Limit(error)), None) => return Err(CommandError::Text(error)),
+            (Step::Aborted(Abort::Refused), None) => return Err(CommandError::err("The script was aborted")),
+        }
+        Ok(())
+    }
+
+    /// Decides what a script may do. A script that declares flags is refused before it starts if it might do more.
+    fn apply_flags(
+        &self,
+        flags: Option<ScriptFlags>,
+        may_write: bool,
+        spread: Spread,
+    ) -> Result<ScriptState, CommandError> {
+        let Some(flags) = flags else {
+            return Ok(ScriptState { map: spread.map, may_write, ignores_memory: false });
+        };
+        if flags.has(ScriptFlags::NO_CLUSTER) && spread.together().is_none() {
+            return Err(CommandError::err("Can not run script on cluster, 'no-cluster' flag is set."));
+        }
+        let writes = !flags.has(ScriptFlags::NO_WRITES);
+        if writes && !may_write {
+            return Err(CommandError::err("Can not execute a script with write flag using *_ro command."));
+        }
+        match &self.operation.out_of_memory {
+            Some(error) if writes && !flags.has(ScriptFlags::ALLOW_OOM) => {
+                Err(CommandError::Text(error.clone()))
+            }
+            _ => Ok(ScriptState { map: spread.map, may_write: writes, ignores_memory: true }),
+        }
+    }
+}
+
+/// The code that a command names, and the flags that the code declares.
+fn find_program<'a>(
+    table: &'a Table,
+    source: ScriptSource,
+    text: &'a [u8],
+) -> Result<(Program<'a>, Option<ScriptFlags>), CommandError> {
+    let (hash, body) = match source {
+        ScriptSource::Body => (ringdove_script::hash(text), text),
+        ScriptSource::Hash => ScriptHash::parse(text)
+            .and_then(|hash| Some((hash, table.catalog.script(&hash)?)))
+            .ok_or(CommandError::NoScript)?,
+        ScriptSource::Function => {
+            let (library, function) =
+                table.catalog.function(text).ok_or_else(|| CommandError::err("Function not found"))?;
+            return Ok((Program::Function { library, name: &function.name }, Some(function.flags)));
+        }
+    };
+    let flags = ringdove_script::declared_flags(body).map_err(CommandError::Text)?;
+    Ok((Program::Script { hash, body }, flags))
+}
