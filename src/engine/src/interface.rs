@@ -53,6 +53,7 @@ pub use restart::Arrival;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{RequestId, Unavailable};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::quorum::Leadership;
@@ -323,7 +324,9 @@ impl Engine {
             }
             deadline_us += wait_us;
         }
-        let attempt = if self.node.router.has_parked(op.partition) {
+        let overtakes = self.node.view.config.mutation.is(Mutant::ReadDuringScript)
+            && self.lanes.get(op.partition.index()).and_then(Partition::paused_script).is_some();
+        let attempt = if self.node.router.has_parked(op.partition) && !overtakes {
             Executed::NotNow(Unavailable::TryAgain)
         } else {
             self.attempt(op, ReplyTo::Local(request_id), deadline_us, out)

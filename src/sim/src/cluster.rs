@@ -36,6 +36,7 @@ pub(crate) enum Event {
     LinkUp(NodeId, NodeId),
     LinkDown(NodeId, NodeId),
     Tick(NodeId),
+    ScriptTurn(NodeId),
     Commit(Incarnation, u64, TableEntry),
     Applied(NodeId, Arc<Table>),
     Lead(Incarnation, NodeId, u64, Option<NodeId>),
@@ -117,6 +118,8 @@ pub struct SimNode {
     held: VecDeque<(usize, Vec<Output>)>,
     maintained: BTreeSet<NodeId>,
     seeds: Option<SimSeeds>,
+    /// Whether an [`Event::ScriptTurn`] is scheduled.
+    has_script_turn: bool,
 }
 
 /// The machines that a node's seeds resolve to at the moment.
@@ -309,6 +312,7 @@ impl Cluster {
         config.holds_level = self.holds_level;
         config.keeps_journal = self.sync_us.is_some();
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
+        engine.set_stopwatch(scripts::stopwatch(node));
         let disk = self.sync_us.map(|_| node_spec.machine);
         let mut forms = forms;
         if disk.is_some() {
@@ -332,6 +336,7 @@ impl Cluster {
             held: VecDeque::new(),
             maintained: BTreeSet::new(),
             seeds: None,
+            has_script_turn: false,
         };
         self.nodes.insert(node, sim);
         if forms {
@@ -554,6 +559,7 @@ impl Cluster {
             self.act(node, output);
         }
         self.outputs = outputs;
+        self.schedule_scripts(node);
         result
     }
 
@@ -709,7 +715,7 @@ impl Cluster {
             Event::Frame(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
             Event::Tick(node) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
-            Event::LogWritten(node, ..) => Some(*node),
+            Event::LogWritten(node, ..) | Event::ScriptTurn(node) => Some(*node),
             Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
         }
     }
@@ -726,6 +732,7 @@ impl Cluster {
             Event::Lead(_, node, term, leader) => (8, node.0, *term, leader.map_or(0, |leader| leader.0)),
             Event::Settle(incarnation, term) => (12, incarnation.0, *term, 0),
             Event::LogWritten(node, _, writes) => (13, node.0, *writes, 0),
+            Event::ScriptTurn(node) => (14, node.0, 0, 0),
             Event::Pulse => (9, 0, 0, 0),
             Event::Wake(token) => (10, *token, 0, 0),
             Event::Synced(node, end) => (11, node.0, *end as u64, 0),
@@ -811,6 +818,7 @@ impl Cluster {
                 self.pulse();
                 self.after(PULSE_US, Event::Pulse);
             }
+            Event::ScriptTurn(node) => self.run_scripts(node),
             Event::Synced(node, end) => self.synced(node, end),
             Event::Wake(token) => return Step::Wake(token),
         }
@@ -846,5 +854,6 @@ impl Cluster {
     }
 }
 
+mod scripts;
 #[cfg(test)]
 mod tests;

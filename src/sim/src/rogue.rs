@@ -51,16 +51,16 @@ struct PartitionState {
 
 impl NodeState {
     fn of(engine: &Engine, rogue: NodeId) -> NodeState {
-        let partition = |it: &ringdove_engine::partition::Partition| PartitionState {
-            epoch: it.epoch,
-            promised: it.promised,
-            leads: it.is_primary(),
-            replica: it
-                .replica
-                .as_ref()
-                .map(|replica| (replica.last, replica.commit, replica.hlc.last(), replica.shard.digest())),
-            staged: it.staging.as_ref().map(|it| (it.replica.last, it.replica.shard.digest())),
-        };
+        let partition =
+            |it: &ringdove_engine::partition::Partition| PartitionState {
+                epoch: it.epoch,
+                promised: it.promised,
+                leads: it.is_primary(),
+                replica: it.replica.as_ref().filter(|_| it.paused_script().is_none()).map(|replica| {
+                    (replica.last, replica.commit, replica.hlc.last(), replica.shard.digest())
+                }),
+                staged: it.staging.as_ref().map(|it| (it.replica.last, it.replica.shard.digest())),
+            };
         NodeState {
             table: (engine.table().incarnation, engine.table().version),
             leader: (engine.peers().term, engine.peers().leader),

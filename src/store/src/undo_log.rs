@@ -15,7 +15,7 @@ use effects::Copies;
 use inverses::Inverses;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::mutants::Mutation;
-use ringdove_core::notifications::Event;
+use ringdove_core::notifications::Notice;
 use ringdove_core::token::FencingToken;
 
 mod effects;
@@ -36,7 +36,7 @@ pub struct UndoLog {
     log: RecordLog,
     copies: Copies,
     /// The transaction's keyspace notifications, while it is paused.
-    events: Vec<Event>,
+    events: Vec<Notice>,
     /// The number of notifications that were queued before the transaction started or resumed.
     events_before: usize,
     hlc: Hlc,

@@ -5,12 +5,13 @@ use super::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, LinkInfo,
     NodeInfo, Op, OpId, Stats, Submitted,
 };
-use crate::command::{Request, execute};
+use crate::command::{Environment, Flags, Request, ScriptRun, Slice, execute};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
 use ringdove_core::script::ScriptHash;
+use ringdove_core::script::CountingStopwatch;
 use ringdove_core::table::{
     Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
 };
@@ -55,6 +56,7 @@ pub struct TestNode {
     pub messages: VecDeque<(u64, Arc<Delivery>)>,
     shards: Vec<(Shard, Hlc, RecordLog)>,
     arena: Arena,
+    interpreter: ringdove_script::Interpreter,
     entropy: u64,
     writes: u64,
 }
@@ -105,6 +107,7 @@ impl TestNode {
             messages: VecDeque::new(),
             shards: (0..partitions).map(|_| (Shard::new(), Hlc::default(), RecordLog::new())).collect(),
             arena: Arena::new(),
+            interpreter: ringdove_script::Interpreter::new(CountingStopwatch::shared(1)),
             entropy: 1,
             writes: 0,
         }
@@ -178,6 +181,19 @@ impl TestNode {
             level: Level::NEWEST,
         };
         let mut keys = Keyspace::new(shard, &mut self.arena, hlc, log, context);
+        if op.spec.flags.has(Flags::SCRIPT) {
+            let (mut run, stopwatch) = (ScriptRun::new(None), CountingStopwatch::shared(1));
+            let (interpreter, table) = (&mut self.interpreter, &self.table);
+            let mut env = Environment { interpreter, table, stopwatch: &*stopwatch, pause_at_us: 0 };
+            keys.begin_transaction();
+            loop {
+                match run.advance(&mut env, &op, &mut keys, out) {
+                    Slice::Paused => {}
+                    Slice::Done => return keys.commit(),
+                    Slice::Aborted => return drop(keys.roll_back()),
+                }
+            }
+        }
         execute(
             op.spec,
             Request {

@@ -48,7 +48,7 @@ impl Lane {
         let mut misses = 0;
         while misses < count && !self.state.fits_without_freeing(bytes) {
             let replica = self.partitions[self.cursor % count].replica.as_mut();
-            match replica.filter(|replica| replica.shard.has_trash() && !replica.shard.is_paused()) {
+            match replica.filter(|replica| replica.shard.has_trash()) {
                 Some(replica) => {
                     replica.shard.free_some(&mut self.state.memory.arena, FREED_AT_A_TIME);
                     misses = 0;

@@ -348,6 +348,10 @@ impl NodeCore {
             let mut engine = self.0.engine.borrow_mut();
             let now = engine.clocks(self.0.clock.now());
             engine.flush(now);
+            // The flush may have started a script that was parked.
+            if engine.has_script_due() {
+                self.0.scripts.notify();
+            }
             self.write_journal(&mut engine, now);
             self.required_sync_for_changes()
         };

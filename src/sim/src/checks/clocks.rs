@@ -19,6 +19,10 @@ impl Clocks {
             self.latest.remove(&(node, partition.id));
             return Ok(());
         };
+        if partition.paused_script().is_some() {
+            // Nobody sees the versions of a paused script, and undoing the script takes them back.
+            return Ok(());
+        }
         let now = (incarnation, replica.attempt, replica.hlc.last());
         let before = self.latest.insert((node, partition.id), now);
         match before {

@@ -114,7 +114,7 @@ impl Commits {
         learners_hold(seen, primary, replica)?;
         let reached = self.reached.entry(id).or_default().entry((incarnation, epoch)).or_default();
         reached.sequence = reached.sequence.max(replica.commit);
-        if replica.commit == replica.last {
+        if replica.commit == replica.last && seen.partition.paused_script().is_none() {
             reached.version = reached.version.max(replica.hlc.last());
         }
         let reached = *reached;

@@ -70,7 +70,8 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
 pub(super) fn digests(cluster: &Cluster) -> Finding {
     for (id, replicas) in in_sync_replicas(cluster) {
         let Some(((primary, first), others)) = replicas.split_first() else { continue };
-        if !cluster.engine(*primary).partitions()[id.index()].is_primary() {
+        let partition = &cluster.engine(*primary).partitions()[id.index()];
+        if !partition.is_primary() || partition.paused_script().is_some() {
             continue;
         }
         for (node, replica) in others.iter().filter(|(_, replica)| replica.last == first.last) {

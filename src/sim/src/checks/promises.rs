@@ -43,6 +43,12 @@ impl Promises {
                 partition.id, partition.promised, partition.epoch
             ));
         }
+        if partition.promised > partition.epoch && partition.paused_script().is_some() {
+            return Err(format!(
+                "{node} {}: a script continues in the sealed {}",
+                partition.id, partition.epoch
+            ));
+        }
         let key = (node, partition.id);
         if !same_life {
             self.inherited.insert(key, before.1);

@@ -89,6 +89,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
             return Some(format!("{id} is {assignment:?}, {}", followers(cluster, id, assignment)));
         }
         let primary = &cluster.engine(assignment.primary).partitions()[id.index()];
+        if live.iter().any(|&node| cluster.engine(node).partitions()[id.index()].paused_script().is_some()) {
+            return Some(format!("{id} runs a script"));
+        }
         let Some(first) =
             primary.replica.as_ref().filter(|replica| primary.is_primary() && replica.commit == replica.last)
         else {

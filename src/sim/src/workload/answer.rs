@@ -33,6 +33,7 @@ impl Reply {
                 | (OpOutcome::NotRun(Unavailable::NoReplicas), b"NOREPLICAS")
                 | (OpOutcome::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
                 (OpOutcome::Answered, b"OOM" | b"MISCONF") => Reply::Full,
+                (OpOutcome::Answered, _) if is_script_refusal(error) => Reply::Refused,
                 (OpOutcome::InDoubt, b"INDOUBT") => Reply::InDoubt,
                 (OpOutcome::Forgotten, b"INDOUBT") => Reply::Forgotten,
                 _ => unexpected(),
@@ -65,6 +66,14 @@ impl Reply {
             _ => None,
         }
     }
+}
+
+/// Whether an error says that a script did not start or was undone, or that there was no script to kill.
+fn is_script_refusal(error: &[u8]) -> bool {
+    let error = String::from_utf8_lossy(error);
+    ["writes were undone", "Scripts and functions are not available", "NOTBUSY"]
+        .iter()
+        .any(|text| error.contains(text))
 }
 
 fn next(rest: &mut &[u8]) -> Option<Reply> {

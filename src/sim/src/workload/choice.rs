@@ -1,7 +1,7 @@
 //! The choice of a simulated client's next operation.
 
 use super::staged_hash::{self, StagedHash};
-use super::{Intent, Pending, Shape, WINDOW_US, Workload, multi_key, pairs, some_of};
+use super::{Intent, Pending, Shape, WINDOW_US, Workload, multi_key, pairs, some_of, transfers};
 use crate::cluster::Cluster;
 use crate::linearizability as lin;
 use bytes::Bytes;
@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 const MULTI_KEY_PERCENT: u64 = 10;
 /// The percentage of commands that build or read the hashes with which `staged_hash.rs` checks `RENAME` and `COPY`.
 const BUILT_PERCENT: u64 = 6;
+/// The percentage of commands that run scripts or read their keys.
+const SCRIPT_PERCENT: u64 = 8;
 /// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
 
@@ -62,6 +64,10 @@ impl Workload {
         let may_build = has_hashes && !self.config.splits && !self.config.evicts;
         if may_build && let Some(pending) = self.choose_built(cluster, index, node, &fresh) {
             return pending;
+        }
+        if !self.config.evicts && cluster.random.below(100) < SCRIPT_PERCENT {
+            let args = transfers::choose(cluster, node, &fresh);
+            return Pending { node, invoke_us: now.mono_us, args, intent: Intent::Transfer };
         }
         let partitions = cluster.settings().partitions;
         let random = &mut cluster.random;
@@ -156,7 +162,10 @@ impl Workload {
                 *request += 1;
                 let intent =
                     Intent::CountOnce { key: key.clone(), tag, first_us: now.mono_us, in_doubt: false };
-                pending(&["INCR", &key], intent)
+                match has_hashes && tag.request % 4 == 3 {
+                    true => pending(&["EVAL", transfers::INCREMENT, "1", &key], intent),
+                    false => pending(&["INCR", &key], intent),
+                }
             }
             82..86 => {
                 let key = format!("mortal-{fresh}");

@@ -6,6 +6,7 @@
 //! - Registers and private keys, with GET, SET, CAS, DEL and INCRBY. Their histories must be linearizable.
 //! - Counters, which must be exact if the increments carry exactly-once tags.
 //! - Values that expire, locks, and pairs of keys that are written in one transaction.
+//! - Scripts that move amounts between keys, and that are paused, killed and undone.
 //! - MGET, MSET and DEL with keys of several partitions.
 //! - Hashes that are built under one name, and then renamed or copied.
 
@@ -21,6 +22,7 @@ mod redis;
 mod requests;
 mod staged_hash;
 mod tracked_engine;
+mod transfers;
 mod uniques;
 mod verdicts;
 
@@ -74,6 +76,8 @@ enum Intent {
     /// Writes two keys with the same hash tag in one transaction.
     StorePair,
     LoadPair(String),
+    /// Runs a script that moves an amount between keys, or reads those keys.
+    Transfer,
     /// Builds a hash under a temporary key, to be moved to its destination key later.
     Build(StagedHash),
     Lock {
@@ -190,6 +194,7 @@ pub struct Workload {
     counters: BTreeMap<String, Counter>,
     expiring_keys: Vec<ExpiringKey>,
     locks: Locks,
+    transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
     branches: Branches,
@@ -229,6 +234,7 @@ impl Workload {
             counters: BTreeMap::new(),
             expiring_keys: Vec::new(),
             locks: Locks::default(),
+            transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
             stored: BTreeMap::new(),

@@ -44,6 +44,11 @@ impl Backend for TrackedEngine<'_> {
         self.note(request_id, submitted)
     }
 
+    fn kill_scripts(&mut self, request_id: OpId, out: &mut Vec<u8>) -> Submitted {
+        let submitted = self.sink.kill_scripts(request_id, out);
+        self.note(request_id, submitted)
+    }
+
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         self.sink.prefetch(keys, writes);
     }

@@ -81,6 +81,10 @@ impl Workload {
             }
             Intent::StoreExpiring(..) | Intent::LoadExpiring(_) => self.check_expiring(&asked, &reply),
             Intent::StorePair | Intent::LoadPair(_) => self.check_pair(&asked, &reply),
+            Intent::Transfer => self
+                .transfers
+                .check(cluster, &reply, self.config.splits)
+                .map_err(|detail| ("scripts are atomic", detail)),
             Intent::Build(_) => self.check_staged_hash(&asked, &reply),
             Intent::Lock { .. } | Intent::Unlock => self.check_lock(&asked, &reply),
             Intent::MultiKey(_) => Ok(()),

@@ -26,6 +26,7 @@ mod pubsub;
 mod recovery;
 mod refusal;
 mod replica_count;
+mod script;
 mod sharing;
 mod split;
 mod stand_in;

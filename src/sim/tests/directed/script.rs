@@ -1,0 +1,295 @@
+//! Tests of scripts that pause: what waits for them, what undoes them, and that nobody sees a part of their writes.
+
+use crate::disks::node_spec;
+use ringdove_commands::op::Submitted;
+use ringdove_commands::session::{Call, Calls};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::{ClientId, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::pubsub::Kind;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::sink::EngineSink;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, arrived, reply, whole};
+
+/// Sets `{t}a`, reads it `ARGV[2]` times, and sets `{t}b` to the same value.
+const PAIR: &str = "redis.call('SET', '{t}a', ARGV[1]) redis.call('PUBLISH', 'news', ARGV[1])
+    for i = 1, tonumber(ARGV[2]) do redis.call('GET', '{t}a') end
+    return redis.call('SET', '{t}b', ARGV[1])";
+const ENDLESS: &str = "1e15";
+
+struct Stage {
+    cluster: Cluster,
+    partition: PartitionId,
+    number: u64,
+}
+
+impl Stage {
+    fn new(seed: u64, nodes: u16, mutation: Mutation) -> Stage {
+        let settings =
+            ClusterSettings { partitions: 4, replicas: 2, min_copies: 1, survival: Survival::Auto };
+        let config = EngineConfig { mutation, chunk_bytes: 200, ..EngineConfig::default() };
+        let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+        (cluster.sync_us, cluster.proves_deaths) = (Some(SECOND_US), true);
+        for machine in 0..nodes {
+            let node = cluster.start_on(node_spec(machine));
+            cluster.input(node, |engine, _| engine.registry_mut().subscribe(9, Kind::Channel, b"news"));
+        }
+        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.run(3 * SECOND_US);
+        let mut stage = Stage { cluster, partition: Slot::of(b"t").partition(4), number: 0 };
+        assert_eq!(stage.call(stage.primary(), &["MSET", "{t}a", "old", "{t}b", "old"]), "+OK");
+        stage
+    }
+
+    fn primary(&self) -> NodeId {
+        self.cluster.agreed().unwrap().partitions[self.partition.index()].primary
+    }
+
+    fn other(&self) -> NodeId {
+        self.cluster.live().into_iter().find(|&node| node != self.primary()).unwrap()
+    }
+
+    fn send_tagged(&mut self, node: NodeId, exactly_once: Option<RequestTag>, args: &[&str]) -> u64 {
+        self.number += 1;
+        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
+        let (call, mut out) =
+            (Call { number: self.number, map: MapId(0), exactly_once, args: &args }, Vec::new());
+        let submitted = self.cluster.input(node, |engine, now| {
+            Some(Calls::default().submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out))
+        });
+        if submitted.and_then(Submitted::outcome).is_some() {
+            self.cluster.replies.push((node, RequestId { sink: 1, number: self.number }, out.into()));
+        }
+        self.number
+    }
+
+    fn send(&mut self, node: NodeId, args: &[&str]) -> u64 {
+        self.send_tagged(node, None, args)
+    }
+
+    fn wait(&mut self, number: u64) -> String {
+        let reply = arrived(&mut self.cluster, number).expect("a reply");
+        String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
+    }
+
+    fn call(&mut self, node: NodeId, args: &[&str]) -> String {
+        let number = self.send(node, args);
+        self.wait(number)
+    }
+
+    /// Starts `PAIR`, and waits until the script has written its first key and is paused.
+    fn pause(&mut self, node: NodeId, reads: &str) -> u64 {
+        let number = self.send(node, &["EVAL", PAIR, "1", "{t}a", "new", reads]);
+        self.cluster.run(200_000);
+        assert!(self.cluster.engine(self.primary()).running_script().is_some());
+        number
+    }
+
+    fn assert_both(&mut self, value: &str) {
+        assert!(self.cluster.run_until(60 * SECOND_US, whole));
+        assert_eq!(self.call(self.primary(), &["MGET", "{t}a", "{t}b"]), format!("*2 $3 {value} $3 {value}"));
+        assert!(self.cluster.nodes.values().all(|node| node.engine.stats().invariant_alarms == 0));
+    }
+}
+
+fn endless_script(mutation: Mutation) {
+    let mut stage = Stage::new(1, 3, mutation);
+    let (primary, other, version) = (stage.primary(), stage.other(), stage.cluster.agreed().unwrap().version);
+    let script = stage.pause(other, ENDLESS);
+    let read = stage.send(primary, &["GET", "{t}a"]);
+    for key in ('a'..'n').map(String::from) {
+        if Slot::of(key.as_bytes()).partition(4) != stage.partition {
+            assert_eq!(stage.call(primary, &["SET", &key, "v"]), "+OK");
+        }
+    }
+    assert_eq!(reply(&mut stage.cluster, read), None);
+    assert!(stage.wait(script).starts_with("-ERR The script ran for more than 7000 ms"));
+    assert_eq!(stage.wait(read), "$3 old");
+    assert_eq!(stage.cluster.agreed().unwrap().version, version, "there was no failover");
+    assert!(stage.cluster.messages.is_empty());
+    stage.assert_both("old");
+}
+
+#[test]
+fn an_endless_script_delays_only_its_partition_and_is_undone() {
+    endless_script(Mutation::default());
+}
+
+#[test]
+fn any_node_kills_a_script_that_has_written() {
+    let mut stage = Stage::new(2, 3, Mutation::default());
+    for node in stage.cluster.live() {
+        assert!(stage.call(node, &["SCRIPT", "KILL"]).starts_with("-NOTBUSY"));
+        let script = stage.pause(stage.other(), ENDLESS);
+        assert_eq!(stage.call(node, &["SCRIPT", "KILL"]), "+OK");
+        assert!(stage.wait(script).starts_with("-ERR Script killed by user"));
+        stage.assert_both("old");
+    }
+}
+
+#[test]
+fn a_script_starts_again_after_a_handover_and_is_not_overtaken() {
+    for seed in 0..4 {
+        let mut stage = Stage::new(seed, 3, Mutation::default());
+        let (primary, other) = (stage.primary(), stage.other());
+        let script = stage.pause(other, "1000");
+        let read = stage.send(other, &["GET", "{t}b"]);
+        stage.cluster.leave(primary);
+        assert_eq!([stage.wait(script), stage.wait(read)], ["+OK", "$3 new"], "seed {seed}");
+        stage.assert_both("new");
+        assert_eq!(stage.cluster.messages.iter().filter(|(node, ..)| *node == other).count(), 1);
+    }
+}
+
+#[test]
+fn a_paused_script_leaves_nothing_when_its_primary_dies() {
+    let mut stage = Stage::new(3, 3, Mutation::default());
+    let script = stage.pause(stage.other(), ENDLESS);
+    stage.cluster.crash(stage.primary());
+    assert!(stage.wait(script).starts_with("-INDOUBT"));
+    stage.assert_both("old");
+}
+
+fn seal(mutation: Mutation) {
+    let mut stage = Stage::new(4, 3, mutation);
+    let (primary, id) = (stage.primary(), stage.partition);
+    let script = stage.pause(primary, "600");
+    let reported = stage.cluster.input(primary, |engine, _| {
+        let (partition, lane) = engine.partition_mut(id);
+        partition.seal(lane, partition.epoch.next())
+    });
+    stage.cluster.run(1_900_000);
+    let replica = stage.cluster.engine(primary).partitions()[id.index()].replica.as_ref();
+    assert_eq!(replica.map(|replica| replica.last), reported);
+    assert_eq!(stage.wait(script), "+OK", "the script runs in the next epoch");
+    stage.assert_both("new");
+}
+
+#[test]
+fn a_sealed_primary_does_not_finish_its_script() {
+    seal(Mutation::default());
+}
+
+fn snapshot(mutation: Mutation) {
+    let mut stage = Stage::new(5, 1, mutation);
+    let node = stage.primary();
+    let fill = "for i = 1, 200 do redis.call('SET', '{t}' .. i, i) end return 1";
+    assert_eq!(stage.call(node, &["EVAL", fill, "1", "{t}"]), ":1");
+    stage.cluster.start_on(node_spec(1));
+    // The next script is always waiting already.
+    let args = ["EVAL", PAIR, "1", "{t}a", "new", "200"];
+    let mut running = stage.send(node, &args);
+    let is_copied = (0..40).any(|_| {
+        let earlier = std::mem::replace(&mut running, stage.send(node, &args));
+        assert_eq!(stage.wait(earlier), "+OK");
+        stage.cluster.agreed().unwrap().partitions[stage.partition.index()].isr.len() == 2
+    });
+    assert!(is_copied);
+    stage.assert_both("new");
+}
+
+#[test]
+fn a_replica_is_built_between_long_scripts() {
+    snapshot(Mutation::default());
+}
+
+fn compaction(mutation: Mutation) {
+    let mut stage = Stage::new(6, 1, mutation);
+    let (node, value) = (stage.primary(), "v".repeat(5_000));
+    stage.pause(node, ENDLESS);
+    let key = ('a'..)
+        .map(String::from)
+        .find(|key| Slot::of(key.as_bytes()).partition(4) != stage.partition)
+        .unwrap();
+    for _ in 0..30 {
+        assert_eq!(stage.call(node, &["SET", &key, &value]), "+OK");
+        stage.cluster.run(150_000);
+    }
+    stage.cluster.crash(node);
+    stage.cluster.start_on(node_spec(0));
+    stage.assert_both("old");
+}
+
+#[test]
+fn the_journal_holds_no_part_of_a_paused_script() {
+    compaction(Mutation::default());
+}
+
+fn publication(mutation: Mutation) {
+    let mut stage = Stage::new(7, 2, mutation);
+    let node = stage.primary();
+    stage.cluster.pause(stage.other(), 400_000);
+    let script = stage.send(node, &["EVAL", PAIR, "1", "{t}a", "new", "0"]);
+    stage.cluster.run(300_000);
+    assert!(stage.cluster.messages.is_empty());
+    assert_eq!(stage.wait(script), "+OK");
+    stage.cluster.run(100_000);
+    assert_eq!(stage.cluster.messages.len(), 2);
+}
+
+#[test]
+fn messages_of_a_script_wait_for_its_commit() {
+    publication(Mutation::default());
+}
+
+#[test]
+fn a_retried_script_publishes_once_even_after_a_failover() {
+    let mut stage = Stage::new(8, 3, Mutation::default());
+    let tag = RequestTag { client: ClientId(1), request: 0, acknowledged_below: 0, age_ms: 0 };
+    let (primary, other) = (stage.primary(), stage.other());
+    for _ in 0..2 {
+        let args = ["EVAL", "redis.call('PUBLISH', 'news', 'x') return 7", "1", "{t}"];
+        let script = stage.send_tagged(other, Some(tag), &args);
+        assert_eq!(stage.wait(script), ":7");
+        stage.cluster.run(100_000);
+        stage.cluster.crash(primary);
+    }
+    assert_eq!(stage.cluster.messages.len(), 3);
+}
+
+#[test]
+fn blocked_clients_are_served_after_the_whole_script() {
+    let mut stage = Stage::new(9, 3, Mutation::default());
+    let pop = stage.send(stage.other(), &["BLPOP", "{t}list", "5"]);
+    stage.cluster.run(100_000);
+    let script = "for i = 1, 100 do redis.call('LPUSH', KEYS[1], i) end return redis.call('LLEN', KEYS[1])";
+    assert_eq!(stage.call(stage.primary(), &["EVAL", script, "1", "{t}list"]), ":100");
+    assert_eq!(stage.wait(pop), "*2 $7 {t}list $3 100");
+}
+
+#[test]
+fn a_full_node_runs_scripts_that_need_no_memory() {
+    let mut stage = Stage::new(10, 1, Mutation::default());
+    let node = stage.primary();
+    stage.cluster.input(node, |engine, _| {
+        engine.configure(|config| {
+            (config.bytes_max, config.eviction) = (1, ringdove_store::Eviction::NoEviction)
+        });
+    });
+    let mut eval = |script: &str| stage.call(node, &["EVAL", script, "1", "{t}a"]);
+    assert!(eval("return redis.call('SET', KEYS[1], 1)").starts_with("-OOM"));
+    assert!(eval("#!lua\nreturn 1").starts_with("-OOM"));
+    assert_eq!(eval("#!lua flags=no-writes\nreturn redis.call('GET', KEYS[1])"), "$3 old");
+    assert_eq!(eval("#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], 1)"), "+OK");
+    assert_eq!(eval("redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], 2)"), "+OK");
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_tests_of_paused_scripts_catch_their_mutants() {
+    use ringdove_core::mutants::Mutant;
+    let tests: [(Mutant, fn(Mutation)); 5] = [
+        (Mutant::ReadDuringScript, endless_script),
+        (Mutant::ScriptOutlivesSeal, seal),
+        (Mutant::SnapshotDuringScript, snapshot),
+        (Mutant::CompactDuringScript, compaction),
+        (Mutant::PublishBeforeCommit, publication),
+    ];
+    for (mutant, test) in tests {
+        assert!(std::panic::catch_unwind(|| test(Mutation::of(mutant))).is_err(), "{mutant:?}");
+    }
+}
