@@ -55,7 +55,7 @@ pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,
     Stats, Submitted,
 };
-pub use script_cache::{ScriptCache, ScriptLocation};
 pub(crate) use info::write_static_info;
+pub use script_cache::{ScriptCache, ScriptLocation};
 pub use state::Session;
 pub use telemetry::Telemetry;

@@ -10,8 +10,8 @@ use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
-use ringdove_core::script::ScriptHash;
 use ringdove_core::script::CountingStopwatch;
+use ringdove_core::script::ScriptHash;
 use ringdove_core::table::{
     Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
 };

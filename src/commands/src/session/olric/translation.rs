@@ -229,7 +229,9 @@ impl Translation {
                         self.parts = Some(parts);
                         return Ok(Progress::Waiting(0));
                     }
-                    Dispatch::Session(_) | Dispatch::Script(_) => return Err(CommandError::NotForPartitions(spec.name)),
+                    Dispatch::Session(_) | Dispatch::Script(_) => {
+                        return Err(CommandError::NotForPartitions(spec.name));
+                    }
                 }
             }
         };

@@ -8,6 +8,7 @@ use crate::message::{Message, SnapshotVerdict};
 use crate::partition::primary::{Context, Follower, Primary, Stage};
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
+use ringdove_core::mutants::Mutant;
 use std::collections::BTreeMap;
 
 const ATTACH_REPEAT_US: u64 = 200_000;
