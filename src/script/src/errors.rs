@@ -72,7 +72,9 @@ fn reword(message: &str) -> Option<String> {
     };
     Some(if message == "attempt to modify a readonly table" {
         "Attempt to modify a readonly table".to_owned()
-    } else if let Some(rest) = message.strip_prefix("invalid argument #") {
+    } else if let Some(rest) =
+        message.strip_prefix("invalid argument #").filter(|rest| rest.contains(" to '"))
+    {
         format!("bad argument #{rest}")
     } else if let Some(rest) = message.strip_prefix("missing argument #") {
         format!("bad argument #{}, got no value)", rest.strip_suffix(')')?)

@@ -17,6 +17,8 @@ const SLICE_US_MAX: u64 = 200_000;
 const STEPS_PER_READING: u64 = 16;
 /// A larger heap can hold values on which a single step is slow, so the stopwatch is then read at every step.
 const SMALL_HEAP_BYTES_MAX: usize = 8 << 20;
+/// How many steps of the garbage collector one check may add.
+const COLLECTOR_STEPS_MAX: usize = 1000;
 const NEVER: u64 = u64::MAX;
 
 /// Why a script is aborted.
@@ -31,6 +33,8 @@ pub(crate) enum Cause {
 pub(crate) struct Watchdog {
     stopwatch: Arc<dyn Stopwatch>,
     memory_bytes_max: AtomicUsize,
+    /// The size of the heap after the last collection by the watchdog, or the smallest size since then.
+    collected_bytes: AtomicUsize,
     /// The address of the coroutine that may pause. A yield in any other coroutine would return to the script.
     outermost: AtomicUsize,
     pause_at_us: AtomicU64,
@@ -56,6 +60,7 @@ impl Watchdog {
         let watchdog = Arc::new(Watchdog {
             stopwatch,
             memory_bytes_max: usize::MAX.into(),
+            collected_bytes: 0.into(),
             outermost: 0.into(),
             pause_at_us: NEVER.into(),
             is_pause_due: false.into(),
@@ -116,7 +121,7 @@ impl Watchdog {
         self.steps.store(steps, Relaxed);
         if steps.is_multiple_of(STEPS_PER_READING)
             || self.has_slow_steps.load(Relaxed)
-            || lua.used_memory() > SMALL_HEAP_BYTES_MAX
+            || lua.used_memory() > SMALL_HEAP_BYTES_MAX.min(self.memory_limit() / 2)
         {
             self.check(lua)?;
         }
@@ -127,9 +132,8 @@ impl Watchdog {
     pub fn check(&self, lua: &Lua) -> Result<()> {
         if let Some(cause) = self.cause() {
             return Err(self.abort(cause));
-        } else if lua.used_memory() > self.memory_limit() {
-            return Err(self.abort(Cause::Memory));
         }
+        self.check_memory(lua)?;
         let now_us = self.stopwatch.now_us();
         let gap_us = now_us.saturating_sub(self.last_reading_us.load(Relaxed));
         let longest_gap_us = self.longest_gap_us.load(Relaxed);
@@ -139,6 +143,25 @@ impl Watchdog {
         self.spent_us.store(spent_us, Relaxed);
         self.is_pause_due.store(now_us >= self.pause_at_us.load(Relaxed), Relaxed);
         if spent_us > SLICE_US_MAX { Err(self.abort(Cause::Time)) } else { Ok(()) }
+    }
+
+    /// Luau's collector does not know the limit, and falls behind large allocations. So the watchdog drives the collector
+    /// whenever half of the remaining room has been used.
+    fn check_memory(&self, lua: &Lua) -> Result<()> {
+        let (used, limit) = (lua.used_memory(), self.memory_limit());
+        let mut collected = self.collected_bytes.load(Relaxed).min(used);
+        if used > limit {
+            return Err(self.abort(Cause::Memory));
+        } else if used > collected.midpoint(limit) {
+            for _ in 0..COLLECTOR_STEPS_MAX {
+                if lua.gc_step()? {
+                    collected = lua.used_memory();
+                    break;
+                }
+            }
+        }
+        self.collected_bytes.store(collected, Relaxed);
+        Ok(())
     }
 
     /// Aborts the script, and returns the error to raise. Every later step fails too, so `pcall` cannot save the script.

@@ -128,9 +128,14 @@ function globals.coroutine.yield(...)
   return coroutine.yield(...)
 end
 
-globals.math = pick(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log log10 max min
+globals.math = pick(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log10 max min
   modf pi pow rad sin sinh sqrt tan tanh]])
 globals.math.mod = math.fmod
+
+-- Lua 5.1 ignores a second argument, which Luau takes as the base.
+function globals.math.log(number)
+  return (math.log(number))
+end
 
 function globals.math.random(...)
   local fraction, count = native.random(), select("#", ...)

@@ -6,7 +6,7 @@ local check_integer, check_string, STACK_MAX = exports.check_integer, exports.ch
 -- A search needs no guard if the length of the subject times the length of the pattern is at most this number.
 local SMALL_SEARCH_MAX = 2 ^ 22
 
-local library = exports.pick(string, "char len lower rep reverse sub upper")
+local library = exports.pick(string, "char len lower rep reverse upper")
 exports.globals.string = library
 
 local function text(value, index, name)
@@ -73,6 +73,15 @@ function library.gsub(subject, pattern, replacement, limit)
   return string.gsub(subject, pattern, replacement, limit)
 end
 
+-- Luau's positions have 32 bits, and Lua 5.1's have 64.
+local function narrow(position)
+  return if type(position) == "number" and position > 2 ^ 30 and position < 2 ^ 63 then 2 ^ 30 else position
+end
+
+function library.sub(subject, first, last)
+  return (string.sub(text(subject, 1, "sub"), narrow(first), narrow(last or -1)))
+end
+
 function library.byte(subject, first, last)
   subject = text(subject, 1, "byte")
   if last ~= nil and #subject > STACK_MAX - 3 and #string.sub(subject, first or 1, last) > STACK_MAX - 3 then
@@ -105,6 +114,8 @@ function library.format(template, ...)
   return string.format(template, ...)
 end
 
-function library.dump()
-  error("unable to dump given function")
+-- Scripts get no bytecode, only its signature. As in Redis, `loadstring` refuses the result.
+function library.dump(callee)
+  exports.check_type(callee, 1, "dump", "function")
+  return "\27Lua"
 end

@@ -26,11 +26,12 @@ pub(crate) const SELECT: &str = "__select";
 /// Luau also looks up the first list's variables at every use, instead of once when the code is loaded.
 const DYNAMIC_GLOBALS: [&str; 9] =
     ["KEYS", "ARGV", "string", "bit32", "buffer", "integer", "vector", "typeof", "rawlen"];
-const DISABLED_BUILTINS: [&str; 11] = [
+const DISABLED_BUILTINS: [&str; 12] = [
     "tonumber",
     "tostring",
     "unpack",
     "table.unpack",
+    "math.log",
     "math.clamp",
     "math.sign",
     "math.round",

@@ -1,0 +1,9 @@
+//! Tests the interpreter through its public interface, against a mock host. Time is counted, not measured.
+
+mod conversions;
+mod functions;
+mod harness;
+mod language;
+mod limits;
+mod pausing;
+mod sandbox;
