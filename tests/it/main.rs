@@ -32,6 +32,7 @@ mod golden;
 mod goodbyes;
 mod instructions;
 mod joining;
+mod key_types;
 mod large_collections;
 mod leaving;
 mod levels;

@@ -1,11 +1,11 @@
 //! Hashes: fields with values under one key.
 
+use super::BorrowKey;
 use super::collection::{CollectionRef, handle};
 use super::options::{TimeToLive, millis, unix_millis};
 use super::{Caller, Key, Value, reply};
 use crate::error::Error;
 use ringdove_core::resp::Reply;
-use std::borrow::Borrow;
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
 
@@ -39,7 +39,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// isn't a `V`. Any other [`Error`] may also occur.
     pub async fn get<Q: Key + ?Sized>(&self, field: &Q) -> Result<Option<V>, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let field = field.to_bytes()?;
         reply::value(self.collection.call("HGET", &[&field]).await?)
@@ -51,7 +51,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`set_many`](Self::set_many).
     pub async fn set<Q: Key + ?Sized>(&self, field: &Q, value: &V) -> Result<bool, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let (field, value) = (field.to_bytes()?, value.to_bytes()?);
         reply::flag(self.collection.call("HSET", &[&field, &value]).await?)
@@ -66,7 +66,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// [`set`](Self::set) also apply.
     pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: i64) -> Result<i64, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         reply::integer(
             self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?,
@@ -82,7 +82,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         fields: impl IntoIterator<Item = (&'q Q, &'q V)>,
     ) -> Result<u64, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
         Q: Key + ?Sized + 'q,
         V: 'q,
     {
@@ -103,7 +103,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
     pub async fn remove<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let field = field.to_bytes()?;
         reply::flag(self.collection.call("HDEL", &[&field]).await?)
@@ -120,7 +120,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         ttl: Duration,
     ) -> Result<(), Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let (field, value, ttl_ms) = (field.to_bytes()?, value.to_bytes()?, millis(ttl));
         let args = [b"PX", ttl_ms.as_bytes(), b"FIELDS", b"1", &field, &value];
@@ -133,7 +133,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`get`](Self::get).
     pub async fn get_and_expire<Q: Key + ?Sized>(&self, field: &Q, ttl: Duration) -> Result<Option<V>, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         reply::value(self.on_field("HGETEX", &[b"PX", millis(ttl).as_bytes()], field).await?)
     }
@@ -144,7 +144,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`get`](Self::get).
     pub async fn take<Q: Key + ?Sized>(&self, field: &Q) -> Result<Option<V>, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         reply::value(self.on_field("HGETDEL", &[], field).await?)
     }
@@ -155,7 +155,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`remove`](Self::remove).
     pub async fn expire<Q: Key + ?Sized>(&self, field: &Q, ttl: Duration) -> Result<bool, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let reply = self.on_field("HPEXPIRE", &[millis(ttl).as_bytes()], field).await?;
         Ok(reply::integer(reply)? > 0)
@@ -167,7 +167,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`remove`](Self::remove).
     pub async fn expire_at<Q: Key + ?Sized>(&self, field: &Q, at: SystemTime) -> Result<bool, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let reply = self.on_field("HPEXPIREAT", &[unix_millis(at).as_bytes()], field).await?;
         Ok(reply::integer(reply)? > 0)
@@ -179,7 +179,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`remove`](Self::remove).
     pub async fn ttl<Q: Key + ?Sized>(&self, field: &Q) -> Result<TimeToLive, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         reply::time_to_live(self.on_field("HPTTL", &[], field).await?)
     }
@@ -190,7 +190,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`remove`](Self::remove).
     pub async fn persist<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         Ok(reply::integer(self.on_field("HPERSIST", &[], field).await?)? > 0)
     }
@@ -203,7 +203,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         field: &Q,
     ) -> Result<Reply, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let field = field.to_bytes()?;
         let args = [args, &[b"FIELDS", b"1", &field]].concat();
@@ -216,7 +216,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the same errors as [`remove`](Self::remove).
     pub async fn contains<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
-        F: Borrow<Q>,
+        F: BorrowKey<Q>,
     {
         let field = field.to_bytes()?;
         reply::flag(self.collection.call("HEXISTS", &[&field]).await?)

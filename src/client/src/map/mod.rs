@@ -8,6 +8,7 @@
 //! `key` and `value` define the encodings, `options` defines the options of writes and maps, and `reply` converts
 //! replies to Rust types. The other submodules implement counters, locks, scans and collections.
 
+mod borrow;
 mod collection;
 mod counter;
 mod hash;
@@ -23,6 +24,7 @@ mod sorted_set;
 mod tests;
 mod value;
 
+pub use borrow::BorrowKey;
 pub use counter::Counter;
 pub use hash::Hash;
 pub use key::{Coded, Key};
@@ -43,7 +45,7 @@ use futures_util::stream::FuturesUnordered;
 use options::millis;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::resp::Reply;
-use std::borrow::{Borrow, Cow};
+use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
@@ -110,7 +112,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Decode`] if the stored value isn't a `V`. Any other [`Error`] may also occur.
     pub async fn get<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<V>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::value(self.call(&[b"GET", &key]).await?)
@@ -126,7 +128,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns the same errors as [`get`](Self::get).
     pub async fn get_fenced<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<V>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::value(self.call(&[b"RD.GETFENCED", &key]).await?)
@@ -138,7 +140,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns the same errors as [`get`](Self::get).
     pub async fn get_versioned<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<Versioned<V>>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         match reply::pair(self.call(&[b"RD.GETV", &key]).await?)? {
@@ -158,7 +160,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         keys: impl IntoIterator<Item = &'q Q>,
     ) -> Result<Vec<Option<V>>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
         Q: Key + ?Sized + 'q,
     {
         let keys: Vec<Cow<'q, [u8]>> = keys.into_iter().map(Key::to_bytes).collect::<Result<_, _>>()?;
@@ -181,7 +183,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn contains<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::flag(self.call(&[b"EXISTS", &key]).await?)
@@ -194,7 +196,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn set<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> Result<(), Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let (key, value) = (key.to_bytes()?, value.to_bytes()?);
         reply::ok(self.call(&[b"SET", &key, &value]).await?)
@@ -212,7 +214,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         options: SetOptions,
     ) -> Result<SetOutcome<V>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let (key, value) = (key.to_bytes()?, value.to_bytes()?);
         let rest = options.args();
@@ -233,7 +235,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         options: SetOptions,
     ) -> Result<u64, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
         Q: Key + ?Sized + 'q,
         V: 'q,
     {
@@ -259,7 +261,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn delete<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::flag(self.call(&[b"DEL", &key]).await?)
@@ -271,7 +273,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns the error of the first deletion that fails. Some keys may have been deleted by then.
     pub async fn delete_many<'q, Q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<u64, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
         Q: Key + ?Sized + 'q,
     {
         let mut keys = keys.into_iter();
@@ -303,7 +305,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         ttl: Option<Duration>,
     ) -> Result<Option<Version>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let (key, value) = (key.to_bytes()?, value.to_bytes()?);
         let expected = expected.map_or(0, |version| version.0).to_string();
@@ -324,7 +326,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Decode`] if the stored value isn't a `V`. Any other [`Error`] may also occur.
     pub async fn get_or_insert<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> Result<Inserted<V>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         self.insert_if_absent(key, value, None).await
     }
@@ -340,7 +342,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         ttl: Duration,
     ) -> Result<Inserted<V>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         self.insert_if_absent(key, value, Some(ttl)).await
     }
@@ -352,7 +354,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         ttl: Option<Duration>,
     ) -> Result<Inserted<V>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let (key, value) = (key.to_bytes()?, value.to_bytes()?);
         let ttl_ms = ttl.map(millis);
@@ -376,7 +378,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
     pub async fn increment<Q: Key + ?Sized>(&self, key: &Q, by: i64) -> Result<i64, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         self.counter(key)?.add(by).await
     }
@@ -387,7 +389,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn counter<Q: Key + ?Sized>(&self, key: &Q) -> Result<Counter<C>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         Ok(Counter::new(self.caller.clone(), self.id, key.to_bytes()?.into_owned()))
     }
@@ -398,7 +400,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn expire<Q: Key + ?Sized>(&self, key: &Q, ttl: Duration) -> Result<bool, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::flag(self.call(&[b"PEXPIRE", &key, millis(ttl).as_bytes()]).await?)
@@ -410,7 +412,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn expire_at<Q: Key + ?Sized>(&self, key: &Q, at: SystemTime) -> Result<bool, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::flag(self.call(&[b"PEXPIREAT", &key, options::unix_millis(at).as_bytes()]).await?)
@@ -422,7 +424,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn ttl<Q: Key + ?Sized>(&self, key: &Q) -> Result<TimeToLive, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::time_to_live(self.call(&[b"PTTL", &key]).await?)
@@ -434,7 +436,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns an [`Error`] if the command fails.
     pub async fn persist<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
         reply::flag(self.call(&[b"PERSIST", &key]).await?)
@@ -478,7 +480,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn hash<F: Key + ?Sized, W: Value, Q: Key + ?Sized>(&self, key: &Q) -> Result<Hash<F, W, C>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         Ok(Hash { collection: self.collection(key)?, types: PhantomData })
     }
@@ -489,7 +491,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn list<W: Value, Q: Key + ?Sized>(&self, key: &Q) -> Result<List<W, C>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         Ok(List { collection: self.collection(key)?, types: PhantomData })
     }
@@ -500,7 +502,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn set_of<M: Key + ?Sized, Q: Key + ?Sized>(&self, key: &Q) -> Result<Set<M, C>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         Ok(Set { collection: self.collection(key)?, types: PhantomData })
     }
@@ -512,7 +514,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn sorted_set<M: Key + ?Sized, Q: Key + ?Sized>(&self, key: &Q) -> Result<SortedSet<M, C>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         Ok(SortedSet { collection: self.collection(key)?, types: PhantomData })
     }
@@ -528,7 +530,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns [`Error::WrongType`] if the key holds a value. Any other [`Error`] may also occur.
     pub async fn try_lock<Q: Key + ?Sized>(&self, key: &Q, lease: Duration) -> Result<Option<Lock<C>>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?.into_owned();
         Lock::acquire(self.caller.clone(), self.id, key, lease).await
@@ -546,7 +548,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         wait: Duration,
     ) -> Result<Option<Lock<C>>, Error>
     where
-        K: Borrow<Q>,
+        K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?.into_owned();
         Lock::acquire_within(self.caller.clone(), self.id, key, lease, wait).await

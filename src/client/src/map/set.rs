@@ -1,9 +1,9 @@
 //! Sets: unique members under one key.
 
+use super::BorrowKey;
 use super::collection::{CollectionRef, handle};
 use super::{Caller, Key, reply};
 use crate::error::Error;
-use std::borrow::Borrow;
 use std::marker::PhantomData;
 
 /// A handle to the set under one key. Clones refer to the same set.
@@ -32,7 +32,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::flag(self.collection.call("SADD", &[&member.to_bytes()?]).await?)
     }
@@ -43,7 +43,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn remove<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::flag(self.collection.call("SREM", &[&member.to_bytes()?]).await?)
     }
@@ -54,7 +54,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn contains<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::flag(self.collection.call("SISMEMBER", &[&member.to_bytes()?]).await?)
     }

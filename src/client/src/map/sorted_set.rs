@@ -1,9 +1,9 @@
 //! Sorted sets: unique members under one key, ordered by score.
 
+use super::BorrowKey;
 use super::collection::{CollectionRef, handle};
 use super::{Caller, Key, reply};
 use crate::error::Error;
-use std::borrow::Borrow;
 use std::marker::PhantomData;
 
 /// A handle to the sorted set under one key. Clones refer to the same set.
@@ -34,7 +34,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// of NaN is rejected.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q, score: f64) -> Result<bool, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         let score = score.to_string();
         reply::flag(self.collection.call("ZADD", &[score.as_bytes(), &member.to_bytes()?]).await?)
@@ -46,7 +46,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn increment<Q: Key + ?Sized>(&self, member: &Q, by: f64) -> Result<f64, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         let by = by.to_string();
         let score = self.collection.call("ZINCRBY", &[by.as_bytes(), &member.to_bytes()?]).await?;
@@ -59,7 +59,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn score<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<f64>, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::number(self.collection.call("ZSCORE", &[&member.to_bytes()?]).await?)
     }
@@ -70,7 +70,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::position(self.collection.call("ZRANK", &[&member.to_bytes()?]).await?)
     }
@@ -81,7 +81,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn reverse_rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::position(self.collection.call("ZREVRANK", &[&member.to_bytes()?]).await?)
     }
@@ -108,7 +108,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Returns the same errors as [`insert`](Self::insert).
     pub async fn remove<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
-        M: Borrow<Q>,
+        M: BorrowKey<Q>,
     {
         reply::flag(self.collection.call("ZREM", &[&member.to_bytes()?]).await?)
     }
