@@ -52,4 +52,5 @@ mod service_manager;
 mod set_aside;
 mod slow_disk;
 mod tidy;
+mod typed_streams;
 mod voters;

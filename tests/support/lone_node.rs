@@ -219,6 +219,9 @@ impl Backend for Node {
             engine.prefetch(keys, writes);
         }
     }
+    fn mono_us(&self) -> u64 {
+        self.now().mono_us
+    }
     fn entropy(&mut self) -> u64 {
         4
     }

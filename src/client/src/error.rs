@@ -71,6 +71,13 @@ pub enum Error {
          `ringdove accept-loss --help`"
     )]
     Offline,
+    /// A script or a function failed, returned an error, or could not be started. As in Redis, the writes that it made
+    /// before a Lua error remain.
+    #[error("the script failed: {0}")]
+    Script(String),
+    /// A pending stream entry has no value, because the entry was removed from its stream.
+    #[error("the pending entry was removed from the stream")]
+    EntryRemoved,
 }
 
 /// Whether a write that returned an error was applied.
@@ -103,8 +110,8 @@ impl Error {
             | Error::DeadlineExceeded
             | Error::ShutDown
             | Error::Encode(_) => WriteOutcome::NotDone,
-            Error::Decode(_) => WriteOutcome::Done,
-            Error::InDoubt | Error::UnexpectedReply(_) => WriteOutcome::Unknown,
+            Error::Decode(_) | Error::EntryRemoved => WriteOutcome::Done,
+            Error::InDoubt | Error::UnexpectedReply(_) | Error::Script(_) => WriteOutcome::Unknown,
         }
     }
 

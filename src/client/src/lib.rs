@@ -13,8 +13,8 @@
 //! ```
 //!
 //! Start with [`Client`], which connects to a cluster over QUIC and sends each command directly to the primary of its
-//! key. A [`Map`] offers typed keys and values, collections, counters, locks and scans. [`types`] lists the other types
-//! that appear in arguments and results.
+//! key. A [`Map`] offers typed keys and values, collections, streams, counters, locks, scans and [`Script`]s. [`types`]
+//! lists the other types that appear in arguments and results.
 //!
 //! The server shares the hidden modules with the client, such as `pki` (certificates) and `quic` (connection setup).
 //! Apart from the items in [`types`], these modules may change at any time.
@@ -36,6 +36,6 @@ pub mod types;
 
 pub use client::{Client, ClientConfig};
 pub use error::Error;
-pub use map::{Caller, Map};
+pub use map::{Caller, Map, Script};
 #[doc(inline)]
 pub use subscription::{Event, Message, Subscription};

@@ -25,9 +25,8 @@ pub enum Movable {
     /// The argument at this index is the number of keys (`numkeys`), and the keys follow it, as in EVAL, ZUNIONSTORE
     /// and BLMPOP.
     Counted(u8),
-    /// The keys are the first half of the arguments after the word STREAMS, as in XREAD. The search for that word
-    /// starts at this index.
-    Streams(u8),
+    /// The keys are the first half of the arguments after the word STREAMS, as in XREAD.
+    Streams,
     /// The key is the argument after the last STORE or STOREDIST option, as in SORT and GEORADIUS. The search for these
     /// options starts at this index.
     Stored(u8),
@@ -120,10 +119,9 @@ impl Movable {
                 let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or_default();
                 &keys[..count.min(keys.len())]
             }
-            Movable::Streams(from) => {
-                let is_word = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"STREAMS");
-                let word = args.iter().skip(usize::from(from)).position(is_word);
-                let keys_and_ids = word.map_or(&[][..], |word| behind(usize::from(from) + word));
+            Movable::Streams => {
+                let word = stream_options(args).find(|&at| args[at].eq_ignore_ascii_case(b"STREAMS"));
+                let keys_and_ids = word.map_or(&[][..], behind);
                 &keys_and_ids[..keys_and_ids.len() / 2]
             }
             Movable::Stored(from) => {
@@ -144,6 +142,18 @@ impl Movable {
             }
         }
     }
+}
+
+/// The indexes of the options of XREAD or XREADGROUP, up to and including STREAMS. The values of options are skipped,
+/// because a group or a consumer may be named like an option.
+pub(crate) fn stream_options(args: &[&[u8]]) -> impl Iterator<Item = usize> {
+    let next = |&at: &usize| match args.get(at)? {
+        option if option.eq_ignore_ascii_case(b"STREAMS") => None,
+        option if option.eq_ignore_ascii_case(b"GROUP") => Some(at + 3),
+        option if option.eq_ignore_ascii_case(b"NOACK") => Some(at + 1),
+        _ => Some(at + 2),
+    };
+    std::iter::successors(Some(1), next).filter(|&at| at < args.len())
 }
 
 impl Changes {
@@ -205,15 +215,16 @@ mod tests {
 
     #[test]
     fn stream_keys_are_the_first_half_after_streams() {
-        let read = KeySpec::NONE.and(Movable::Streams(1));
+        let read = KeySpec::NONE.and(Movable::Streams);
         check(read, "XREAD COUNT 2 STREAMS a b 0 $", &["a", "b"]);
         check(read, "XREAD streams a 0-0", &["a"]);
         check(read, "XREAD STREAMS a b 0", &["a"]);
         check(read, "XREAD STREAMS", &[]);
         check(read, "XREAD COUNT 2", &[]);
         // A consumer group may be called STREAMS.
-        let read_group = KeySpec::NONE.and(Movable::Streams(4));
+        let read_group = KeySpec::NONE.and(Movable::Streams);
         check(read_group, "XREADGROUP GROUP STREAMS x STREAMS a >", &["a"]);
+        check(read_group, "XREADGROUP COUNT 1 NOACK GROUP g STREAMS STREAMS a >", &["a"]);
         check(read_group, "XREADGROUP GROUP", &[]);
     }
 

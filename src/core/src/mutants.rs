@@ -75,6 +75,12 @@ pub enum Mutant {
     WaitForEachRequest,
     /// The replies to the first two parts of a split command are swapped.
     SwapParts,
+    /// Each primary resolves the `$` of a blocking XREAD, so a read that moves to another primary may skip entries.
+    ResolveLastIdAgain,
+    /// XREADGROUP is answered before its delivery is committed.
+    DeliverUncommitted,
+    /// A new stream entry wakes only the first blocked XREAD.
+    WakeFirstReader,
     /// A connection assigns each reply to its oldest pending command, whichever command the reply belongs to.
     AnswerFirst,
     /// The cluster's feature level is raised even if some members do not support the new level.
@@ -121,7 +127,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 25] = [
+    pub const ALL: [Mutant; 30] = [
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,
@@ -144,6 +150,11 @@ impl Mutant {
         Mutant::KeepOwnTime,
         Mutant::WaitForEachRequest,
         Mutant::SwapParts,
+        Mutant::ResolveLastIdAgain,
+        Mutant::DeliverUncommitted,
+        Mutant::WakeFirstReader,
+        Mutant::StreamIdFromClock,
+        Mutant::TrimIncludesHeader,
         Mutant::AnswerFirst,
         Mutant::AnnounceTableEarly,
         Mutant::ReplyUnsynced,

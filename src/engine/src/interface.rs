@@ -369,6 +369,13 @@ impl Engine {
         self.settle();
     }
 
+    /// Like [`Engine::stop_waiting`], but only for the connection's operations with these numbers.
+    pub fn cancel(&mut self, now: Now, sink: u64, numbers: std::ops::Range<u64>) {
+        self.node.view.set_now(now);
+        self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(id) if id.sink == sink && numbers.contains(&id.number)));
+        self.settle();
+    }
+
     /// Cancels the blocked operations whose reply destination satisfies `is_gone`.
     fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
         for lane in self.lanes().lanes_mut() {

@@ -70,6 +70,14 @@ impl Backend for EngineSink<'_> {
         self.engine.running_script()
     }
 
+    fn cancel(&mut self, OpId(first): OpId, count: u64) {
+        self.engine.cancel(self.now, self.sink, first..first + count);
+    }
+
+    fn mono_us(&self) -> u64 {
+        self.now.mono_us
+    }
+
     fn entropy(&mut self) -> u64 {
         self.engine.random()
     }

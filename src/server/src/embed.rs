@@ -8,7 +8,7 @@ use crate::node::reply_queue::ReplyQueue;
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
 use ringdove_client::error::Error;
-use ringdove_client::map::{Caller, Key, Map, MapOptions, Raw, Value};
+use ringdove_client::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Value};
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::session::{self, Calls};
@@ -193,6 +193,11 @@ impl Node {
     /// A handle to the unnamed map that treats keys and values as raw bytes.
     pub fn bytes(&self) -> Map<[u8], Raw, LocalCaller> {
         self.unnamed()
+    }
+
+    /// A handle to the cluster's libraries of Lua functions.
+    pub fn libraries(&self) -> Libraries<LocalCaller> {
+        Libraries::new(self.caller.clone())
     }
 
     /// Runs a command on the unnamed map. The first argument is the command's name.

@@ -42,7 +42,7 @@ pub struct Traits {
 macro_rules! kinds {
     ($(#[doc = $doc:literal] $name:ident = $number:literal in $file:ident,)*) => {
         /// The kind of a value.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u8)]
         pub enum EntryKind {
             $(#[doc = $doc] $name = $number,)*

@@ -8,7 +8,7 @@ use super::routing::Routing;
 use super::write_numbers::{WriteNumber, WriteNumbers};
 use crate::deadline::deadline_after;
 use crate::error::Error;
-use crate::map::{Caller, Key, Map, MapOptions, Raw, Value};
+use crate::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Value};
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
 use ringdove_core::client_wire::frame::{
@@ -19,6 +19,7 @@ use ringdove_core::ids::{ClientId, MapId, PartitionId};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::MapDefaults;
+use ringdove_core::timeout::with_block_option;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -89,6 +90,8 @@ struct Attempts<'a> {
     repeatable: bool,
     number: Option<WriteNumber<'a>>,
     first_sent: Option<(Instant, SystemTime)>,
+    /// When a blocking stream read times out. A retry blocks only for the remaining time.
+    blocks_until: Option<Instant>,
     /// Whether the call may have run: it was sent, and no answer has ruled that out.
     in_doubt: bool,
     /// How many times a node has answered that the outcome of the call is unknown.
@@ -147,7 +150,8 @@ impl Client {
     }
 
     /// Runs a command on the unnamed map, which is the map that Redis clients see. An error reply is returned as `Err`.
-    /// For a blocking command such as `BLPOP`, the deadline is extended by the command's timeout.
+    /// For a blocking command such as `BLPOP`, the deadline is extended by the command's timeout. A blocking `XREAD`
+    /// is sent again if its connection is lost, so pass an ID instead of `$` if no entry may be skipped.
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails. [`Error::write_outcome`] tells whether a failed write was applied. A
@@ -185,6 +189,11 @@ impl Client {
     /// Returns a handle to the unnamed map whose keys and values are raw bytes, exactly as Redis clients see them.
     pub fn bytes(&self) -> Map<[u8], Raw, Client> {
         self.unnamed()
+    }
+
+    /// Returns a handle to the cluster's libraries of Lua functions.
+    pub fn libraries(&self) -> Libraries<Client> {
+        Libraries::new(self.clone())
     }
 
     /// Runs a command on a map.
@@ -321,6 +330,8 @@ impl Client {
             repeatable: !routing.write || number.is_some(),
             number,
             first_sent: None,
+            // Stream reads are the only blocking commands that don't write.
+            blocks_until: (!routing.write && !routing.wait.is_zero()).then(|| deadline_after(routing.wait)),
             in_doubt: false,
             in_doubt_answers: 0,
             last: None,
@@ -416,7 +427,11 @@ impl Attempts<'_> {
                 });
                 let partition = self.partition.filter(|_| self.is_single_partition);
                 let head = RequestHead { id: 0, map: *map, partition, exactly_once };
-                link.send(head, args)
+                let Some(until) = self.blocks_until.filter(|_| self.last.is_some()) else {
+                    return link.send(head, args);
+                };
+                let left_ms = (until.saturating_duration_since(Instant::now()).as_millis() + 1).to_string();
+                link.send(head, &with_block_option(args, Some(left_ms.as_bytes())))
             }
         }
     }

@@ -95,7 +95,7 @@ pub(super) const COMMANDS: &[Command] = &[
     fn row(spec: &'static CommandSpec) -> String {
         let mut row = format!("command({:?}, {})", spec.name.rsplit('|').next().unwrap(), spec.arity);
         let KeySpec { first, last, step, movable } = match spec.route {
-            Route::Key | Route::PerKey(_) | Route::Copies | Route::Script(_) => spec.keys,
+            Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams | Route::Script(_) => spec.keys,
             Route::Session(_) | Route::Slot | Route::PerPartition(_) => KeySpec::NONE,
         };
         if first != 0 {

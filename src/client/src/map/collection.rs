@@ -1,4 +1,4 @@
-//! Code shared by the handles of hashes, lists, sets and sorted sets.
+//! Code shared by the handles of hashes, lists, sets, sorted sets and streams.
 
 use super::Caller;
 use crate::error::Error;
@@ -17,7 +17,12 @@ pub(super) struct CollectionRef<C> {
 impl<C: Caller> CollectionRef<C> {
     /// Runs a command on the collection.
     pub async fn call(&self, command: &str, args: &[&[u8]]) -> Result<Reply, Error> {
-        self.caller.call(self.map, &[&[command.as_bytes(), &self.key], args].concat()).await
+        self.call_around(&[command.as_bytes()], args).await
+    }
+
+    /// Runs the command that consists of the words `before`, the collection's key, and the words `after`.
+    pub async fn call_around(&self, before: &[&[u8]], after: &[&[u8]]) -> Result<Reply, Error> {
+        self.caller.call(self.map, &[before, &[&self.key], after].concat()).await
     }
 }
 
@@ -27,18 +32,19 @@ impl<C> fmt::Debug for CollectionRef<C> {
     }
 }
 
-/// Implements `Clone` and `Debug` for a handle, without requiring them of its element types.
+/// Implements `Clone` and `Debug` for a handle, without requiring them of its element types. Any further fields of the
+/// handle are listed after its type.
 macro_rules! handle {
-    ($name:ident<$($content:ident $(: ?$sized:ident)?),+>) => {
+    ($name:ident<$($content:ident $(: ?$sized:ident)?),+> $(, $field:ident)*) => {
         impl<$($content $(: ?$sized)?,)+ C: Clone> Clone for $name<$($content,)+ C> {
             fn clone(&self) -> Self {
-                $name { collection: self.collection.clone(), types: PhantomData }
+                $name { collection: self.collection.clone(), $($field: self.$field.clone(),)* types: PhantomData }
             }
         }
 
         impl<$($content $(: ?$sized)?,)+ C> std::fmt::Debug for $name<$($content,)+ C> {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                write!(f, concat!(stringify!($name), "({:?})"), self.collection)
+                f.debug_tuple(stringify!($name)).field(&self.collection)$(.field(&self.$field))*.finish()
             }
         }
     };

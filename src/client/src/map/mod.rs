@@ -6,11 +6,12 @@
 //! [`Text`]).
 //!
 //! `key` and `value` define the encodings, `options` defines the options of writes and maps, and `reply` converts
-//! replies to Rust types. The other submodules implement counters, locks, scans and collections.
+//! replies to Rust types. The other submodules implement counters, locks, scans, collections, streams and scripts.
 
 mod borrow;
 mod collection;
 mod counter;
+mod from_reply;
 mod hash;
 mod key;
 mod list;
@@ -18,14 +19,17 @@ mod lock;
 mod options;
 mod reply;
 mod scan;
+mod script;
 mod set;
 mod sorted_set;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod value;
 
 pub use borrow::BorrowKey;
 pub use counter::Counter;
+pub use from_reply::FromReply;
 pub use hash::Hash;
 pub use key::{Coded, Key};
 pub use list::List;
@@ -34,8 +38,12 @@ pub use options::{MapOptions, SetOptions, SetOutcome, TimeToLive};
 #[doc(inline)]
 pub use ringdove_core::token::FencingToken;
 pub use scan::Scan;
+pub use script::{Libraries, Script, ScriptCall};
 pub use set::Set;
 pub use sorted_set::SortedSet;
+pub use stream::{
+    Claimed, Consumer, ConsumerGroup, Fields, PendingEntry, Stream, StreamEntry, StreamId, StreamValue, Trim,
+};
 pub use value::{Raw, Text, Value};
 
 use crate::error::Error;
@@ -517,6 +525,18 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         K: BorrowKey<Q>,
     {
         Ok(SortedSet { collection: self.collection(key)?, types: PhantomData })
+    }
+
+    /// Returns a handle to the stream at `key`, with entries of type `W`. A key can't hold both a stream and a plain
+    /// value.
+    ///
+    /// # Errors
+    /// Returns [`Error::Encode`] if the key can't be encoded.
+    pub fn stream<W: StreamValue, Q: Key + ?Sized>(&self, key: &Q) -> Result<Stream<W, C>, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        Ok(Stream { collection: self.collection(key)?, types: PhantomData })
     }
 
     fn collection<Q: Key + ?Sized>(&self, key: &Q) -> Result<CollectionRef<C>, Error> {

@@ -1,7 +1,7 @@
 //! Conversion of replies. A reply of an unexpected kind is an error, never a panic.
 
 use super::options::TimeToLive;
-use super::value::Value;
+use super::value::{Raw, Value};
 use crate::error::Error;
 use ringdove_core::ids::Version;
 use ringdove_core::resp::Reply;
@@ -82,6 +82,11 @@ pub(super) fn present<V: Value>(reply: Reply) -> Result<V, Error> {
     value(reply)?.ok_or_else(|| unexpected("a value", &Reply::Null))
 }
 
+/// The bytes of a string that must exist.
+pub(super) fn raw(reply: Reply) -> Result<Vec<u8>, Error> {
+    present(reply).map(|Raw(bytes)| bytes)
+}
+
 /// The pairs of a map reply. RESP2 sends them as one flat array.
 pub(super) fn pairs(reply: Reply) -> Result<Vec<(Reply, Reply)>, Error> {
     match reply {
@@ -122,7 +127,7 @@ pub(super) fn scored(reply: Reply) -> Result<Vec<(Reply, Reply)>, Error> {
     array(reply)?.into_iter().map(|pair| exactly(pair).map(|[member, score]| (member, score))).collect()
 }
 
-fn exactly<const N: usize>(reply: Reply) -> Result<[Reply; N], Error> {
+pub(super) fn exactly<const N: usize>(reply: Reply) -> Result<[Reply; N], Error> {
     let replies = array(reply)?;
     let count = replies.len();
     <[Reply; N]>::try_from(replies)

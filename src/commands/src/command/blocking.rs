@@ -1,11 +1,15 @@
-//! Describes blocking commands such as BLPOP and RD.LOCKWAIT: which keys they wait for, and for how long. The engine
+//! Describes blocking commands such as BLPOP, XREAD and RD.LOCKWAIT: what they wait for, and for how long. The engine
 //! implements the waiting itself, in `partition/primary/blocked.rs`.
 
 use super::error::CommandError;
 use super::spec::CommandSpec;
+use super::stream::waiting::{self, AwaitedGroup};
+use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::timeout::{Timeout, parse_seconds};
-use ringdove_store::EntryKind;
+use ringdove_store::value::stream::StreamId;
+use ringdove_store::{EntryKind, Value};
+use smallvec::SmallVec;
 
 /// How a command blocks. Its function calls [`Keyspace::wait`](ringdove_store::Keyspace::wait) when it has to wait, and
 /// the primary runs the function again after a write to an awaited key.
@@ -32,10 +36,67 @@ pub(super) enum Until {
     Elements(EntryKind),
     /// The lock at the key is released, or its lease ends.
     Released,
+    /// A stream has entries after the ID in the arguments.
+    Entries,
+    /// The consumer group in the arguments has entries to deliver, or no longer exists.
+    Deliverable,
+}
+
+/// What a blocked command waits for at one key. Commands that wait for the same thing form a queue, and the queues of a
+/// key are served in the order of this type.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Awaited {
+    /// The release of a lock.
+    Release,
+    /// An element of a collection of this kind.
+    Element(EntryKind),
+    /// A stream entry that a consumer group can deliver.
+    Delivery(AwaitedGroup),
+    /// A stream entry with a higher ID than this one. This variant sorts last, so if a stream has no entry for one
+    /// queue, it has none for the following queues either.
+    EntryAfter(StreamId),
+}
+
+/// What a key offers to a queue of blocked commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Supply {
+    /// How many of the commands may be able to finish now.
+    pub count: usize,
+    /// The wall time at which `count` grows even if the key is not written.
+    pub grows_at_ms: Option<u64>,
+}
+
+impl Awaited {
+    /// Whether the command removes what it has waited for, so that a reply which reaches no client is a loss.
+    pub fn is_consumed(&self) -> bool {
+        match self {
+            Awaited::Element(_) => true,
+            Awaited::Delivery(group) => group.consumes,
+            Awaited::Release | Awaited::EntryAfter(_) => false,
+        }
+    }
+
+    /// What a key with this value offers at the wall time `now_ms`. `value` is `None` if the key does not exist.
+    pub fn supply(&self, value: Option<&Value<'_>>, now_ms: u64) -> Supply {
+        let stream = || value?.as_stream();
+        let count = match self {
+            // Only the command itself can tell whether the lock is available to its owner.
+            Awaited::Release => 1,
+            Awaited::Element(kind) => {
+                value.and_then(|value| value.collection(*kind)).map_or(0, |all| all.len())
+            }
+            Awaited::Delivery(group) => return group.supply(stream(), now_ms),
+            Awaited::EntryAfter(id) if stream().and_then(|stream| stream.last_entry_id()) > Some(*id) => {
+                usize::MAX
+            }
+            Awaited::EntryAfter(_) => 0,
+        };
+        Supply { count, grows_at_ms: None }
+    }
 }
 
 /// The keys among its arguments from which a blocking pop may take elements. The pop treats its other keys as absent,
-/// whatever their type.
+/// whatever their type. A stream read examines all its keys, unless it has timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sources {
     /// All keys, because the command has just arrived.
@@ -70,22 +131,24 @@ pub fn timeout_of(spec: &CommandSpec) -> Option<Timeout> {
     spec.blocking.map(|blocking| blocking.timeout)
 }
 
-/// The kind of collection that a blocking command pops from; `None` if it waits for a lock.
-pub fn pops_from(spec: &CommandSpec) -> Option<EntryKind> {
-    match spec.blocking?.until {
-        Until::Elements(kind) => Some(kind),
-        Until::Released => None,
-    }
+/// Whether a command pops elements, and must therefore let blocked pops of the same keys go first.
+pub fn is_pop(spec: &CommandSpec) -> bool {
+    matches!(spec.blocking, Some(Blocking { until: Until::Elements(_), .. }))
 }
 
-/// The keys that a blocking command waits for.
-pub fn awaited_keys<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-    let count = match spec.blocking.map(|blocking| blocking.keys) {
-        Some(AwaitedKeys::All) => usize::MAX,
-        Some(AwaitedKeys::First) => 1,
-        None => 0,
+/// The [hashes](KeyRef::hash) of the keys that a blocking command waits for, each with what the command awaits there.
+pub fn awaited(spec: &CommandSpec, map: MapId, args: &[&[u8]]) -> SmallVec<[(u64, Awaited); 1]> {
+    let Some(Blocking { keys, until, .. }) = spec.blocking else { return SmallVec::new() };
+    let count = match keys {
+        AwaitedKeys::All => usize::MAX,
+        AwaitedKeys::First => 1,
     };
-    spec.keys.of(args).take(count)
+    let keys = spec.keys.of(args).take(count).map(|key| KeyRef::new(map, key).hash);
+    match until {
+        Until::Elements(kind) => keys.map(|key| (key, Awaited::Element(kind))).collect(),
+        Until::Released => keys.map(|key| (key, Awaited::Release)).collect(),
+        Until::Entries | Until::Deliverable => keys.zip(waiting::awaited(spec, args)).collect(),
+    }
 }
 
 /// Parses a timeout in seconds, which may have a fraction, and returns it in milliseconds. A timeout of 0 means

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 /// The maximum bytes of a reply that consists of many values. Tests have a lower limit, to use less
 /// memory.
-pub(super) const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 << 20 };
+pub(crate) const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 << 20 };
 
 /// A command that was refused *before* it changed anything. Its `Display` is the RESP error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -52,8 +52,9 @@ mod transaction;
 #[cfg(test)]
 mod undo_tests;
 
-pub use blocking::{Sources, awaited_keys, pops_from, timeout_of, wait_ms};
+pub use blocking::{Awaited, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
 pub use error::CommandError;
+pub(crate) use error::REPLY_BYTES_MAX;
 pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, PartRequest, Step};
 pub(crate) use number::database;
@@ -68,6 +69,7 @@ pub use server::olric::DMapOp;
 pub(crate) use server::olric::has_dmap_prefix;
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
+pub(crate) use stream::waiting::check_stream_read;
 pub(crate) use table::is_secret;
 pub use table::{all, lookup, resolve};
 pub use transaction::{CommandList, Locality, keys_of as transaction_keys, locality_of};

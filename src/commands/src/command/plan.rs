@@ -44,7 +44,7 @@ pub fn plan(
     let partitions = spread.partitions;
     match spec.route {
         Route::Session(op) => Ok(Plan::Session(op)),
-        Route::Key | Route::Copies => {
+        Route::Key | Route::Copies | Route::Streams => {
             check_pairs(spec, args)?;
             // A command whose `numkeys` argument yields no keys fails wherever it runs, so send it to slot 0.
             let has_none = || spec.keys.of(args).next().is_none().then_some(Slot(0));

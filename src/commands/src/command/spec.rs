@@ -201,6 +201,9 @@ pub enum Route {
     /// At the partition of the command's keys, which the command only reads. If the keys are in several slots, the
     /// command runs on copies of their values, on the node that received the command.
     Copies,
+    /// At the partition of the streams that the command reads. If the streams are in several slots, the node that
+    /// received the command reads each stream separately.
+    Streams,
     /// At every partition.
     PerPartition(Gathering),
 }

@@ -28,6 +28,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::stream::ranges::SPECS,
     super::stream::delete::SPECS,
     super::stream::read::SPECS,
+    super::stream::waiting::SPECS,
     super::stream::groups::SPECS,
     super::stream::pending::SPECS,
     super::stream::claim::SPECS,

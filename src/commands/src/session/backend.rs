@@ -54,6 +54,10 @@ pub trait Backend {
     fn running_script(&self) -> Option<ringdove_core::script::RunningScript> {
         None
     }
+    /// Cancels the blocked operations among the `count` operations from `first` on. Each of them still gets a reply.
+    fn cancel(&mut self, _first: OpId, _count: u64) {}
+    /// The time on the node's boot-time clock.
+    fn mono_us(&self) -> u64;
     /// Returns 64 random bits.
     fn entropy(&mut self) -> u64;
     /// Accepts the loss of data or of members, so that the cluster can continue. Returns the number of lost

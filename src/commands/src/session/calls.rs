@@ -7,7 +7,9 @@
 
 mod any_order;
 mod fan_out;
+mod scatter;
 mod scripts;
+mod stream_read;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +27,8 @@ use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
+use scatter::Scatter;
+use stream_read::StreamRead;
 
 /// A command, and how it is to run.
 #[derive(Clone, Copy)]
@@ -71,7 +75,12 @@ pub(super) fn begin(
     if let Route::PerKey(gathering) = spec.route
         && has_many_slots(spec, args, spread)?
     {
-        return Ok(FanOut::per_key(gathering, command, first, backend, out));
+        return Ok(Scatter::per_key(gathering, command, first, backend, out));
+    }
+    if spec.route == Route::Streams
+        && let Some(read) = StreamRead::plan(command, first, backend)?
+    {
+        return Ok(FanOut::StreamRead(Box::new(read)).resume(backend, out));
     }
     // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
@@ -84,7 +93,7 @@ pub(super) fn begin(
         Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level(3) => {
             return Err(CommandError::CrossSlot);
         }
-        Plan::Gather(gather) => FanOut::new(gather, command, first).resume(backend, out),
+        Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
     })
 }
 

@@ -286,6 +286,9 @@ impl Backend for TestNode {
         out.extend_from_slice(&reply);
         Submitted::Done
     }
+    fn mono_us(&self) -> u64 {
+        self.now().mono_us
+    }
     fn entropy(&mut self) -> u64 {
         self.entropy =
             self.entropy.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -216,6 +216,8 @@ impl Node {
         if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
             self.stats.in_doubt += 1;
             self.queues.complete_error(request_id, IN_DOUBT);
+        } else if forwarded.is_cancelled {
+            self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
         } else {
             if writes {
                 forwarded.op.set_may_have_run();

@@ -5,6 +5,7 @@
 //! - Unique keys. Once a write or a delete is acknowledged, its effect must last.
 //! - Registers and private keys, with GET, SET, CAS, DEL and INCRBY. Their histories must be linearizable.
 //! - Counters, which must be exact if the increments carry exactly-once tags.
+//! - Streams, which have their own clients (`streams.rs`).
 //! - Values that expire, locks, and pairs of keys that are written in one transaction.
 //! - Scripts that move amounts between keys, and that are paused, killed and undone.
 //! - MGET, MSET and DEL with keys of several partitions.
@@ -21,6 +22,7 @@ mod pairs;
 mod redis;
 mod requests;
 mod staged_hash;
+mod streams;
 mod tracked_engine;
 mod transfers;
 mod uniques;
@@ -189,6 +191,7 @@ counts! {
 pub struct Workload {
     config: WorkloadConfig,
     clients: Vec<Client>,
+    streams: streams::Streams,
     history: History,
     uniques: Uniques,
     counters: BTreeMap<String, Counter>,
@@ -221,6 +224,10 @@ impl Workload {
             let delay = cluster.random.below(100_000);
             cluster.wake_after(delay, token << 32);
         }
+        // A split or an eviction may lose stream entries.
+        if !config.splits && !config.evicts_all {
+            cluster.wake_after(0, streams::TOKEN);
+        }
         // No Redis connections if the cluster may split. A pipelined reply waits for earlier replies, and the side that
         // produced it could be abandoned meanwhile.
         let clients = (0..config.clients)
@@ -229,6 +236,7 @@ impl Workload {
         Workload {
             config,
             clients,
+            streams: streams::Streams::default(),
             history: History::default(),
             uniques: Uniques::new(config.value_bytes),
             counters: BTreeMap::new(),
@@ -269,6 +277,7 @@ impl Workload {
     /// Whether no operation is in progress.
     pub fn is_idle(&self) -> bool {
         self.audits.is_empty()
+            && self.streams.is_idle()
             && self.clients.iter().all(|client| client.pending.is_none() && client.again.is_none())
     }
 
@@ -277,6 +286,12 @@ impl Workload {
     /// # Errors
     /// Fails if a reply violates a guarantee.
     pub fn wake(&mut self, cluster: &mut Cluster, token: u64) -> Result<Option<NodeId>, Violation> {
+        if token == streams::TOKEN {
+            self.streams
+                .wake(cluster, self.stopping)
+                .map_err(|(name, detail)| violation(cluster, name, detail))?;
+            return Ok(None);
+        }
         let (index, wake) = ((token >> 32) as usize, token & 0xFFFF_FFFF);
         let Some(client) = self.clients.get(index).filter(|client| client.wakes == wake) else {
             return Ok(None);
@@ -334,6 +349,11 @@ impl Workload {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
         while !cluster.replies.is_empty() {
             for (node, request_id, reply) in std::mem::take(&mut cluster.replies) {
+                if request_id.sink == streams::TOKEN {
+                    let checked = self.streams.take(cluster, node, request_id, reply);
+                    checked.map_err(|(name, detail)| violation(cluster, name, detail))?;
+                    continue;
+                }
                 let answered = self.front_ends.take(cluster, node, request_id, reply);
                 for (number, reply) in answered.map_err(|detail| violation(cluster, ANSWERED, detail))? {
                     self.answered(cluster, number, reply)?;
@@ -467,6 +487,7 @@ impl Workload {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }
         }
+        self.streams.audit(cluster, dead).map_err(|(name, detail)| violation(cluster, name, detail))?;
         let stored = self.uniques.stored().iter().map(|key| (key.clone(), Intent::LoadUnique(key.clone())));
         let deleted =
             self.uniques.deleted().iter().map(|key| (key.clone(), Intent::LoadDeleted(key.clone())));
@@ -506,6 +527,7 @@ impl Workload {
     /// Names an unanswered operation.
     pub fn all_answered(&self, cluster: &Cluster) -> Result<(), Violation> {
         let checked = self.front_ends.check(|node| cluster.lives(node));
+        let checked = checked.and_then(|()| self.streams.operations.check(|node| cluster.lives(node)));
         checked.map_err(|detail| violation(cluster, ANSWERED, detail))
     }
 

@@ -53,6 +53,14 @@ impl Backend for TrackedEngine<'_> {
         self.sink.prefetch(keys, writes);
     }
 
+    fn cancel(&mut self, first: OpId, count: u64) {
+        self.sink.cancel(first, count);
+    }
+
+    fn mono_us(&self) -> u64 {
+        self.sink.mono_us()
+    }
+
     fn entropy(&mut self) -> u64 {
         self.sink.entropy()
     }

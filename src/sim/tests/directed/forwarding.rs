@@ -19,17 +19,19 @@ fn example(spec: &CommandSpec) -> Vec<&[u8]> {
 fn every_command_can_be_forwarded() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(1, settings, 2);
+    // Each command runs once in each of two equal clusters, because XADD and others fail when they are repeated.
+    let (mut twin, _) = formed(1, settings, 2);
     let primary = cluster.engine(nodes[0]).table().partitions[0].primary;
     let other = nodes.into_iter().find(|node| *node != primary).expect("there are two");
     let all = command::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     let mut number = 0;
     for spec in all.filter(|spec| !matches!(spec.route, Route::Session(_))) {
         let args = example(spec);
-        let mut ask = |node| {
+        let mut ask = |cluster, node| {
             number += 1;
-            String::from_utf8_lossy(&call(&mut cluster, node, number, &args)).into_owned()
+            String::from_utf8_lossy(&call(cluster, node, number, &args)).into_owned()
         };
-        let (there, elsewhere) = (ask(primary), ask(other));
+        let (there, elsewhere) = (ask(&mut cluster, primary), ask(&mut twin, other));
         if there.starts_with('-') || elsewhere.starts_with('-') {
             assert_eq!(there, elsewhere, "{}", spec.name);
         }

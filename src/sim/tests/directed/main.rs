@@ -31,6 +31,7 @@ mod sharing;
 mod split;
 mod stand_in;
 mod stop;
+mod stream;
 mod takeover;
 mod transaction;
 mod voter;

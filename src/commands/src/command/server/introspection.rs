@@ -268,7 +268,7 @@ fn write_doc(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
 fn complexity(spec: &CommandSpec) -> &'static str {
     match spec.route {
         _ if spec.flags.has(Flags::TRANSACTION) => "Depends on commands in the transaction",
-        Route::PerKey(_) | Route::Copies => "O(N) where N is the number of keys",
+        Route::PerKey(_) | Route::Copies | Route::Streams => "O(N) where N is the number of keys",
         Route::PerPartition(_) => "O(N) where N is the number of keys or partitions visited",
         Route::Script(_) => "Depends on the script",
         Route::Slot => "O(N) where N is the number of keys in the slot's partition",

@@ -21,6 +21,7 @@ mod reply;
 #[cfg(test)]
 mod tests;
 mod trim;
+pub(super) mod waiting;
 
 use super::error::CommandError;
 use super::execution::Execution;

@@ -3,46 +3,56 @@
 use super::args::{self, is};
 use super::delivery::{Delivery, Names};
 use super::reply::{self, List};
+use super::waiting;
 use super::{G, READ, WRITE_AND_READ, check_name, group_at, no_key_or_group, stream_at};
+use crate::command::blocking::{AwaitedKeys, Blocking, Sources, Until};
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
-use crate::command::spec::CommandSpec;
+use crate::command::spec::{CommandSpec, Route};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::Proto;
+use ringdove_core::timeout::{Timeout, TimeoutError};
 use ringdove_store::value::stream::{Group, Stream, StreamId};
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xread", -4, READ, read, "5.0.0", "Get the entries after given IDs from one or more streams")
-        .with_keys(KeySpec::NONE.and(Movable::Streams(1))),
+        .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
+        .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Entries),
     CommandSpec::key(G, "xreadgroup", -7, WRITE_AND_READ, read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
-        .with_keys(KeySpec::NONE.and(Movable::Streams(4))).with_events(Events::Direct).with_misses(Misses::AllKeys),
+        .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
+        .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Deliverable)
+        .with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];
 
 /// A read that may block writes its consumer's seen time at most this often while it finds nothing, because that write
-/// wakes the readers of the stream.
+/// is replicated, and makes the primary examine the blocked readers of the stream.
 const BLOCKED_SEEN_STEP_MS: u64 = 1_000;
 
-/// The arguments of XREAD or XREADGROUP.
+/// Redis refuses a timeout that overflows when the current time is added. This limit assumes a time in the year 2039.
+const BLOCK_MS_MAX: u64 = i64::MAX as u64 - (1 << 41);
+
+/// The arguments of XREAD, XREADGROUP or RD.XWAIT.
 #[derive(Default)]
-struct Options<'a> {
+pub(super) struct Options<'a> {
     /// The most entries per stream.
     count: usize,
-    block_ms: Option<u64>,
+    pub block_ms: Option<u64>,
     /// `None` for XREAD.
-    names: Option<Names<'a>>,
+    pub names: Option<Names<'a>>,
     no_ack: bool,
-    claim_idle_ms: Option<u64>,
-    keys: &'a [&'a [u8]],
-    ids: &'a [&'a [u8]],
+    pub claim_idle_ms: Option<u64>,
+    pub keys: &'a [&'a [u8]],
+    pub ids: &'a [&'a [u8]],
 }
 
 impl<'a> Options<'a> {
-    fn parse(spec: &CommandSpec, args: &'a [&'a [u8]]) -> Result<Options<'a>, CommandError> {
-        let (mut options, mut rest, has_group) = (Options::default(), &args[1..], spec.is_write());
+    pub fn parse(spec: &CommandSpec, args: &'a [&'a [u8]]) -> Result<Options<'a>, CommandError> {
+        let (mut options, mut rest) = (Options::default(), &args[1..]);
+        let has_group = matches!(spec.blocking, Some(Blocking { until: Until::Deliverable, .. }));
         let check_group = |option: &str| match has_group {
             true => Ok(()),
             false => Err(CommandError::err(format_args!(
@@ -58,6 +68,9 @@ impl<'a> Options<'a> {
                 }
                 [word, ms, tail @ ..] if is(word, "BLOCK") => {
                     options.block_ms = Some(millis(ms, "timeout", "is negative")?);
+                    if options.block_ms > Some(BLOCK_MS_MAX) {
+                        return Err(CommandError::err(TimeoutError::TooLarge));
+                    }
                     tail
                 }
                 [word, group, consumer, tail @ ..] if is(word, "GROUP") => {
@@ -102,7 +115,7 @@ fn millis(text: &[u8], what: &str, if_negative: &str) -> Result<u64, CommandErro
 }
 
 /// What a command reads from one stream.
-enum Source<'a> {
+pub(super) enum Source<'a> {
     /// XREAD: the entries after an ID.
     After(StreamId),
     /// XREADGROUP with `>`.
@@ -112,7 +125,7 @@ enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    fn of(
+    pub fn of(
         stream: &Stream<'_>,
         key: KeyRef<'_>,
         id: &[u8],
@@ -147,6 +160,11 @@ impl<'a> Source<'a> {
 
 fn read(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (options, map) = (Options::parse(e.spec, e.args)?, e.map);
+    if e.sources == Sources::None {
+        // The wait has timed out. As in Redis, it does not matter what the keys hold by now.
+        e.reply.null_array();
+        return Ok(());
+    }
     options.names.map_or(Ok(()), |names| check_name(e, names.consumer))?;
     let streams = options.keys.iter().map(|key| KeyRef::new(map, key)).zip(options.ids);
     if options.keys.len() > 1 {
@@ -175,7 +193,7 @@ fn read(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         served.finish(&mut e.reply);
     } else {
         e.reply.out.truncate(start);
-        e.reply.null_array();
+        waiting::wait(e, &options);
     }
     Ok(())
 }

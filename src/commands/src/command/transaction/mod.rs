@@ -98,11 +98,13 @@ pub fn locality_of(
             Ok(Locality::Anywhere)
         }
         // The argument with the number of keys is invalid, so the command fails wherever it runs.
-        Route::Key | Route::Copies if spec.keys.of(args).next().is_none() => Ok(Locality::Anywhere),
+        Route::Key | Route::Copies | Route::Streams if spec.keys.of(args).next().is_none() => {
+            Ok(Locality::Anywhere)
+        }
         Route::Key if !is_fenced => {
             common_slot(spec, args, spread).map(Locality::Slot).ok_or(CommandError::CrossSlot)
         }
-        Route::PerKey(_) | Route::Copies => {
+        Route::PerKey(_) | Route::Copies | Route::Streams => {
             Ok(common_slot(spec, args, spread).map_or(Locality::CrossSlot, Locality::Slot))
         }
         Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Locality::CrossSlot, Locality::Slot)),

@@ -87,13 +87,21 @@ impl Calls {
             Dispatch::Answered(outcome) => outcome,
             Dispatch::FanOut(fan_out) => {
                 self.fan_outs.insert(first.0 >> INDEX_BITS, (number, fan_out));
-                // This counter wraps around after 2³¹ calls. By then, no part of the first call can still be in
-                // progress.
-                self.fanned_out = (self.fanned_out + 1) % (PART >> INDEX_BITS);
+                self.advance_fanned_out();
                 return Ok(Submitted::Pending(0));
             }
         };
         Ok(Submitted::of(outcome))
+    }
+
+    /// Chooses the operation IDs for the next split call. The counter wraps around after 2³¹ calls, when a blocking read
+    /// may still be in progress.
+    fn advance_fanned_out(&mut self) {
+        const END: u64 = PART >> INDEX_BITS;
+        self.fanned_out = (self.fanned_out + 1) % END;
+        while self.fan_outs.contains_key(&(END | self.fanned_out)) {
+            self.fanned_out = (self.fanned_out + 1) % END;
+        }
     }
 
     /// Handles the reply to an operation. If that completes a call, returns the call's `number` and its reply.

@@ -34,7 +34,9 @@ impl Pipeline {
         match std::mem::replace(&mut pending.state, State::Waiting(0)) {
             State::Waiting(bytes) => {
                 self.pending_bytes -= bytes;
-                match outcome == OpOutcome::InDoubt && self.pending[at].waits_for_key() {
+                // An XREADGROUP without BLOCK is no barrier, and gets its error like any other write.
+                let is_barrier = self.barrier && at + 1 == self.pending.len();
+                match outcome == OpOutcome::InDoubt && is_barrier && self.pending[at].waits_for_key() {
                     true => self.close_without_reply(at),
                     false => self.store_reply(at, reply, now),
                 }
@@ -42,6 +44,7 @@ impl Pipeline {
             State::Gathering(mut fan_out) => {
                 let mut whole = Vec::new();
                 match fan_out.take(op_id, outcome, reply, host.backend(), &mut whole) {
+                    Some(OpOutcome::InDoubt) if fan_out.blocks() => self.close_without_reply(at),
                     Some(_) => self.store_reply(at, &whole, now),
                     None => {
                         if !fan_out.has_more() && at + 1 == self.pending.len() {

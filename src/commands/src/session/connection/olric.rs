@@ -92,6 +92,7 @@ impl Connection {
                 translated.translation.runs_long()
             }
             Some(Pending { state: State::Waiting(_), .. }) => self.pipeline.barrier,
+            Some(Pending { state: State::Gathering(fan_out), .. }) => fan_out.blocks(),
             _ => false,
         }
     }
@@ -103,6 +104,9 @@ impl Connection {
             host.backend().stop_waiting();
         }
         for pending in &mut self.pipeline.pending {
+            if let State::Gathering(fan_out) = &mut pending.state {
+                fan_out.give_up();
+            }
             if let State::Translating(_, translated) = &mut pending.state {
                 let args: Vec<&[u8]> = translated.args.iter().map(Vec::as_slice).collect();
                 translated.translation.give_up(translated.map, &args, DISCARDED, host.backend());

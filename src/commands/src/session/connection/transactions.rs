@@ -11,6 +11,7 @@ use crate::session::{Backend, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::Level;
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::timeout::with_block_option;
 
 /// The error for a transaction with keys in several slots. Its text suggests ways to avoid the error.
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, \
@@ -220,7 +221,12 @@ impl Pipeline {
             let awaited = self.awaited;
             let begun = resolve(&args).and_then(|spec| {
                 self.session.info.command = spec.name;
-                self.begin_other(spec, &args, *wants_reply, host)
+                match spec.route {
+                    Route::Streams => {
+                        self.begin_other(spec, &with_block_option(&args, None), *wants_reply, host)
+                    }
+                    _ => self.begin_other(spec, &args, *wants_reply, host),
+                }
             });
             match begun {
                 Ok(()) => self.end_call(&args, self.awaited == awaited, host),

@@ -1,6 +1,7 @@
-//! Blocking operations, which wait for a lock to be released or, in the case of *pops*, for an element to be added.
+//! Blocking operations, which wait for a lock to be released, or for an element or a stream entry to be added. A *pop*
+//! consumes what it has waited for, as `BLPOP` and `XREADGROUP` do. `XREAD` consumes nothing.
 //!
-//! They are queued per key in order of arrival (`queue.rs`), and run again when their key is written. A pop runs
+//! Operations are queued in order of arrival (`queue.rs`), and run again when their key has what they await. A pop runs
 //! only after its client's node has confirmed that the client is still waiting (`wakeup.rs`). Blocked operations do
 //! not delay other operations.
 
@@ -15,12 +16,12 @@ use crate::lane::{LaneState, Parked};
 use crate::message::ForwardOutcome;
 use crate::partition::{Partition, Role};
 use queue::{BlockedOp, Position};
-use ringdove_commands::command::{self, Sources};
+use ringdove_commands::command::{self, Awaited, Sources};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::ids::NodeId;
 use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::Unavailable;
-use smallvec::SmallVec;
 use wakeup::Presence;
 
 /// The maximum number of blocked operations that are retried in one step. The rest follow with the next tick.
@@ -33,6 +34,14 @@ const RETRY_US: u64 = 50_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recheck {
     pub at_ms: u64,
+}
+
+impl Recheck {
+    /// The time of the retry on the boot-time clock.
+    fn at_us(self, lane: &LaneState) -> u64 {
+        let now = lane.view.now;
+        now.mono_us.saturating_add(self.at_ms.saturating_sub(now.wall_ms).saturating_mul(1_000))
+    }
 }
 
 impl Primary {
@@ -52,28 +61,43 @@ impl Primary {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Executed {
-        let pops = command::pops_from(op.spec);
-        let awaited = command::awaited_keys(op.spec, op.args);
-        let keys: SmallVec<[u64; 1]> = awaited.map(|key| KeyRef::new(op.map, key).hash).collect();
-        let is_behind = pops.is_some()
+        if cx.lane.view.config.mutation.is(Mutant::ResolveLastIdAgain)
+            && let [before @ .., key, b"$"] = op.args
+        {
+            let entry = cx.replica.shard.get(&cx.lane.memory.arena, KeyRef::new(op.map, key));
+            let last_id = entry.and_then(|entry| Some(entry.value.as_stream()?.header().last_id));
+            let last_id = last_id.unwrap_or_default().text();
+            let args = &[before, &[key, &last_id]].concat();
+            return self.run_or_block(cx, &Op { args, ..*op }, reply_to, deadline_us, out);
+        }
+        let queues = || command::awaited(op.spec, op.map, op.args);
+        let is_behind = command::is_pop(op.spec)
             && Primary::may_wait(cx.lane, deadline_us)
             && self
                 .blocked
                 .as_ref()
-                .is_some_and(|blocked| keys.iter().any(|&key| blocked.is_reserved(cx, key)));
+                .is_some_and(|blocked| queues().iter().any(|queue| blocked.is_reserved(cx, queue)));
         let sources = if is_behind { Sources::None } else { Sources::All };
         let retry = match self.run(cx, op, reply_to, deadline_us, sources, out) {
             Ok(executed) => return executed,
             Err(retry) => retry,
         };
         let blocked = self.blocked.get_or_insert_default();
+        let waiting = BlockedOp {
+            reply_to,
+            op: OwnedOp::new(op, &cx.lane.view.table.places),
+            deadline_us,
+            queues: queues(),
+            presence: if is_behind { Presence::heard(cx.lane.view.now.mono_us) } else { Presence::Unknown },
+            again_us: again_us(cx.lane, deadline_us, retry),
+        };
         // Locks are granted in the order in which the requests reached this primary.
-        let position =
-            blocked.new_position(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
-        let presence = if is_behind { Presence::heard(cx.lane.view.now.mono_us) } else { Presence::Unknown };
-        let (op, again_us) =
-            (OwnedOp::new(op, &cx.lane.view.table.places), again_us(cx.lane, deadline_us, retry));
-        blocked.push(position, BlockedOp { reply_to, op, deadline_us, keys, pops, presence, again_us });
+        let position = blocked.new_position(if waiting.waits_for_lock() {
+            0
+        } else {
+            arrived_us(cx.lane, op, deadline_us)
+        });
+        blocked.push(position, waiting);
         if is_behind {
             blocked.note_keys_of(position);
         }
@@ -87,7 +111,7 @@ impl Primary {
         self.blocked.as_ref().is_some_and(|blocked| !blocked.written.is_empty())
     }
 
-    /// Retries the operations that wait for written keys. For each key, they run in order of arrival until one has to
+    /// Retries the operations that wait for written keys. In each queue, they run in order of arrival until one has to
     /// keep waiting.
     #[cold]
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
@@ -99,11 +123,24 @@ impl Primary {
                 return;
             }
             served += 1;
-            let next = blocked.next_pop(cx, key).or_else(|| blocked.wait_queue(key, None).next());
-            if next.is_none_or(|position| !self.run_again(cx, position, Sources::Only(key)))
-                && let Some(blocked) = &mut self.blocked
-            {
+            let Some((position, awaited)) = blocked.next_ready(cx, key) else {
                 blocked.written.pop_front();
+                blocked.served = None;
+                continue;
+            };
+            let has_ended = self.run_again(cx, position, Sources::Only(key));
+            let Some(blocked) = &mut self.blocked else { return };
+            if !has_ended {
+                if matches!(awaited, Awaited::Delivery(_)) {
+                    // The read may have indexed many pending entries, and would continue with that at once.
+                    served = SERVED_AT_ONCE_MAX;
+                }
+                blocked.served = Some(awaited);
+            } else if cx.lane.view.config.mutation.is(Mutant::WakeFirstReader)
+                && matches!(awaited, Awaited::EntryAfter(_))
+            {
+                blocked.written.retain(|&written| written != key);
+                blocked.served = None;
             }
         }
     }
@@ -162,8 +199,8 @@ impl Primary {
     fn recheck(&mut self, cx: &mut Context<'_>, position: Position) {
         let Some(blocked) = &mut self.blocked else { return };
         let Some(waiting) = blocked.ops.get(&position) else { return };
-        if waiting.pops.is_some() && Primary::may_wait(cx.lane, waiting.deadline_us) {
-            return blocked.recheck_pop(cx.lane, position);
+        if !waiting.waits_for_lock() && Primary::may_wait(cx.lane, waiting.deadline_us) {
+            return blocked.recheck_queues(cx.lane, position);
         }
         let sources = blocked.sources_at_timeout(cx, position);
         self.run_again(cx, position, sources);
@@ -180,9 +217,7 @@ fn arrived_us(lane: &LaneState, op: &Op<'_>, deadline_us: u64) -> i64 {
 /// When to retry an operation even if its keys are not written: at the wall time that the command requested, or at its
 /// timeout if that is earlier.
 fn again_us(lane: &LaneState, deadline_us: u64, retry: Recheck) -> u64 {
-    let now = lane.view.now;
-    let retry_us = now.mono_us.saturating_add(retry.at_ms.saturating_sub(now.wall_ms).saturating_mul(1_000));
-    retry_us.min(lane.view.waits_until_us(deadline_us))
+    retry.at_us(lane).min(lane.view.waits_until_us(deadline_us))
 }
 
 /// Hands a reply to its receiver.

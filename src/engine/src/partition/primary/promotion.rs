@@ -117,7 +117,10 @@ impl Partition {
         while let Some(waiter) = next_waiter(lane, &mut primary.waiters) {
             match (waiter.reply_to, waiter.again) {
                 (ReplyTo::Local(request_id), Some(op)) => {
-                    lane.outbox.to_retry(Parked::new(request_id, op, lane.view.next_deadline_us()))
+                    // A blocking read may have to wait again, because the entry that woke it was not committed.
+                    let wait_us =
+                        op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
+                    lane.outbox.to_retry(Parked::new(request_id, op, lane.view.next_deadline_us() + wait_us))
                 }
                 (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
                     let outcome = ForwardOutcome::Stale(lane.view.table.version);

@@ -7,8 +7,10 @@ use crate::lane::LaneState;
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
 use crate::partition::queues::Queue;
+use ringdove_commands::command::Route;
 use ringdove_commands::op::{IN_DOUBT, LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::{PartitionId, Sequence};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::Unavailable;
 
 /// When a held-back reply may be released.
@@ -156,7 +158,9 @@ impl Primary {
         start: usize,
     ) -> Executed {
         debug_assert!(release.sequence <= cx.replica.last);
-        let committed = release.sequence <= cx.replica.commit;
+        let committed = release.sequence <= cx.replica.commit
+            || (cx.lane.view.config.mutation.is(Mutant::DeliverUncommitted)
+                && op.is_some_and(|op| op.spec.route == Route::Streams && op.spec.is_write()));
         if committed && self.may_release(cx.lane, release.condition, || self.leased(cx.lane)) {
             return Executed::Done;
         }

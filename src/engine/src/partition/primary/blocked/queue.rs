@@ -2,9 +2,9 @@
 
 use super::wakeup::Presence;
 use crate::partition::primary::ReplyTo;
+use ringdove_commands::command::Awaited;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::NodeId;
-use ringdove_store::EntryKind;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -27,34 +27,41 @@ pub(super) struct BlockedOp {
     pub reply_to: ReplyTo,
     pub op: OwnedOp,
     pub deadline_us: u64,
-    /// The hashes of the keys that the operation waits for.
-    pub keys: SmallVec<[u64; 1]>,
-    /// The kind of collection that the operation pops from; `None` if it waits for a lock.
-    pub pops: Option<EntryKind>,
+    /// The queues in which the operation waits, one for each of its keys.
+    pub queues: SmallVec<[WaitQueue; 1]>,
     /// Whether the client's node is known to be alive.
     pub presence: Presence,
     /// When the operation is checked again, even if none of its keys is written.
     pub again_us: u64,
 }
 
-/// Identifies a queue: the hash of a key, and the kind of collection awaited there (`None` for a lock).
-type WaitQueue = (u64, Option<u8>);
+impl BlockedOp {
+    pub fn waits_for_lock(&self) -> bool {
+        matches!(self.queues.first(), Some((_, Awaited::Release)))
+    }
 
-fn wait_queue(key: u64, pops: Option<EntryKind>) -> WaitQueue {
-    (key, pops.map(|kind| kind as u8))
+    /// Whether the operation consumes what it waits for, as BLPOP and XREADGROUP do.
+    pub fn pops(&self) -> bool {
+        self.queues.first().is_some_and(|(_, awaited)| awaited.is_consumed())
+    }
 }
+
+/// Identifies a queue: the hash of a key, and what its operations await there.
+pub(super) type WaitQueue = (u64, Awaited);
 
 /// The operations of a partition that wait for keys.
 #[derive(Debug, Default)]
 pub(in crate::partition::primary) struct Blocked {
     pub(super) ops: BTreeMap<Position, BlockedOp>,
     next_number: u64,
-    /// Each key has one queue per kind, so that an operation never delays operations that wait for a different kind.
+    /// A key may have several queues, so that an operation never delays operations that wait for something else.
     wait_queues: BTreeSet<(WaitQueue, Position)>,
     /// Operations forwarded by other nodes, by node and that node's id for the operation.
     forwarded: BTreeMap<(NodeId, u64), Position>,
     /// The keys that have been written since the operations that wait for them last ran.
     pub(super) written: VecDeque<u64>,
+    /// The queues of the first key in `written` have been served up to and including the queue for this.
+    pub(super) served: Option<Awaited>,
     /// No operation's timer expires before this time.
     due_us: u64,
 }
@@ -67,7 +74,7 @@ impl Blocked {
     }
 
     pub(super) fn push(&mut self, position: Position, blocked: BlockedOp) {
-        self.wait_queues.extend(blocked.keys.iter().map(|&key| (wait_queue(key, blocked.pops), position)));
+        self.wait_queues.extend(blocked.queues.iter().map(|queue| (queue.clone(), position)));
         if let ReplyTo::Node(node, id) = blocked.reply_to {
             self.forwarded.insert((node, id), position);
         }
@@ -77,8 +84,8 @@ impl Blocked {
 
     pub(super) fn remove(&mut self, position: Position) -> Option<BlockedOp> {
         let blocked = self.ops.remove(&position)?;
-        for &key in &blocked.keys {
-            self.wait_queues.remove(&(wait_queue(key, blocked.pops), position));
+        for queue in &blocked.queues {
+            self.wait_queues.remove(&(queue.clone(), position));
         }
         if let ReplyTo::Node(node, id) = blocked.reply_to {
             self.forwarded.remove(&(node, id));
@@ -86,16 +93,20 @@ impl Blocked {
         Some(blocked)
     }
 
-    /// The operations that wait for this kind of collection at a key, or for a lock, in order.
-    pub(super) fn wait_queue(
-        &self,
-        key: u64,
-        pops: Option<EntryKind>,
-    ) -> impl Iterator<Item = Position> + '_ {
-        let wait_queue = wait_queue(key, pops);
+    /// The operations of a queue, in order.
+    pub(super) fn wait_queue(&self, queue: &WaitQueue) -> impl Iterator<Item = Position> + use<'_> {
         self.wait_queues
-            .range((wait_queue, Position::FIRST)..=(wait_queue, Position::LAST))
+            .range((queue.clone(), Position::FIRST)..=(queue.clone(), Position::LAST))
             .map(|&(_, position)| position)
+    }
+
+    /// The queue of `key` that follows the queue for `after`, or the key's first queue if `after` is `None`.
+    pub(super) fn next_queue(&self, key: u64, after: Option<&Awaited>) -> Option<&WaitQueue> {
+        let from = match after {
+            Some(after) => ((key, after.clone()), Position::LAST),
+            None => ((key, Awaited::Release), Position::FIRST),
+        };
+        self.wait_queues.range(from..).next().map(|(queue, _)| queue).filter(|queue| queue.0 == key)
     }
 
     /// The position of the operation that `node` forwarded with this id.
@@ -106,27 +117,27 @@ impl Blocked {
     /// Notes that a key was written; `None` stands for all keys.
     pub(in crate::partition::primary) fn note_written(&mut self, key: Option<u64>) {
         let Some(key) = key else {
-            return self.written.extend(self.wait_queues.iter().map(|&((key, _), _)| key));
+            let keys: BTreeSet<u64> = self.wait_queues.iter().map(|&((key, _), _)| key).collect();
+            return self.written.extend(keys);
         };
-        if self
-            .wait_queues
-            .range(((key, None), Position::FIRST)..)
-            .next()
-            .is_some_and(|&((next, _), _)| next == key)
-        {
+        // The key at the front does not count, because some of its queues may have been served already.
+        let is_noted = self.written.len() > 1 && self.written.back() == Some(&key);
+        if !is_noted && self.next_queue(key, None).is_some() {
             self.written.push_back(key);
         }
     }
 
     /// Schedules an operation's queues to be served again, as if its keys had been written.
     pub(super) fn note_keys_of(&mut self, position: Position) {
-        self.written.extend(self.ops.get(&position).into_iter().flat_map(|blocked| &blocked.keys));
+        let queues = self.ops.get(&position).into_iter().flat_map(|blocked| &blocked.queues);
+        self.written.extend(queues.map(|&(key, _)| key));
     }
 
-    /// Schedules the queues of a finished pop to be served again, because elements may have been reserved for it.
+    /// Schedules the queues of a finished operation to be served again. Elements may have been reserved for the
+    /// operation, and the operations behind it may have relied on its timer.
     pub(super) fn note_ended(&mut self, ended: &BlockedOp) {
-        if ended.pops.is_some() {
-            ended.keys.iter().for_each(|&key| self.note_written(Some(key)));
+        if !ended.waits_for_lock() {
+            ended.queues.iter().for_each(|&(key, _)| self.note_written(Some(key)));
         }
     }
 

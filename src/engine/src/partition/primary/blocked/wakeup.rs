@@ -1,16 +1,17 @@
-//! Decides which blocked pop (a waiting command such as `BLPOP`) gets an element.
+//! Decides which blocked operation runs after a write, and in particular which pop (such as `BLPOP` or `XREADGROUP`)
+//! gets an element.
 //!
 //! An element that is popped for a client of a dead node is lost, and a dead link takes seconds to detect. The primary
 //! therefore first asks the client's node ([`Message::Wake`]), and pops only when that node has answered
 //! ([`Message::Claim`]). Meanwhile the element is reserved, so that later blocked pops cannot take it.
 
-use super::queue::{Blocked, BlockedOp, Position};
+use super::Recheck;
+use super::queue::{Blocked, BlockedOp, Position, WaitQueue};
 use crate::lane::LaneState;
 use crate::message::Message;
 use crate::partition::primary::{Context, ReplyTo};
-use ringdove_commands::command::Sources;
+use ringdove_commands::command::{Awaited, Sources, Supply};
 use ringdove_core::ids::NodeId;
-use ringdove_store::EntryKind;
 use smallvec::SmallVec;
 
 /// How long an element stays reserved for a node that does not answer.
@@ -51,31 +52,53 @@ impl BlockedOp {
     }
 }
 
-/// The kind of the collection at the key with this hash, and the number of its elements.
-fn collection(cx: &Context<'_>, key: u64) -> Option<(EntryKind, usize)> {
-    let mut found = None;
-    cx.replica.shard.with_hash(&cx.lane.memory.arena, key, |entry| {
-        let kind = entry.value.kind();
-        found = entry.value.collection(kind).map(|collection| (kind, collection.len()));
+/// What the key of a queue offers to the queue's operations.
+fn supply(cx: &Context<'_>, (key, awaited): &WaitQueue) -> Supply {
+    let (now_ms, mut found) = (cx.lane.view.now.wall_ms, None);
+    cx.replica.shard.with_hash(&cx.lane.memory.arena, *key, |entry| {
+        found = Some(awaited.supply(Some(&entry.value), now_ms));
     });
-    found
+    found.unwrap_or_else(|| awaited.supply(None, now_ms))
 }
 
 impl Blocked {
-    /// Whether the key's elements are reserved for blocked pops, so that a new pop has to queue behind them.
-    pub(super) fn is_reserved(&self, cx: &Context<'_>, key: u64) -> bool {
-        collection(cx, key).is_some_and(|(kind, _)| self.wait_queue(key, Some(kind)).next().is_some())
+    /// Whether the elements for a queue are reserved for its blocked pops, so that a new pop has to wait behind them.
+    pub(super) fn is_reserved(&self, cx: &Context<'_>, queue: &WaitQueue) -> bool {
+        self.wait_queue(queue).next().is_some() && supply(cx, queue).count > 0
     }
 
-    /// Returns the blocked pop that may take an element from `key` now. A pop from another node must first be
+    /// Returns the next operation that should run because `key` was written, with what the operation awaits there.
+    /// Marks the queues that have no such operation as served.
+    pub(super) fn next_ready(&mut self, cx: &mut Context<'_>, key: u64) -> Option<(Position, Awaited)> {
+        loop {
+            let queue = self.next_queue(key, self.served.as_ref())?.clone();
+            let first = self.wait_queue(&queue).next()?;
+            let Supply { count, grows_at_ms } = supply(cx, &queue);
+            if let Some(at_ms) = grows_at_ms {
+                self.schedule_recheck(first, Recheck { at_ms }.at_us(cx.lane));
+            }
+            let next = match (count, &queue.1) {
+                (0, Awaited::EntryAfter(_)) => return None,
+                (0, _) => None,
+                (_, awaited) if awaited.is_consumed() => self.next_pop(cx, &queue, count),
+                _ => Some(first),
+            };
+            match next {
+                Some(position) => return Some((position, queue.1)),
+                None => self.served = Some(queue.1),
+            }
+        }
+    }
+
+    /// Returns the blocked pop of a queue that may take one of `elements` now. A pop from another node must first be
     /// confirmed, so this method asks that node whether the client still waits. It asks for the pops at the front of
     /// the queue, one pop per available element.
-    pub(super) fn next_pop(&mut self, cx: &mut Context<'_>, key: u64) -> Option<Position> {
-        let (kind, elements) = collection(cx, key)?;
+    fn next_pop(&mut self, cx: &mut Context<'_>, queue: &WaitQueue, elements: usize) -> Option<Position> {
+        let key = queue.0;
         let now_us = cx.lane.view.now.mono_us;
         let (mut kept, mut asked) = (0, SmallVec::<[(Position, Presence); 4]>::new());
         let mut next = None;
-        for position in self.wait_queue(key, Some(kind)) {
+        for position in self.wait_queue(queue) {
             let Some(blocked) = self.ops.get(&position) else { continue };
             match blocked.presence {
                 Presence::Silent { until_us } => {
@@ -125,9 +148,9 @@ impl Blocked {
         true
     }
 
-    /// Checks a pop that is due for a recheck but has not timed out. Either the client's node has not answered in time,
-    /// or the pop could not run earlier.
-    pub(super) fn recheck_pop(&mut self, lane: &mut LaneState, position: Position) {
+    /// Checks a pop or a stream read that is due for a recheck but has not timed out. The client's node has not answered
+    /// in time, the operation could not run earlier, or a pending stream entry has become idle enough to be claimed.
+    pub(super) fn recheck_queues(&mut self, lane: &mut LaneState, position: Position) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
         let (now_us, ends_us) = (lane.view.now.mono_us, lane.view.waits_until_us(blocked.deadline_us));
         blocked.again_us = ends_us;
@@ -148,7 +171,7 @@ impl Blocked {
         let now_us = lane.view.now.mono_us;
         let is_passed = |blocked: &BlockedOp| {
             matches!(blocked.reply_to, ReplyTo::Node(from, _) if from == node)
-                && blocked.pops.is_some()
+                && blocked.pops()
                 && !blocked.is_present(now_us)
                 && !matches!(blocked.presence, Presence::Silent { .. })
         };
@@ -159,17 +182,17 @@ impl Blocked {
         }
     }
 
-    /// The key from which a timed-out pop may still take an element: one that has more elements than there are pops
-    /// ahead of it.
+    /// The key from which a timed-out operation may still be served. For a pop, that key must have more elements than
+    /// there are pops ahead of this one.
     pub(super) fn sources_at_timeout(&self, cx: &Context<'_>, position: Position) -> Sources {
-        let present = self.ops.get(&position).filter(|blocked| blocked.is_present(cx.lane.view.now.mono_us));
-        let Some(BlockedOp { keys, pops, .. }) = present else { return Sources::None };
-        let has_enough = |&&key: &&u64| {
-            collection(cx, key).is_some_and(|(kind, elements)| {
-                Some(kind) == *pops
-                    && self.wait_queue(key, *pops).take(elements).any(|other| other == position)
-            })
+        let Some(blocked) = self.ops.get(&position) else { return Sources::None };
+        let has_enough = |queue: &&WaitQueue| match supply(cx, queue).count {
+            count if blocked.pops() => {
+                blocked.is_present(cx.lane.view.now.mono_us)
+                    && self.wait_queue(queue).take(count).any(|other| other == position)
+            }
+            count => count > 0,
         };
-        keys.iter().find(has_enough).map_or(Sources::None, |&key| Sources::Only(key))
+        blocked.queues.iter().find(has_enough).map_or(Sources::None, |&(key, _)| Sources::Only(key))
     }
 }
