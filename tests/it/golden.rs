@@ -246,12 +246,12 @@ fn with_recorded_names(text: &str) -> String {
 }
 
 fn without_added(said: &str) -> String {
-    ADDED.iter().fold(without_stores(said), |said, added| said.replace(added, ""))
+    ADDED.iter().fold(without_level_4(said), |said, added| said.replace(added, ""))
 }
 
-/// Removes the field that level 4 has added.
-fn without_stores(said: &str) -> String {
-    said.replace(", stores: Stores { of: {}, voters: [] }", "")
+/// Removes the fields that level 4 has added.
+fn without_level_4(said: &str) -> String {
+    said.replace(", stores: Stores { of: {}, voters: [] }, catalog: Catalog(Unchanged(v0))", "")
 }
 
 fn recorded(level: Level) -> String {
@@ -286,7 +286,7 @@ fn what_the_first_release_says_is_understood_and_said_the_same_way() {
 
 #[test]
 fn what_is_new_at_level_3_is_understood_and_said_as_recorded() {
-    compare(Level(3), without_stores);
+    compare(Level(3), without_level_4);
 }
 
 #[test]

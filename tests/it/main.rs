@@ -12,6 +12,7 @@ mod backups;
 mod bad_input;
 mod blocked_output;
 mod browser;
+mod catalog;
 mod clients;
 mod clocks;
 mod command_line;

@@ -48,12 +48,15 @@ impl Group {
         let root = tempfile::tempdir().expect("a directory");
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let mut group = Group { root, flags, fault, nodes: Vec::new(), _turn: turn };
-        for index in 0..count {
-            let node = group.node(index, None);
-            group.nodes.push(node);
-        }
+        (0..count).for_each(|_| group.add());
         group.serves();
         group
+    }
+
+    /// Starts one more node.
+    pub fn add(&mut self) {
+        let node = self.node(self.nodes.len(), None);
+        self.nodes.push(node);
     }
 
     pub fn directory(&self, index: usize) -> PathBuf {

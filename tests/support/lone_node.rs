@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, Op,
-    OpId, ScriptLocation, Stats, Submitted,
+    Backend, CatalogCommand, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host,
+    NodeInfo, Op, OpId, ScriptLocation, Stats, Submitted,
 };
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
@@ -225,6 +225,10 @@ impl Backend for Node {
     fn entropy(&mut self) -> u64 {
         4
     }
+    fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
+        self.sink().use_catalog(op_id, command, out)
+    }
+
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
         self.sink().cache_script(body)
     }

@@ -10,7 +10,7 @@ use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, MapId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::large::LargeValue;
-use ringdove_core::outcome::OpOutcome;
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{LARGE_BYTES_MIN, Proto};
 use ringdove_core::table::Table;
 use ringdove_store::elements::Hint;
@@ -139,6 +139,12 @@ pub struct Failure {
     /// The RESP error, without the leading `-`.
     pub error: &'static str,
 }
+
+/// The error of a restarted node that has not returned to its cluster yet.
+pub const LOADING: Failure = Failure {
+    outcome: OpOutcome::NotRun(Unavailable::TryAgain),
+    error: "LOADING ringdove is loading the dataset in memory",
+};
 
 /// The error for a write whose outcome is unknown.
 pub const IN_DOUBT: Failure =

@@ -96,7 +96,7 @@ struct State {
 }
 
 /// The scripts and function libraries of a cluster. Clones share their contents.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Catalog(Arc<State>);
 
 impl Catalog {

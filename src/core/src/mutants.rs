@@ -23,6 +23,8 @@ pub enum Mutant {
     PublishBeforeCommit,
     /// A primary looks a script up in a partition table that is older than the table of the client's node.
     ScriptOnOldTable,
+    /// A new segment of the journal lacks the catalog of scripts and functions.
+    SegmentWithoutCatalog,
     /// The ID of a new stream entry comes from the primary's clock alone, even if the stream has an entry of a later time.
     StreamIdFromClock,
     /// The range that trimming deletes from a stream starts at the stream's header.

@@ -404,6 +404,7 @@ impl Engine {
         self.journal_notes();
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick());
         self.node.tick_parked();
+        self.node.catalog.tick(&self.node.view, &mut self.node.peers, &mut self.node.queues);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
         if self.node.voting.is_leader() {
             if self.node.controller.awaits_answers() {

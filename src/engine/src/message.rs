@@ -12,6 +12,7 @@ mod bounds;
 
 use crate::controller::{Order, Report, Sealed};
 use crate::node::directories::{DirectoryMessage, Returned};
+use ringdove_core::catalog::TableDelta;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::{Assignment, Member, Table};
@@ -330,6 +331,8 @@ pub enum Message<'a> {
         /// The sender's number for this request.
         number: u64,
     },
+    /// A partition table without the catalog entries that the receiver already has. From protocol level 4 on.
+    TableDelta(Box<TableDelta>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -359,6 +362,7 @@ impl Message<'_> {
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Store(_) | Message::DiskFull(_) => Level(4),
             Message::KillScripts { .. } => Level::SCRIPTS,
+            Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
             _ => Level::FIRST,

@@ -46,7 +46,7 @@ mod view;
 mod voter;
 
 pub use crate::interface::{Arrival, DiscardedData, Engine, Output};
-pub(crate) use catalog::latest_version;
+pub(crate) use catalog::{latest_version, refuse};
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
@@ -229,6 +229,7 @@ impl Node {
             && self.view.table.maps.is_empty()
             && self.addresses.maintains_none()
             && self.router.is_empty()
+            && self.catalog.is_idle()
             && !self.departure.is_requested()
     }
 

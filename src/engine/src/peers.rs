@@ -138,8 +138,8 @@ pub struct Peer {
     evicted_for_us: u64,
     /// When the last heartbeat was sent. A valid ack of a heartbeat cannot echo a later time.
     heartbeat_sent_us: u64,
-    /// When the peer was last sent a whole partition table at its request.
-    table_sent_us: Option<u64>,
+    /// When the peer may next be sent a partition table at its request.
+    table_due_us: u64,
     lease_until_us: u64,
     granted_until_us: u64,
     /// Partitions of which the peer was the primary, and for which the local node has promised a later epoch. Each
@@ -621,13 +621,13 @@ impl Peers {
         Ok(marks)
     }
 
-    /// Whether `node` may be sent the whole partition table now, which is allowed once per `TABLE_SEND_INTERVAL_US`.
-    pub fn may_send_table(&mut self, node: NodeId, now_us: u64) -> bool {
+    /// Whether `node` may be sent a partition table now, with this many bytes of catalog entries. The next table is then
+    /// due after `TABLE_SEND_INTERVAL_US`, plus the time that those bytes take at 64 Mbit/s.
+    pub fn may_send_table(&mut self, node: NodeId, now_us: u64, catalog_bytes: usize) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        let due =
-            peer.table_sent_us.is_none_or(|last_sent_us| now_us >= last_sent_us + TABLE_SEND_INTERVAL_US);
+        let due = now_us >= peer.table_due_us;
         if due {
-            peer.table_sent_us = Some(now_us);
+            peer.table_due_us = now_us + TABLE_SEND_INTERVAL_US + catalog_bytes as u64 / 8;
         }
         due
     }

@@ -2,7 +2,7 @@
 
 use crate::interface::Engine;
 use ringdove_commands::op::{Lookup, Op, Submitted};
-use ringdove_commands::session::{Backend, OpId, ScriptLocation};
+use ringdove_commands::session::{Backend, CatalogCommand, OpId, ScriptLocation};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
@@ -80,6 +80,10 @@ impl Backend for EngineSink<'_> {
 
     fn entropy(&mut self) -> u64 {
         self.engine.random()
+    }
+
+    fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
+        self.engine.use_catalog(self.now, self.request_id(op_id), command, out)
     }
 
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {

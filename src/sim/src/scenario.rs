@@ -387,6 +387,7 @@ impl Run {
                     self.checks.across(&self.cluster)?;
                     self.faults.upgrade_outdated(&mut self.cluster);
                     self.workload.observe(&self.cluster);
+                    self.workload.catalog.step(&mut self.cluster)?;
                     self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }

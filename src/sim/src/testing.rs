@@ -4,12 +4,14 @@ use crate::cluster::Cluster;
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{LargeArgs, Op, Submitted};
+use ringdove_commands::session::{Call, Calls};
 use ringdove_core::ids::{MapId, NodeId, Slot};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::node::Engine;
+use ringdove_engine::sink::EngineSink;
 
 /// One second of virtual time.
 pub const SECOND_US: u64 = 1_000_000;
@@ -67,6 +69,22 @@ pub fn submit_large(
         Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
     submitted.and_then(Submitted::outcome).map(|_| out)
+}
+
+/// Submits a command through the front end of QUIC clients. The command must need no further step after the engine's
+/// reply. Returns the reply if it came at once.
+pub fn submit_call(
+    cluster: &mut Cluster,
+    node: NodeId,
+    request_id: RequestId,
+    args: &[&str],
+) -> Option<Vec<u8>> {
+    let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
+    let call = Call { number: request_id.number, map: MapId(0), exactly_once: None, args: &args };
+    cluster.input(node, |engine, now| {
+        let (mut sink, mut out) = (EngineSink { engine, now, sink: request_id.sink }, Vec::new());
+        Calls::default().submit(&call, &mut sink, &mut out).outcome().map(|_| out)
+    })
 }
 
 /// Takes the reply to request `number`, if it has arrived.

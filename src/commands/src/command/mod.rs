@@ -59,6 +59,7 @@ pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, PartRequest, Step};
 pub(crate) use number::database;
 pub use plan::{Plan, has_many_slots, plan};
+pub use script::management::{CatalogOp, ScriptingOp};
 pub use script::{Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command};
 pub(crate) use script::{ScriptHeader, redirected_slot};
 pub(crate) use server::basic::answer_anywhere;

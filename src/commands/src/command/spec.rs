@@ -5,6 +5,7 @@ use super::error::CommandError;
 use super::events::{Events, Misses};
 use super::execution::Execution;
 use super::script::ScriptSource;
+use super::script::management::ScriptingOp;
 use super::server::olric::DMapOp;
 use super::size::{self, ElementBound, Size};
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
@@ -273,8 +274,6 @@ pub enum SessionOp {
     Discard,
     Echo,
     Exec,
-    FunctionList,
-    FunctionStats,
     Hello,
     Help,
     Info,
@@ -304,6 +303,7 @@ pub enum SessionOp {
     ReadWrite,
     Reset,
     Role,
+    Scripting(ScriptingOp),
     Select,
     SlowlogGet,
     SlowlogLen,
@@ -553,6 +553,7 @@ impl CommandSpec {
         match self.route {
             Route::Script(_) => !self.flags.has(Flags::READONLY),
             Route::Session(SessionOp::Publish(_)) => true,
+            Route::Session(SessionOp::Scripting(op)) => op.redefines() || op == ScriptingOp::Kill,
             _ => self.is_write(),
         }
     }

@@ -41,6 +41,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::lock::basic::SPECS,
     super::transaction::SPECS,
     super::script::SPECS,
+    super::script::management::SPECS,
     super::server::pubsub::SPECS,
     super::server::basic::SPECS,
     super::server::monitoring::SPECS,

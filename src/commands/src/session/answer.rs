@@ -6,8 +6,8 @@ use super::state::{Access, Session};
 use super::telemetry::Telemetry;
 use super::{acl, calls, client, cluster, config, hello, info, monitoring, olric, pubsub, transaction};
 use crate::command::{
-    CommandError, CommandSpec, DMapOp, SessionOp, answer_anywhere, database, lookup, write_all, write_docs,
-    write_help, write_info, write_keys, write_list,
+    CommandError, CommandSpec, DMapOp, ScriptingOp, SessionOp, answer_anywhere, database, lookup, write_all,
+    write_docs, write_help, write_info, write_keys, write_list,
 };
 use ringdove_core::database::{DATABASES, DatabaseMaps};
 use ringdove_core::ids::{Level, Slot};
@@ -42,6 +42,8 @@ pub(super) enum Answer {
     AwaitTable,
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
+    /// Run this subcommand of SCRIPT or FUNCTION, whose reply may depend on other nodes.
+    Scripting(ScriptingOp),
     /// Execute the queued transaction, and send its reply.
     Exec,
     /// Fetch the versions of the keys to watch, and then reply.
@@ -134,9 +136,8 @@ pub(super) fn answer(
         | Op::AclLog
         | Op::AclUsers
         | Op::AclWhoAmI => acl::acl(op, args, host, reply)?,
-        Op::FunctionList
-        | Op::FunctionStats
-        | Op::LastSave
+        Op::Scripting(op) => return Ok(Answer::Scripting(op)),
+        Op::LastSave
         | Op::LatencyDoctor
         | Op::LatencyGraph
         | Op::LatencyHistogram

@@ -1,5 +1,6 @@
 //! The `Backend` trait, through which the front end runs the commands of all kinds of clients.
 
+use super::catalog::CatalogCommand;
 use super::host::{Op, OpId, Submitted};
 use super::script_cache::ScriptLocation;
 use crate::op::Lookup;
@@ -25,6 +26,8 @@ pub trait Backend {
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Reads or changes the cluster's scripts and functions. The reply arrives as for [`Backend::submit`].
+    fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted;
     /// Checks the script of an EVAL, and puts it into the node's own cache. Returns the script's hash.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 //! Connections share their thread by running in *turns*, which are short time slices. A command that spans several
 //! partitions is split into *parts*, each of which is a separate operation.
 
+mod catalog;
 mod completion;
 mod large;
 mod messages;
@@ -539,6 +540,8 @@ enum State {
     Publishing(usize, Box<CommandList>),
     /// Waits for a reply to the translation of an Olric command. The node already holds this many bytes of the reply.
     Translating(usize, Box<Translated>),
+    /// Waits for all earlier commands, and then for the reply of each step.
+    Sequenced(Box<catalog::Sequenced>),
     /// The command has this reply, which is sent after the replies to all earlier commands.
     Ready(SmallVec<[u8; 24]>),
 }
@@ -800,6 +803,7 @@ impl Pipeline {
                 self.push(State::Waiting(0), wants_reply);
                 self.barrier = true;
             }
+            Answer::Scripting(op) => self.begin_scripting(op, args, wants_reply, host),
             Answer::Exec => self.exec(wants_reply, host)?,
             Answer::Watch => self.watch(args, wants_reply, host)?,
             Answer::Translate(op) => self.translate(op, args, wants_reply, host)?,

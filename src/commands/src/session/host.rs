@@ -200,6 +200,14 @@ pub struct Stats {
     pub is_loading: bool,
     /// The journal in the data directory, if there is one.
     pub journal: Option<JournalStats>,
+    /// The memory of the Lua interpreters.
+    pub lua_bytes: u64,
+    /// The number of scripts that are in the node's own cache, but not in the catalog.
+    pub unshared_scripts: u64,
+    /// The total length of those scripts.
+    pub unshared_script_bytes: u64,
+    /// The number of scripts that were evicted from the node's own cache.
+    pub scripts_evicted: u64,
     /// The port for Redis clients.
     pub tcp_port: u16,
     /// Time since the node started, in seconds.

@@ -111,11 +111,15 @@ fn clients(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
     text.line("blocked_clients", stats.clients_blocked);
 }
 
-fn memory(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
+fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
+    let catalog = &node_info.table().catalog;
     for (name, bytes) in [
         ("used_memory", stats.memory_used_bytes),
         ("used_memory_rss", stats.memory_resident_bytes),
         ("used_memory_peak", stats.memory_peak_bytes),
+        ("used_memory_lua", stats.lua_bytes),
+        ("used_memory_vm_total", stats.lua_bytes),
+        ("used_memory_scripts", catalog.bytes() as u64 + stats.unshared_script_bytes),
         ("maxmemory", stats.memory_max_bytes),
     ] {
         text.line(name, bytes);
@@ -124,6 +128,14 @@ fn memory(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
     text.line("maxmemory_policy", stats.memory_policy);
     let used = stats.memory_used_bytes.max(1) as f64;
     text.line("mem_fragmentation_ratio", format_args!("{:.2}", stats.memory_resident_bytes as f64 / used));
+    // Scripts and functions share one interpreter, which is reported as that of the scripts.
+    text.line("used_memory_vm_eval", stats.lua_bytes);
+    text.line("used_memory_vm_functions", 0);
+    text.line("used_memory_scripts_eval", catalog.script_bytes() as u64 + stats.unshared_script_bytes);
+    text.line("used_memory_functions", catalog.bytes() - catalog.script_bytes());
+    text.line("number_of_cached_scripts", catalog.script_count() as u64 + stats.unshared_scripts);
+    text.line("number_of_functions", catalog.function_count());
+    text.line("number_of_libraries", catalog.libraries().count());
 }
 
 /// Bytes with a unit, as Redis prints them.
@@ -190,6 +202,7 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("expired_subkeys", stats.fields_expired);
     text.line("expired_keys", stats.keys_expired);
     text.line("evicted_keys", stats.keys_evicted);
+    text.line("evicted_scripts", stats.scripts_evicted);
     text.line("keyspace_hits", stats.hits);
     text.line("keyspace_misses", stats.misses);
     text.line("pubsub_channels", stats.channels);

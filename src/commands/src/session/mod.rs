@@ -2,6 +2,7 @@
 //!
 //! - `calls.rs` is shared by all kinds of clients. It runs commands at their partitions, and combines the replies if a
 //!   command is split into parts. [`Calls`] tracks the commands of a QUIC client or an embedding program.
+//! - `catalog.rs`, which all kinds of clients share too, has the commands SCRIPT and FUNCTION.
 //! - [`Connection`] turns the bytes of a Redis client into commands, and their replies into bytes. It keeps the replies
 //!   in order and enforces the connection's limits.
 //! - [`Session`] is the server's state for a client: protocol, name, authentication.
@@ -16,6 +17,7 @@ mod answer;
 mod backend;
 mod batch;
 mod calls;
+mod catalog;
 mod client;
 mod cluster;
 mod config;
@@ -49,6 +51,7 @@ mod turn_tests;
 
 pub use backend::Backend;
 pub use calls::{Call, Calls};
+pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use config::EVENTS;
 pub use connection::{Connection, ConnectionLimits};
 pub use host::{

@@ -24,14 +24,7 @@ pub(super) fn monitoring(
 ) -> Result<(), CommandError> {
     use SessionOp as Op;
     match op {
-        Op::FunctionList | Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => reply.array(0),
-        Op::FunctionStats => {
-            reply.map(2);
-            reply.bulk(b"running_script");
-            reply.null();
-            reply.bulk(b"engines");
-            reply.map(0);
-        }
+        Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => reply.array(0),
         Op::LastSave => reply.count(telemetry.started_s()),
         // No events are recorded, so there is nothing to reset.
         Op::LatencyReset => reply.integer(0),
@@ -157,6 +150,7 @@ fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let peak = stats.memory_peak_bytes.max(used);
     let mut client_bytes = 0;
     node_info.clients(&mut |client| client_bytes += (client.input_bytes + client.output_bytes) as u64);
+    let catalog = &node_info.table().catalog;
     let integers = [
         ("peak.allocated", peak),
         ("total.allocated", used),
@@ -166,8 +160,8 @@ fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
         ("clients.normal", client_bytes),
         ("cluster.links", 0),
         ("aof.buffer", 0),
-        ("lua.caches", 0),
-        ("functions.caches", 0),
+        ("lua.caches", catalog.script_bytes() as u64 + stats.unshared_script_bytes),
+        ("functions.caches", (catalog.bytes() - catalog.script_bytes()) as u64),
         ("overhead.total", 0),
         ("keys.count", stats.keys),
         ("keys.bytes-per-key", used / stats.keys.max(1)),

@@ -11,7 +11,7 @@ fn replies_of_resp2() {
         LASTSAVE => :0
         MODULE LIST => *0
         FUNCTION LIST => *0
-        FUNCTION STATS => *4 $14 running_script $-1 $7 engines *0
+        FUNCTION STATS => *4 $14 running_script $-1 $7 engines *2 $3 LUA *4 $15 libraries_count :0 $15 functions_count :0
         LATENCY LATEST => *0
         LATENCY HISTORY command => *0
         LATENCY RESET command => :0
@@ -71,7 +71,7 @@ fn replies_of_resp3() {
         "
         ACL GETUSER default => %6 $5 flags ~2 $2 on $6 nopass $9 passwords *0 $8 commands $5 +@all $4 keys $2 ~* $8 channels $2 &* $9 selectors *0
         ACL GETUSER nosuch => _
-        FUNCTION STATS => %2 $14 running_script _ $7 engines %0
+        FUNCTION STATS => %2 $14 running_script _ $7 engines %1 $3 LUA %2 $15 libraries_count :0 $15 functions_count :0
         CLIENT TRACKINGINFO => %3 $5 flags ~1 $3 off $8 redirect :-1 $8 prefixes *0
         LATENCY HISTOGRAM nosuch => %0
         LATENCY HISTOGRAM hello => %1 $5 hello %2 $5 calls :1 $14 histogram_usec %1 :1 :1

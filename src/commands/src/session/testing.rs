@@ -1,17 +1,20 @@
 //! A node for tests. It holds all partitions, and replies either at once or when the test releases the operation.
 
+use super::catalog::CatalogCommand;
 use super::script_cache::{ScriptCache, ScriptLocation};
 use super::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, LinkInfo,
     NodeInfo, Op, OpId, Stats, Submitted,
 };
 use crate::command::{Environment, Flags, Request, ScriptRun, Slice, execute};
+use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
 use ringdove_core::script::CountingStopwatch;
 use ringdove_core::script::ScriptHash;
+use ringdove_core::table::TableChange;
 use ringdove_core::table::{
     Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
 };
@@ -293,6 +296,37 @@ impl Backend for TestNode {
         self.entropy =
             self.entropy.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.entropy
+    }
+    fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
+        let (mut reply, before) = (Vec::new(), self.table.catalog.clone());
+        match command {
+            CatalogCommand::Query(query) => {
+                query.answer(&before, |hash| self.script_cache.contains(hash), &mut reply)
+            }
+            CatalogCommand::Update(mut update) => match update
+                .compile(&before, &ringdove_core::script::CountingStopwatch::shared(1))
+            {
+                Ok(is_complete) => {
+                    assert!(is_complete);
+                    self.table.version = self.table.version.next();
+                    let request = CatalogRequest {
+                        number: self.table.version.0,
+                        changes: vec![update.change().clone()],
+                    };
+                    assert!(self.table.apply_change(&TableChange::Catalog(self.me(), request)));
+                    self.script_cache.follow(&before, &self.table.catalog);
+                    update
+                        .answer(self.table.catalog.receipt(self.me()).unwrap().refusal.as_ref(), &mut reply);
+                }
+                Err(error) => reply = format!("-{error}\r\n").into_bytes(),
+            },
+        }
+        if self.deferring {
+            self.waiting.push_back((op_id, reply));
+            return Submitted::Pending(0);
+        }
+        out.append(&mut reply);
+        Submitted::Done
     }
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
         self.script_cache.insert(&self.table.catalog, body)

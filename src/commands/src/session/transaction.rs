@@ -69,6 +69,8 @@ pub(super) struct Transaction {
     pub flags: Flags,
     /// True if a command runs a script.
     pub has_scripts: bool,
+    /// True if a command is a subcommand of SCRIPT or FUNCTION.
+    pub uses_catalog: bool,
     /// True if a command was refused, in which case EXEC runs none of the commands.
     is_aborted: bool,
 }
@@ -136,6 +138,7 @@ impl Session {
         transaction.commands.push(args);
         transaction.route = transaction.route.and(locality);
         transaction.flags = transaction.flags | spec.flags;
+        transaction.uses_catalog |= matches!(spec.route, Route::Session(SessionOp::Scripting(_)));
         transaction.has_scripts |= matches!(spec.route, Route::Script(_));
         if matches!(spec.route, Route::PerPartition(_)) && locality == Locality::CrossSlot {
             transaction.whole_cluster.get_or_insert(spec.name);

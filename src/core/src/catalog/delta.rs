@@ -10,6 +10,7 @@ use crate::limits::NUMBER_MAX;
 use crate::table::{MEMBER_COUNT_MAX, Table};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -122,6 +123,13 @@ impl CatalogDelta {
         let is_indexed = catalog.function_count() == functions
             && catalog.script_count() + catalog.libraries().count() == catalog.0.entries.len();
         (is_valid && is_indexed).then_some((catalog, is_complete))
+    }
+}
+
+/// Shows what the encoding contains, without the derived indexes.
+impl fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Catalog").field(&self.since(TableVersion(0)).0).finish()
     }
 }
 

@@ -26,6 +26,10 @@ impl Draft {
         fits
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
     pub(super) fn into_entry(self) -> TableEntry {
         self.changes
     }

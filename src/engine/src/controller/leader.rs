@@ -1,6 +1,7 @@
 //! The controller's state during one term as Raft leader, and the loop that turns observations and reports into log
 //! entries and orders.
 
+use super::catalog::CatalogRequests;
 use super::draft::Draft;
 use super::failover::Seals;
 use super::goal::Goal;
@@ -38,6 +39,7 @@ pub(super) struct LeaderState {
     goal: Goal,
     seals: Seals,
     swaps: Swaps,
+    catalog: CatalogRequests,
     recovery: OfflineRecovery,
     handovers: Handovers,
     requests: Requests,
@@ -76,6 +78,7 @@ impl LeaderState {
             goal: Goal::default(),
             seals: Seals::default(),
             swaps: Swaps::default(),
+            catalog: CatalogRequests::default(),
             recovery: OfflineRecovery::default(),
             handovers: Handovers::default(),
             requests: Requests::default(),
@@ -143,7 +146,7 @@ impl LeaderState {
         self.stopping.retain(|&node| self.table.is_live(node));
         self.note_members(now);
         self.requests.settle(&self.table);
-        self.wake(now, config.coalesce_ms);
+        self.wake(now, if self.catalog.is_empty() { config.coalesce_ms } else { 0 });
     }
 
     pub(super) fn join(&mut self, now: Now, config: &ControllerConfig, member: Member) {
@@ -187,6 +190,12 @@ impl LeaderState {
                 if self.swaps.want(now, &self.table, from, swap) {
                     self.orders_stale = true;
                     self.wake(now, config.urgent_ms);
+                }
+                return;
+            }
+            Report::Catalog(request) => {
+                if self.catalog.add(&self.table, from, request) {
+                    self.wake(now, 0);
                 }
                 return;
             }
@@ -284,6 +293,7 @@ impl LeaderState {
     /// 7. Add learners for missing replicas, within the limits on copying.
     /// 8. Remove members that have left or are to be forgotten, once no partition depends on them.
     /// 9. Mark the cluster as small again, raise its level, or record new voters.
+    /// 10. Change the catalog.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
         self.pauses.expire(now);
@@ -352,6 +362,7 @@ impl LeaderState {
         {
             draft.push(TableChange::NoteVoters(voters.clone()));
         }
+        self.catalog.conclude(&mut draft);
         draft.into_entry()
     }
 

@@ -3,6 +3,7 @@
 //! "From level 3 on" marks the messages that require cluster level 3. A level is a numbered set of protocol features
 //! that all members support.
 
+use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{CopyCounts, MapDefinition, Swap};
@@ -76,6 +77,8 @@ pub enum Report {
     /// The sender is about to stop and will return with its data, so other members should take over as primaries. The
     /// report is repeated until [`Order::Stop`] arrives. From level 3 on.
     Stop,
+    /// Clients change scripts or functions. From level 4 on.
+    Catalog(CatalogRequest),
 }
 
 impl Report {
@@ -83,6 +86,7 @@ impl Report {
     pub fn since(&self) -> Level {
         match self {
             Report::SetReplicas(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
+            Report::Catalog(_) => Level::SCRIPTS,
             _ => Level::FIRST,
         }
     }

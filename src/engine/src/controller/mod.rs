@@ -10,6 +10,7 @@
 //!
 //! Start reading at `LeaderState::decide` in `leader.rs`, which lists the steps of a decision.
 
+mod catalog;
 mod draft;
 mod failover;
 mod goal;

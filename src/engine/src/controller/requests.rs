@@ -115,6 +115,7 @@ impl Requests {
             | Report::Held(_)
             | Report::Merged { .. }
             | Report::Swap(_)
+            | Report::Catalog(_)
             | Report::Stop => Urgency::None,
         }
     }

@@ -1,12 +1,46 @@
 //! The engine's interface to the catalog of scripts and functions.
 
 use super::Engine;
-use crate::node::{Node, latest_version};
-use ringdove_commands::session::ScriptLocation;
+use crate::node::{Node, latest_version, refuse};
+use ringdove_commands::op::{LOADING, Submitted};
+use ringdove_commands::session::{CatalogCommand, ScriptCache, ScriptLocation};
 use ringdove_core::ids::TableVersion;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::script::ScriptHash;
+use ringdove_core::time::Now;
 
 impl Engine {
+    /// Runs a SCRIPT or FUNCTION command of a local client. The reply arrives as for [`Engine::submit`].
+    pub(crate) fn use_catalog(
+        &mut self,
+        now: Now,
+        request_id: RequestId,
+        command: CatalogCommand,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        self.node.view.set_now(now);
+        let is_loading = self.is_loading();
+        let Node { catalog, view, peers, .. } = &mut self.node;
+        let submitted = match command {
+            CatalogCommand::Query(query) if query.is_local() || !is_loading => {
+                catalog.query(view, peers, request_id, query, out)
+            }
+            CatalogCommand::Update(update) if !is_loading => {
+                catalog.update(view, peers, request_id, update, out)
+            }
+            _ => refuse(LOADING, out),
+        };
+        if let Submitted::Pending(_) = submitted {
+            self.settle();
+        }
+        submitted
+    }
+
+    /// The scripts that this node has received with EVAL.
+    pub fn script_cache(&self) -> &ScriptCache {
+        &self.node.catalog.cache
+    }
+
     /// See [`Backend::cache_script`](ringdove_commands::session::Backend::cache_script).
     pub(crate) fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
         self.node.catalog.cache.insert(&self.node.view.table.catalog, body)
@@ -20,10 +54,11 @@ impl Engine {
 
     /// See [`Backend::find_function`](ringdove_commands::session::Backend::find_function).
     pub(crate) fn find_function(&self, name: &[u8]) -> TableVersion {
-        let catalog = &self.table().catalog;
-        match catalog.function(name) {
-            Some(_) => catalog.version(),
-            None => latest_version(&self.node.view, &self.node.peers),
+        let (table, latest) = (self.table(), latest_version(&self.node.view, &self.node.peers));
+        // Unlike a script, a function that this node knows may have been replaced in a later table.
+        match table.catalog.function(name) {
+            Some(_) if latest == table.version => table.catalog.version(),
+            _ => latest,
         }
     }
 }

@@ -11,6 +11,9 @@ impl Engine {
     pub(super) fn settle(&mut self) {
         self.collect();
         self.run_held();
+        if !self.node.catalog.is_idle() {
+            self.node.catalog.advance(&self.node.view, &self.node.peers, &mut self.node.queues);
+        }
         // Work that is left after the last round stays queued for the next call.
         for _ in 0..8 {
             self.collect();

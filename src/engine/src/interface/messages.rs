@@ -91,12 +91,8 @@ impl Engine {
             ),
             Message::Table(table) => self.table_received(from, *table),
             Message::TableStep(step) => self.table_step(from, step),
-            Message::TablePull { incarnation, version }
-                if let Some(table) = self.node.newer_table_than(incarnation, version)
-                    && self.node.peers.may_send_table(from, now.mono_us) =>
-            {
-                self.node.peers.send_control(from, &Message::Table(Box::new((*table).clone())));
-            }
+            Message::TableDelta(delta) => self.table_delta(from, *delta),
+            Message::TablePull { incarnation, version } => self.node.answer_pull(from, incarnation, version),
             Message::TimePull { asked_us } => {
                 self.node.clock.send_time(&self.node.view, &mut self.node.peers, from, asked_us)
             }
@@ -163,9 +159,8 @@ impl Engine {
             Message::Sealed(sealed) if self.node.voting.is_leader() => {
                 self.node.controller.sealed(now, from, sealed);
             }
-            // Ignore `Sealed` if this node is no longer the leader, and `TablePull` if there is no newer table to send
-            // now.
-            Message::Sealed(_) | Message::TablePull { .. } => {}
+            // Ignore `Sealed` if this node is no longer the leader.
+            Message::Sealed(_) => {}
             // `Engine::frame` handles batches and records. The other messages were passed to their partition above.
             Message::Batch(_)
             | Message::Records(_)

@@ -6,7 +6,8 @@ use crate::journal::{Buffer, Item, Position, ReplayError};
 use crate::lane::Lanes;
 use crate::node::Marks;
 use crate::partition::Partition;
-use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 use ringdove_store::PreparedBlock;
 
@@ -94,8 +95,10 @@ impl Engine {
 
     /// Appends the items that start a new segment, so that the segment can be read without the earlier ones.
     pub fn begin_segment(&mut self, now: Now) {
+        let omits_catalog = self.config().mutation.is(Mutant::SegmentWithoutCatalog);
+        let since = if omits_catalog { self.table().version } else { TableVersion(0) };
         for lane in self.lanes.lanes_mut() {
-            lane.journal_table();
+            lane.journal_table(since);
         }
         let members = &self.node.view.table.members;
         let earlier =

@@ -7,7 +7,7 @@ use crate::message::ForwardOutcome;
 use crate::node::{MISDIRECTED, NO_LINK};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
-use ringdove_commands::op::{EncodedOp, Op, OpenedOp, ReplyBytes};
+use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
@@ -35,8 +35,8 @@ impl Engine {
             Some(_) => self.node.forward(op, reply_to, deadline_us, out),
             None => {
                 if self.is_loading() {
-                    append_error(out, "LOADING ringdove is loading the dataset in memory");
-                    return Executed::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
+                    append_error(out, LOADING.error);
+                    return Executed::Failed(LOADING.outcome);
                 }
                 if self.node.view.table.incarnation.0 == 0 {
                     append_error(out, "CLUSTERDOWN This node has not joined a cluster yet");

@@ -5,6 +5,7 @@
 
 use super::Engine;
 use crate::message::TableStep;
+use ringdove_core::catalog::TableDelta;
 use ringdove_core::ids::{Epoch, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
@@ -35,6 +36,18 @@ impl Engine {
         self.finish_installing();
         if let Some(table) = self.node.apply_table_step(from, step) {
             self.install_checked(from, table);
+        }
+    }
+
+    /// Completes a table with the catalog entries that this node has; asks for the table again if some are missing here.
+    pub(super) fn table_delta(&mut self, from: NodeId, TableDelta { table, catalog }: TableDelta) {
+        self.finish_installing();
+        let mine = self.table();
+        if table.incarnation == mine.incarnation && table.version > mine.version {
+            match catalog.apply_to(&mine.catalog) {
+                Some(catalog) => self.table_received(from, Table { catalog, ..table }),
+                None => self.node.queues.pull_table(from),
+            }
         }
     }
 

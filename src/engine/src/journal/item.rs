@@ -4,7 +4,7 @@
 //!
 //! | kind | fields |
 //! |---|---|
-//! | 1 table | `node u64`, the partition table as nodes send it |
+//! | 1 table | `node u64`, the partition table as nodes send it, the changes of its catalog (see `tables.rs`) |
 //! | 2 records | `partition u16, epoch u64, first u64, count u32`, records |
 //! | 3 compaction begins | `partition u16` |
 //! | 4 entries | `partition u16, as_of u64`, records |

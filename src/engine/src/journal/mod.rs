@@ -16,6 +16,7 @@
 //!
 //! - [`frame`]: headers and checksums of segments and frames.
 //! - [`item`]: the contents of frames.
+//! - `tables`: partition tables and their catalogs.
 //! - [`buffer`]: items that are waiting to be written.
 //! - [`marks`]: how far a directory's journal reaches, which lets other nodes detect a stale directory.
 //! - [`compaction`]: compaction of the journal.
@@ -31,6 +32,7 @@ pub mod item;
 mod learner;
 pub mod marks;
 pub mod replay;
+pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 

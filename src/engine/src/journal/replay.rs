@@ -5,6 +5,7 @@ use super::compaction::KEPT_BYTES;
 use super::item::{Item, ItemError};
 use super::learner::LearnerReplay;
 use super::marks::{OwnNote, PeerNote};
+use super::tables::TableReader;
 use crate::lane::Lanes;
 use crate::message::Records;
 use crate::partition::Replica;
@@ -44,6 +45,7 @@ pub struct Replay {
     /// Whether the journal has been read to its end.
     pub is_read: bool,
     partitions: Vec<Restored>,
+    tables: TableReader,
 }
 
 struct Restored {
@@ -369,9 +371,7 @@ impl Replay {
     }
 
     fn take_table(&mut self, lanes: &mut Lanes, node: NodeId, table: &[u8]) -> Result<(), ReplayError> {
-        let table: Table =
-            postcard::from_bytes(table).map_err(|error| ReplayError::Table(error.to_string()))?;
-        table.checks().map_err(ReplayError::Table)?;
+        let table = self.tables.decode(table, self.accepts_gaps).map_err(ReplayError::Table)?;
         let count = table.partitions.len();
         if self.partitions.len() != count {
             // The node was in another cluster before.

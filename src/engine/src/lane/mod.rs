@@ -34,7 +34,7 @@ pub use timers::Survey;
 use crate::config::EngineConfig;
 use crate::journal::Item;
 use crate::partition::{Partition, Role};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::Table;
 use ringdove_store::Arena;
@@ -91,12 +91,13 @@ impl Lane {
         }
     }
 
-    /// Writes the current partition table to the journal, if there is one.
-    pub fn journal_table(&mut self) {
+    /// Writes the current partition table to the journal, if there is one. Catalog entries that the table of version
+    /// `since` already had are left out.
+    pub fn journal_table(&mut self, since: TableVersion) {
         let LaneState { journal, view, .. } = &mut self.state;
         if let Some(journal) = journal
             && view.table.incarnation.0 != 0
-            && let Ok(table) = postcard::to_stdvec(&*view.table)
+            && let Ok(table) = crate::journal::tables::encode(&view.table, since)
         {
             journal.push(&Item::Table { node: view.me, table: &table });
         }
@@ -112,7 +113,11 @@ impl Lane {
         // replica complete until it has reattached the learners of earlier epochs.
         let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
         self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
-        self.journal_table();
+        self.journal_table(if before.incarnation == table.incarnation {
+            before.version
+        } else {
+            TableVersion(0)
+        });
         self.state.outbox.incarnation = table.incarnation;
         for partition in &mut self.partitions {
             let Some(assignment) = table.partitions.get(partition.id.index()) else { continue };

@@ -73,6 +73,7 @@ impl Message<'_> {
             | Message::DigestMismatch { .. }
             | Message::Table(_)
             | Message::TableStep(_)
+            | Message::TableDelta(_)
             | Message::TablePull { .. }
             | Message::Join { .. } => true,
         }

@@ -1,14 +1,80 @@
-//! Finds scripts and functions for this node's clients.
+//! Carries out the SCRIPT and FUNCTION commands of this node's clients, and finds scripts for them.
+//!
+//! An update of the catalog passes through four stages:
+//!
+//! 1. The node compiles the client's code. A FUNCTION RESTORE with many libraries needs several ticks for this.
+//! 2. The update is queued until the node's previous request has ended.
+//! 3. The node sends the queued updates to the controller as one request, and repeats the request until the catalog has
+//!    its receipt.
+//! 4. The reply waits until the other nodes know of the change (`propagation.rs`).
+//!
+//! Programs load the same code again and again. If the node's catalog is current, an update that would have no effect or
+//! would be refused goes directly to the last stage, which has usually been reached already.
 
+mod propagation;
+mod waiters;
+
+use super::queues::WorkQueues;
+use crate::controller::Report;
+use crate::interface::append_error;
 use crate::lane::NodeView;
 use crate::peers::Peers;
-use ringdove_commands::session::{ScriptCache, ScriptLocation};
-use ringdove_core::ids::TableVersion;
+use propagation::Propagation;
+use ringdove_commands::command::CommandError;
+use ringdove_commands::op::{Failure, Submitted};
+use ringdove_commands::session::{CatalogQuery, CatalogUpdate, ScriptCache, ScriptLocation};
+use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
+use ringdove_core::ids::{Level, NodeId, TableVersion};
+use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::script::ScriptHash;
+use ringdove_core::table::Table;
+use std::collections::VecDeque;
+use waiters::{Waiter, Waiters};
 
+/// The maximum size of a request that has more than one change.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// A request is repeated after this time, plus one microsecond for each of its bytes.
+const REPEAT_US: u64 = 200_000;
+/// While a disk is full, the catalog may only grow to this size, which the reserved space of the Raft log can hold.
+const FULL_DISK_BYTES_MAX: usize = 1 << 20;
+
+const UNAVAILABLE: Failure = Failure {
+    outcome: OpOutcome::NotRun(Unavailable::NoPrimary),
+    error: "CLUSTERDOWN This node cannot reach the scripts and functions of the cluster; nothing was changed",
+};
+const BUSY: Failure = Failure {
+    outcome: OpOutcome::NotRun(Unavailable::TryAgain),
+    error: "TRYAGAIN Too many scripts and functions are being loaded; retry in 100 ms",
+};
+const IN_DOUBT: Failure = Failure {
+    outcome: OpOutcome::InDoubt,
+    error: "INDOUBT The scripts or functions may have been changed, or may be changed soon",
+};
+const DISK_FULL: &str = "MISCONF The disk with the data directory is full on a node, so no more scripts or functions can be \
+                         loaded. Free some disk space";
+
+/// The cached scripts of a node, and its commands that wait for the catalog.
 #[derive(Default)]
 pub(crate) struct CatalogClient {
     pub(crate) cache: ScriptCache,
+    /// The queries that wait until this node has the latest table, with their deadlines.
+    queries: Vec<(RequestId, u64, CatalogQuery)>,
+    waiters: Waiters,
+    compiling: VecDeque<Waiter>,
+    queued: VecDeque<Waiter>,
+    in_flight: Option<InFlight>,
+    propagation: Propagation,
+    /// The number of this node's latest request.
+    last_number: u64,
+}
+
+/// A request for which the catalog has no receipt yet.
+struct InFlight {
+    request: CatalogRequest,
+    waiters: Vec<Waiter>,
+    /// The leader when the request was last sent. A new leader gets the request at once.
+    leader: Option<NodeId>,
+    repeat_at_us: u64,
 }
 
 /// The latest table version that this node has, or that a member has announced.
@@ -17,18 +83,251 @@ pub(crate) fn latest_version(view: &NodeView, peers: &Peers) -> TableVersion {
     members.map(|(_, peer)| peer.table_version).fold(view.table.version, TableVersion::max)
 }
 
+/// Whether this node is in a cluster, and knows of no later table than its own.
+fn has_latest_table(view: &NodeView, peers: &Peers) -> bool {
+    view.table.incarnation.0 != 0 && latest_version(view, peers) == view.table.version
+}
+
+/// Decides a change without Raft, if it has no effect or is refused, and this node has every acknowledged change.
+/// Returns the table version on which the outcome depends, and the refusal.
+fn decide_locally(
+    view: &NodeView,
+    peers: &Peers,
+    change: &CatalogChange,
+) -> Option<(TableVersion, Option<Refusal>)> {
+    let table = &view.table;
+    let is_current = table.is_live(view.me) && view.sees_majority() && has_latest_table(view, peers);
+    match is_current.then(|| table.catalog.satisfied_since(change))? {
+        Ok(version) => Some((version?, None)),
+        Err(refusal) => Some((table.catalog.version(), Some(refusal))),
+    }
+}
+
+/// The error reply for a change that the cluster cannot store.
+fn obstacle_to(view: &NodeView, change: &CatalogChange) -> Option<String> {
+    if view.table.level < Level::SCRIPTS {
+        return Some(CommandError::ScriptsNeedUpgrade.to_string());
+    }
+    let is_full = view.is_disk_full || !view.full_disks.is_empty();
+    let is_large = view.table.catalog.bytes() + change.bytes() > FULL_DISK_BYTES_MAX;
+    (is_full && is_large && change.adds()).then(|| DISK_FULL.to_owned())
+}
+
 impl CatalogClient {
+    /// Whether no command is in progress.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiters.is_empty() && self.queries.is_empty()
+    }
+
+    /// Finds the script of an EVALSHA. A script from the cache is queued for the catalog.
     pub(crate) fn find_script(
         &mut self,
         view: &NodeView,
         peers: &Peers,
         hash: &ScriptHash,
     ) -> ScriptLocation {
-        if view.table.catalog.script(hash).is_some() {
-            return ScriptLocation::Catalog(view.table.catalog.version());
+        let catalog = &view.table.catalog;
+        if catalog.script(hash).is_some() {
+            return ScriptLocation::Catalog(catalog.version());
         }
-        self.cache
-            .get(hash)
-            .map_or_else(|| ScriptLocation::Catalog(latest_version(view, peers)), ScriptLocation::Local)
+        if let Some(body) = self.waiters.loading(hash) {
+            return ScriptLocation::Local(body.clone());
+        }
+        let Some(body) = self.cache.get(hash) else {
+            return ScriptLocation::Catalog(latest_version(view, peers));
+        };
+        // Sharing is optional, so it must not build a backlog behind which the updates of clients would wait.
+        if self.waiters.bytes() < BATCH_BYTES_MAX
+            && let Some(change) = self.cache.share(catalog, hash, view.now.mono_us)
+        {
+            self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
+        }
+        ScriptLocation::Local(body)
     }
+
+    /// Answers a query, after fetching any later table that a member has announced.
+    pub(crate) fn query(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        request_id: RequestId,
+        query: CatalogQuery,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        if query.is_local() || has_latest_table(view, peers) {
+            self.answer(view, &query, out);
+            return Submitted::Done;
+        }
+        if self.queries.len() >= view.config.waiting_max {
+            return refuse(BUSY, out);
+        }
+        self.queries.push((request_id, view.next_deadline_us(), query));
+        Submitted::Pending(0)
+    }
+
+    fn answer(&self, view: &NodeView, query: &CatalogQuery, out: &mut Vec<u8>) {
+        let is_cached = |hash: &ScriptHash| self.cache.contains(hash) || self.waiters.loading(hash).is_some();
+        query.answer(&view.table.catalog, is_cached, out);
+    }
+
+    /// Begins an update. The caller must then call [`Self::advance`].
+    pub(crate) fn update(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        request_id: RequestId,
+        mut update: CatalogUpdate,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        if self.waiters.is_full() {
+            return refuse(BUSY, out);
+        }
+        let is_checked = self.waiters.share_body(&mut update);
+        let compiled =
+            if is_checked { Ok(true) } else { update.compile(&view.table.catalog, &view.stopwatch) };
+        let stage = match compiled {
+            Ok(false) => &mut self.compiling,
+            Ok(true) => match decide_locally(view, peers, update.change()) {
+                Some((version, refusal)) if self.propagation.has_reached(view, peers, version) => {
+                    update.answer(refusal.as_ref(), out);
+                    return Submitted::Done;
+                }
+                _ => &mut self.queued,
+            },
+            Err(error) => {
+                out.extend_from_slice(&waiters::error_reply(&error));
+                return Submitted::Done;
+            }
+        };
+        let bytes = update.bytes();
+        stage.push_back(self.waiters.add(view, Some(request_id), update));
+        Submitted::Pending(bytes)
+    }
+
+    /// Moves the commands on as far as the table and the peers allow. Called after each input.
+    pub(crate) fn advance(&mut self, view: &NodeView, peers: &Peers, queues: &mut WorkQueues) {
+        if !self.queries.is_empty() && has_latest_table(view, peers) {
+            for (request_id, _, query) in std::mem::take(&mut self.queries) {
+                let mut reply = Vec::new();
+                self.answer(view, &query, &mut reply);
+                queues.complete(request_id, reply.into());
+            }
+        }
+        // A cluster that does not serve yet may still be abandoned for another one.
+        if self.in_flight.is_none() && !self.queued.is_empty() && view.table.has_begun() {
+            self.begin_request(view, peers, queues);
+        }
+        if let Some(sent) = &mut self.in_flight
+            && (view.now.mono_us >= sent.repeat_at_us || sent.leader != peers.leader)
+        {
+            sent.repeat_at_us = view.now.mono_us + REPEAT_US + sent.request.bytes() as u64;
+            sent.leader = peers.leader;
+            queues.report(Report::Catalog(sent.request.clone()));
+        }
+        for waiter in self.propagation.take_finished(view, peers) {
+            self.waiters.answer(queues, waiter);
+        }
+    }
+
+    /// Combines queued updates into the next request.
+    fn begin_request(&mut self, view: &NodeView, peers: &Peers, queues: &mut WorkQueues) {
+        let (mut changes, mut waiters, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while !changes.last().is_some_and(CatalogChange::may_be_refused)
+            && let Some(mut waiter) = self.queued.pop_front()
+        {
+            let change = waiter.update.change();
+            if let Some((version, refusal)) = decide_locally(view, peers, change) {
+                waiter.refusal = refusal;
+                self.propagation.add(version, waiter);
+            } else if let Some(error) = obstacle_to(view, change) {
+                self.waiters.end(queues, waiter, waiters::error_reply(&error));
+            } else if changes.contains(change) {
+                waiters.push(waiter);
+            } else if changes.is_empty() || bytes + change.bytes() <= BATCH_BYTES_MAX {
+                bytes += change.bytes();
+                changes.push(change.clone());
+                waiters.push(waiter);
+            } else {
+                self.queued.push_front(waiter);
+                break;
+            }
+        }
+        if !changes.is_empty() {
+            self.last_number += 1;
+            let request = CatalogRequest { number: self.last_number, changes };
+            self.in_flight = Some(InFlight { request, waiters, leader: None, repeat_at_us: 0 });
+        }
+    }
+
+    /// Handles the installation of `view.table`, which has replaced `before`.
+    pub(crate) fn table_installed(
+        &mut self,
+        view: &NodeView,
+        peers: &mut Peers,
+        queues: &mut WorkQueues,
+        before: &Table,
+    ) {
+        let catalog = &view.table.catalog;
+        if before.incarnation != view.table.incarnation {
+            // The new incarnation may have started from an older table, which lacks the latest changes.
+            for waiter in std::mem::take(&mut self.propagation).take_if(|_| true) {
+                match waiter.update.change() {
+                    _ if *catalog == before.catalog => self.propagation.add(catalog.version(), waiter),
+                    CatalogChange::LoadScript(_) => self.queued.push_front(waiter),
+                    _ => self.waiters.end(queues, waiter, IN_DOUBT.into()),
+                }
+            }
+        } else if before.catalog.version() == catalog.version() {
+            return;
+        }
+        self.cache.follow(&before.catalog, catalog);
+        // The members that requested these changes wait to learn this node's table version.
+        let members = view.table.members.keys().copied();
+        let requesters = members.filter(|&member| catalog.receipt(member) != before.catalog.receipt(member));
+        requesters.for_each(|member| peers.send_heartbeat_now(member));
+        if let Some(receipt) = catalog.receipt(view.me)
+            && let Some(sent) = self.in_flight.take_if(|sent| sent.request.number == receipt.number)
+        {
+            for mut waiter in sent.waiters {
+                waiter.refusal = receipt.refusal.clone().filter(|_| waiter.update.change().may_be_refused());
+                self.propagation.add(catalog.version(), waiter);
+            }
+        }
+    }
+
+    /// Compiles the next libraries, asks peers for their table versions, and fails the commands that are overdue.
+    pub(crate) fn tick(&mut self, view: &NodeView, peers: &mut Peers, queues: &mut WorkQueues) {
+        if let Some(mut waiter) = self.compiling.pop_front() {
+            waiter.deadline_us = view.next_deadline_us();
+            match waiter.update.compile(&view.table.catalog, &view.stopwatch) {
+                Ok(true) => self.queued.push_back(waiter),
+                Ok(false) => self.compiling.push_back(waiter),
+                Err(error) => self.waiters.end(queues, waiter, waiters::error_reply(&error)),
+            }
+        }
+        self.propagation.probe(view, peers);
+        for (request_id, ..) in
+            self.queries.extract_if(.., |(_, deadline_us, _)| view.is_overdue(*deadline_us))
+        {
+            queues.complete_error(request_id, UNAVAILABLE);
+        }
+        let is_overdue = |waiter: &Waiter| view.is_overdue(waiter.deadline_us);
+        for waiter in self.queued.drain(..self.queued.iter().take_while(|waiter| is_overdue(waiter)).count())
+        {
+            self.waiters.end(queues, waiter, UNAVAILABLE.into());
+        }
+        let mut in_doubt = self.propagation.take_if(is_overdue);
+        if let Some(sent) = &mut self.in_flight {
+            in_doubt.extend(sent.waiters.extract_if(.., |waiter| is_overdue(waiter)));
+        }
+        self.in_flight.take_if(|sent| sent.waiters.is_empty());
+        in_doubt.into_iter().for_each(|waiter| self.waiters.end(queues, waiter, IN_DOUBT.into()));
+    }
+}
+
+/// Fails a command at once.
+pub(crate) fn refuse(failure: Failure, out: &mut Vec<u8>) -> Submitted {
+    append_error(out, failure.error);
+    Submitted::Failed(failure.outcome)
 }

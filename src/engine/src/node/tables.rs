@@ -25,6 +25,14 @@ fn check_takeover(table: &Table, mine: &Table) -> Result<(), String> {
     }
 }
 
+/// The message with `table`, for a peer that has the table of version `since` in the same incarnation, or no such table.
+fn table_message(table: &Table, since: Option<TableVersion>) -> Message<'static> {
+    match since.filter(|_| !table.catalog.is_unused()) {
+        Some(version) => Message::TableDelta(Box::new(table.since(version))),
+        None => Message::Table(Box::new(table.clone())),
+    }
+}
+
 impl Node {
     /// Whether this node is in a cluster and `incarnation` belongs to a different one.
     pub(crate) fn is_foreign(&self, incarnation: Incarnation) -> bool {
@@ -103,6 +111,26 @@ impl Node {
         }
     }
 
+    /// Whether `node` has installed a table of the same incarnation as `table`.
+    fn is_in_incarnation(&self, node: NodeId, table: &Table) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.stated == Some(table.incarnation))
+    }
+
+    /// Sends a newer table to a peer that has asked for one, unless the previous answer may still be on its way.
+    pub(crate) fn answer_pull(&mut self, from: NodeId, incarnation: Incarnation, version: TableVersion) {
+        let Some(table) = self.newer_table_than(incarnation, version) else { return };
+        let has_base = [incarnation, self.view.table.incarnation] == [table.incarnation; 2]
+            && self.is_in_incarnation(from, &table);
+        let message = table_message(&table, has_base.then_some(version));
+        let catalog_bytes = match &message {
+            Message::TableDelta(delta) => delta.catalog.bytes(),
+            _ => table.catalog.bytes(),
+        };
+        if self.peers.may_send_table(from, self.view.now.mono_us, catalog_bytes) {
+            self.peers.send_control(from, &message);
+        }
+    }
+
     fn refuse_table(&mut self, from: NodeId, fault: &str) {
         self.stats.refused.malformed += 1;
         tracing::warn!(%from, fault, "rejected an invalid partition table");
@@ -115,20 +143,21 @@ impl Node {
     }
 
     /// Sends the current table to all members that are not down. Only the changes since `before` are sent if a
-    /// `TableStep` can express them. Members that were just removed get the table too, because a leaving node waits for
-    /// that table before it stops.
+    /// `TableStep` can express them, and older catalog entries are left out. Members that were just removed get the
+    /// table too, because a leaving node waits for that table before it stops.
     pub(crate) fn push_table(&mut self, before: Option<&Table>, table: &Table) {
         let me = self.view.me;
         let step = before.and_then(|before| TableStep::between(before, table));
-        let message = match step {
-            Some(step) => Message::TableStep(step),
-            None => Message::Table(Box::new(table.clone())),
-        };
+        let since = before.map_or(table.version, |before| before.version);
+        let message = step.map_or_else(|| table_message(table, Some(since)), Message::TableStep);
         let gone = before.map(|before| &before.members).into_iter().flatten();
         let gone = gone.filter(|(node, _)| !table.members.contains_key(node));
         for (&node, member) in table.members.iter().chain(gone) {
             if node != me && member.status != MemberStatus::Down {
-                self.peers.send_control(node, &message);
+                match matches!(message, Message::TableDelta(_)) && !self.is_in_incarnation(node, table) {
+                    true => self.peers.send_control(node, &table_message(table, None)),
+                    false => self.peers.send_control(node, &message),
+                }
             }
         }
     }
@@ -264,6 +293,7 @@ impl Node {
             self.abort_forwarded_to(node);
         }
         self.requests.drop_completed(&self.view, &table);
+        self.catalog.table_installed(&self.view, &mut self.peers, &mut self.queues, before);
         if before.incarnation == table.incarnation
             && before.is_short_of_replicas()
             && !table.is_short_of_replicas()

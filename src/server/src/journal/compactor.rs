@@ -11,6 +11,7 @@
 
 use super::Journal;
 use super::budget::{Budget, HEADROOM_BYTES_MIN, Sizes, Stage};
+use super::segments::SEGMENT_BYTES;
 use ringdove_core::time::Now;
 use ringdove_engine::journal::Position;
 use ringdove_engine::node::Engine;
@@ -175,6 +176,10 @@ impl Journal {
     fn budget(&self, engine: &Engine) -> Budget {
         let Some(capacity_bytes) = self.pacing.capacity_bytes else { return Budget::UNLIMITED };
         let turns = engine.compaction_turns();
+        // Each segment that compaction fills begins with the catalog.
+        let catalog_bytes = engine.table().catalog.bytes() as u64;
+        let with_catalogs =
+            |bytes: u64| bytes + bytes.div_ceil(SEGMENT_BYTES - catalog_bytes) * catalog_bytes;
         let sizes = Sizes {
             capacity_bytes,
             live_bytes: turns.iter().map(|turn| turn.bytes).sum(),
@@ -188,7 +193,7 @@ impl Journal {
         };
         let stages = turns.iter().scan(0, |written_bytes, turn| {
             *written_bytes += turn.left_bytes;
-            Some(stage(turn.needed_from, *written_bytes))
+            Some(stage(turn.needed_from, with_catalogs(*written_bytes)))
         });
         Budget::new(sizes, stages.chain([stage(Position(0), 0)]))
     }

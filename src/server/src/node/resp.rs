@@ -110,6 +110,7 @@ struct Counters {
     expired_at_reset: Cell<u64>,
     fields_expired_at_reset: Cell<u64>,
     evicted_at_reset: Cell<u64>,
+    scripts_evicted_at_reset: Cell<u64>,
 }
 
 fn add(cell: &Cell<u64>, more: u64) {

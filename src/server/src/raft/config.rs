@@ -1,12 +1,14 @@
 //! The settings of the Raft log and its limits.
 
+use ringdove_core::catalog::{CATALOG_BYTES_MAX, CatalogRequest};
+
 /// The maximum size of an encoded log entry, in bytes. It allows one entry to change every partition of the largest
-/// cluster.
-pub const ENTRY_BYTES_MAX: usize = 2 << 20;
+/// cluster, or to restore all function libraries.
+pub const ENTRY_BYTES_MAX: usize = 3 << 20;
 /// The maximum size of the encoded partition table that a group starts from, in bytes.
-pub const TABLE_BYTES_MAX: usize = 8 << 20;
+pub const TABLE_BYTES_MAX: usize = (8 << 20) + CATALOG_BYTES_MAX;
 /// The maximum size of an RPC request or response body, in bytes.
-pub const RPC_BODY_BYTES_MAX: usize = 12 << 20;
+pub const RPC_BODY_BYTES_MAX: usize = (15 << 20) + (64 << 10);
 
 /// Log entries sent in one RPC, if they fit.
 pub(super) const ENTRIES_PER_RPC_MAX: usize = 64;
@@ -14,6 +16,10 @@ pub(super) const ENTRIES_PER_RPC_MAX: usize = 64;
 // The largest entry is the first one, with the table to start from; it must fit in one RPC. 64 KiB
 // are reserved for log ids and the rest of the request.
 const _: () = assert!(ENTRY_BYTES_MAX + TABLE_BYTES_MAX + (64 << 10) <= RPC_BODY_BYTES_MAX);
+const _: () = assert!(CatalogRequest::BYTES_MAX < ENTRY_BYTES_MAX);
+
+/// The log is compacted once it holds this many bytes of catalog changes, however few entries it has.
+pub(super) const CATALOG_LOG_BYTES_MAX: usize = 2 << 20;
 
 /// The timeouts of the Raft log, and when it compacts itself.
 ///

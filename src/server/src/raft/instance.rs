@@ -37,6 +37,7 @@ pub(super) struct RaftInstance {
     pub left: Vec<GroupId>,
     disk: Option<Disk>,
     leadership_task: JoinHandle<()>,
+    compaction_task: JoinHandle<()>,
 }
 
 impl RaftInstance {
@@ -55,7 +56,8 @@ impl RaftInstance {
                 .map_err(|error| StartError::Stopped(error.to_string()))?;
         let leadership_task =
             tokio::spawn(publish_leadership(raft.clone(), group.clone(), resources.leadership.clone()));
-        Ok(RaftInstance { me, raft, machine, group, left, disk, leadership_task })
+        let compaction_task = tokio::spawn(compact_by_size(raft.clone(), machine.clone()));
+        Ok(RaftInstance { me, raft, machine, group, left, disk, leadership_task, compaction_task })
     }
 
     /// The Raft group, once this instance has joined one.
@@ -76,6 +78,7 @@ impl RaftInstance {
     /// Stops this instance. Entries that are applied later are not published.
     pub async fn close(&self) {
         self.leadership_task.abort();
+        self.compaction_task.abort();
         self.machine.retire();
         // Shutdown fails only if openraft's task has panicked, in which case it has stopped already.
         self.raft.shutdown().await.ok();
@@ -83,6 +86,27 @@ impl RaftInstance {
 
     pub fn is_running(&self) -> bool {
         self.raft.metrics().borrow_watched().running_state.is_ok()
+    }
+}
+
+/// Replaces large entries by a snapshot, until openraft stops. openraft's own policy only counts entries, so it would
+/// keep hundreds of scripts of any size.
+async fn compact_by_size(raft: Raft, machine: TableMachine) {
+    let mut metrics = raft.metrics();
+    loop {
+        let index = machine.compaction_due().await;
+        // openraft ignores the trigger while it is building an earlier snapshot.
+        while metrics.borrow_and_update().snapshot.is_none_or(|last| last.index < index) {
+            if raft.trigger().snapshot().await.is_err() {
+                return;
+            }
+            let wait = raft.wait(Some(Duration::from_millis(500)));
+            let _timed_out =
+                wait.metrics(|now| now.snapshot.is_some_and(|last| last.index >= index), "snapshot").await;
+        }
+        if raft.trigger().purge_log(index).await.is_err() {
+            return;
+        }
     }
 }
 

@@ -204,6 +204,8 @@ impl RaftNetworkV2<LogTypes> for Peer {
         // time, and openraft doesn't abort it.
         let timeout = if request.entries.is_empty() { option.soft_ttl() } else { self.rpc_timeout };
         let (sent_up_to, body) = self.encode_entries(request)?;
+        // An entry with scripts must also get through a link of 8 Mbit/s, or no later entry could be committed.
+        let timeout = timeout + Duration::from_micros(body.len() as u64);
         let appended = self.exchange_encoded(RPCTypes::AppendEntries, body, timeout).await?;
         Ok(match (sent_up_to, appended) {
             (Some(last), Appended::Success) => Appended::PartialSuccess(Some(last)),

@@ -4,6 +4,7 @@ use super::command::{
     LogCommand, LogEntry, LogId, LogTypes, Reply, Snapshot, SnapshotMeta, SnapshotTable, StoredMembership,
 };
 
+use super::config::CATALOG_LOG_BYTES_MAX;
 use super::disk::{Change, Disk};
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -11,7 +12,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use ringdove_core::ids::{TableVersion, VoterId};
 use ringdove_core::quorum::Voters;
-use ringdove_core::table::Table;
+use ringdove_core::table::{Table, TableChange};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{oneshot, watch};
@@ -26,6 +27,8 @@ pub(super) struct TableMachine {
     /// Where snapshots are saved. After a restart, openraft applies the entries that follow the snapshot once a leader
     /// has committed them again.
     disk: Option<Disk>,
+    /// The bytes of catalog changes that were applied since [`TableMachine::compaction_due`] last returned.
+    catalog_bytes: watch::Sender<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +49,15 @@ impl TableMachine {
     pub(super) fn new(publish: TableWatch, snapshot: Option<Snapshot>, disk: Option<Disk>) -> Self {
         let mut state = State { publish: Some(publish), ..State::default() };
         snapshot.into_iter().for_each(|snapshot| state.restore(snapshot));
-        TableMachine { shared: Arc::new(Mutex::new(state)), disk }
+        TableMachine { shared: Arc::new(Mutex::new(state)), disk, catalog_bytes: watch::Sender::new(0) }
+    }
+
+    /// Waits until the log should be compacted because of its size, and returns the index of the last applied entry.
+    pub(super) async fn compaction_due(&self) -> u64 {
+        // The wait cannot fail, because `self` holds the sender.
+        drop(self.catalog_bytes.subscribe().wait_for(|&bytes| bytes >= CATALOG_LOG_BYTES_MAX).await);
+        self.catalog_bytes.send_replace(0);
+        self.state().applied.map_or(0, |applied| applied.index)
     }
 
     /// The table and the voters that result from applying the entries that follow `snapshot`.
@@ -88,6 +99,16 @@ impl TableMachine {
         // Poisoning is harmless: applying an entry is the only work under this lock, and it can't fail halfway.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The size of the catalog changes in an entry.
+fn catalog_bytes_of(entry: &LogEntry) -> usize {
+    let EntryPayload::Normal(LogCommand::Change(changes)) = &entry.payload else { return 0 };
+    let bytes_of = |change: &TableChange| match change {
+        TableChange::Catalog(_, request) => request.bytes(),
+        _ => 0,
+    };
+    changes.iter().map(bytes_of).sum()
 }
 
 /// The voters of a configuration.
@@ -159,6 +180,7 @@ impl RaftStateMachine<LogTypes> for TableMachine {
                 state.publish();
                 reply
             };
+            self.catalog_bytes.send_modify(|bytes| *bytes += catalog_bytes_of(&entry));
             // Reply only after publishing, so that the proposer finds its entry in the published
             // table.
             if let Some(responder) = responder {

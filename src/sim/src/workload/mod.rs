@@ -9,9 +9,11 @@
 //! - Values that expire, locks, and pairs of keys that are written in one transaction.
 //! - Scripts that move amounts between keys, and that are paused, killed and undone.
 //! - MGET, MSET and DEL with keys of several partitions.
+//! - Scripts and functions that are loaded at one node, and called through all nodes.
 //! - Hashes that are built under one name, and then renamed or copied.
 
 mod answer;
+mod catalog;
 mod choice;
 mod counters;
 mod expiring_keys;
@@ -37,6 +39,7 @@ use crate::linearizability::History;
 use crate::random::Random;
 use answer::Reply;
 use bytes::Bytes;
+use catalog::CatalogWorkload;
 use counters::Counter;
 use expiring_keys::ExpiringKey;
 use front_ends::{FrontEnds, Transport};
@@ -197,6 +200,7 @@ pub struct Workload {
     counters: BTreeMap<String, Counter>,
     expiring_keys: Vec<ExpiringKey>,
     locks: Locks,
+    pub(crate) catalog: CatalogWorkload,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -242,6 +246,7 @@ impl Workload {
             counters: BTreeMap::new(),
             expiring_keys: Vec::new(),
             locks: Locks::default(),
+            catalog: CatalogWorkload::new(cluster.random.next(), config.splits),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -260,6 +265,7 @@ impl Workload {
     /// Starts no new operations from now on, except to finish earlier ones.
     pub fn stop(&mut self) {
         self.stopping = true;
+        self.catalog.stop();
     }
 
     /// Records which side of a split each node is on, and which replicas are in sync.
@@ -278,6 +284,7 @@ impl Workload {
     pub fn is_idle(&self) -> bool {
         self.audits.is_empty()
             && self.streams.is_idle()
+            && self.catalog.is_idle()
             && self.clients.iter().all(|client| client.pending.is_none() && client.again.is_none())
     }
 
@@ -348,6 +355,7 @@ impl Workload {
     pub fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
         while !cluster.replies.is_empty() {
+            self.catalog.take_replies(cluster)?;
             for (node, request_id, reply) in std::mem::take(&mut cluster.replies) {
                 if request_id.sink == streams::TOKEN {
                     let checked = self.streams.take(cluster, node, request_id, reply);
@@ -488,6 +496,7 @@ impl Workload {
             }
         }
         self.streams.audit(cluster, dead).map_err(|(name, detail)| violation(cluster, name, detail))?;
+        self.catalog.audit(cluster)?;
         let stored = self.uniques.stored().iter().map(|key| (key.clone(), Intent::LoadUnique(key.clone())));
         let deleted =
             self.uniques.deleted().iter().map(|key| (key.clone(), Intent::LoadDeleted(key.clone())));

@@ -1,7 +1,7 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
 use super::requests::PendingRequests;
-use ringdove_commands::session::{Backend, Op, OpId, ScriptLocation, Submitted};
+use ringdove_commands::session::{Backend, CatalogCommand, Op, OpId, ScriptLocation, Submitted};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
@@ -63,6 +63,11 @@ impl Backend for TrackedEngine<'_> {
 
     fn entropy(&mut self) -> u64 {
         self.sink.entropy()
+    }
+
+    fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
+        let submitted = self.sink.use_catalog(op_id, command, out);
+        self.note(op_id, submitted)
     }
 
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {

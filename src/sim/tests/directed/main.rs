@@ -2,6 +2,7 @@
 
 mod blocking;
 mod bootstrap;
+mod catalog;
 mod clocks;
 mod collection;
 mod database;

@@ -15,6 +15,7 @@ mod codec;
 pub mod file;
 #[cfg(test)]
 mod file_tests;
+pub mod functions;
 mod packs;
 mod reader;
 mod scanner;
@@ -152,17 +153,23 @@ impl Items {
 /// # Errors
 /// See [`DumpError`].
 pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
+    let body = open(dump)?;
+    let (mut reader, mut items) = (Reader::new(body), Items::new(bytes_max));
+    let (kind, codec, rdb_type) = codec::find(reader.byte()?).ok_or(DumpError::Format)?;
+    (rdb_type.decode)(&mut reader, &mut items)?;
+    let is_valid = reader.is_empty() && (codec.is_valid)(&items);
+    if is_valid { Ok(Dumped { kind, items }) } else { Err(DumpError::Format) }
+}
+
+/// Checks the footer of a dump, and returns the bytes before it.
+fn open(dump: &[u8]) -> Result<&[u8], DumpError> {
     let (rest, checksum) = dump.split_last_chunk::<8>().ok_or(DumpError::Footer)?;
     let (body, version) = rest.split_last_chunk::<2>().ok_or(DumpError::Footer)?;
     let is_intact = CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum);
     if u16::from_le_bytes(*version) > VERSION_MAX || !is_intact {
         return Err(DumpError::Footer);
     }
-    let (mut reader, mut items) = (Reader::new(body), Items::new(bytes_max));
-    let (kind, codec, rdb_type) = codec::find(reader.byte()?).ok_or(DumpError::Format)?;
-    (rdb_type.decode)(&mut reader, &mut items)?;
-    let is_valid = reader.is_empty() && (codec.is_valid)(&items);
-    if is_valid { Ok(Dumped { kind, items }) } else { Err(DumpError::Format) }
+    Ok(body)
 }
 
 /// Appends the dump of a value, without the elements that have expired at the wall time `now_ms`. Returns false if

@@ -6,6 +6,7 @@
 //! calls. The engine decides when each slice runs, and commits or rolls back the writes.
 
 mod host;
+pub(super) mod management;
 mod operation;
 mod run;
 #[cfg(test)]

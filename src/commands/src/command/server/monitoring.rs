@@ -16,11 +16,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "acl", -2, Flags::NONE, Op::Help, "6.0.0", "A container for Access List Control commands")
         .with_subcommands(ACL)
         .with_secrets(secrets::acl),
-    CommandSpec::session(S, "function", -2, Flags::NONE, Op::Help, "7.0.0", "A container for function commands").with_subcommands(&[
-        help("function|help", "7.0.0"),
-        CommandSpec::session(S, "function|list", -2, NO_SCRIPT, Op::FunctionList, "7.0.0", "List information about all the functions: there are none"),
-        CommandSpec::session(S, "function|stats", 2, NO_SCRIPT, Op::FunctionStats, "7.0.0", "Return information about the function currently running: there is none"),
-    ]),
     CommandSpec::session(S, "lastsave", 1, STALE.and(Flags::FAST).and(Flags::ADMIN), Op::LastSave, "1.0.0", "Return the start time of the node, which takes no RDB snapshots"),
     CommandSpec::session(S, "latency", -2, Flags::NONE, Op::Help, "2.8.13", "A container for latency diagnostics commands").with_subcommands(LATENCY),
     CommandSpec::session(S, "module", -2, Flags::NONE, Op::Help, "4.0.0", "A container for module commands").with_subcommands(&[

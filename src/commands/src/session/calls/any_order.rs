@@ -6,6 +6,7 @@ use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender};
 use crate::command::{CommandError, SessionOp, resolve};
 use crate::op::{Op, ReplyBytes, Submitted};
 use crate::session::backend::Backend;
+use crate::session::catalog;
 use crate::session::host::OpId;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::hashed_map::HashedMap;
@@ -76,6 +77,9 @@ impl Calls {
             }
             Dispatch::Session(SessionOp::Publish(kind)) => {
                 return Ok(backend.publish(op_id, &super::publication(kind, args), out));
+            }
+            Dispatch::Session(SessionOp::Scripting(op)) => {
+                return Ok(catalog::submit(op_id, op, args, PROTO, backend, out));
             }
             Dispatch::Session(SessionOp::AcceptLoss) => {
                 super::accept_loss(args, backend, &mut ReplyWriter::new(out, PROTO))?

@@ -78,8 +78,13 @@ impl Pipeline {
                     }
                 }
             }
+            State::Sequenced(mut sequenced) => {
+                self.end_step(&mut sequenced, reply, host);
+                self.pending[at].state = State::Sequenced(sequenced);
+            }
             ready @ State::Ready(_) => self.pending[at].state = ready,
         }
+        self.resume_sequenced(host);
     }
 
     /// Closes the connection without a reply to `pending[at]`, the last command.

@@ -1,15 +1,17 @@
 //! EXEC and WATCH: the part of transactions that involves partitions.
 
+use super::catalog::Sequenced;
 use super::{Pipeline, State, op_id};
 use crate::command::{
     CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, resolve,
 };
 use crate::op::{Op, Submitted};
+use crate::session::calls::ScriptRequest;
 use crate::session::state::Session;
 use crate::session::transaction::{self, Transaction, TransactionRoute};
 use crate::session::{Backend, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
-use ringdove_core::ids::Level;
+use ringdove_core::ids::{Level, Slot};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::timeout::with_block_option;
 
@@ -59,6 +61,37 @@ fn without_publications(commands: &CommandList) -> CommandList {
     kept
 }
 
+/// Calls `with` with the number of watched keys, followed by each key and its version.
+fn with_watched<T>(transaction: &Transaction, with: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let watched = &transaction.watched;
+    let count = watched.len().to_string();
+    let versions: Vec<String> = watched.iter().map(|watched| watched.version.to_string()).collect();
+    let pairs =
+        watched.iter().zip(&versions).flat_map(|(watched, version)| [&*watched.key, version.as_bytes()]);
+    with(&std::iter::once(count.as_bytes()).chain(pairs).collect::<Vec<_>>())
+}
+
+/// Calls `with` with the arguments of the RD.EXEC that runs `commands` for a transaction without scripts.
+fn with_exec_args<T>(
+    transaction: &Transaction,
+    commands: &CommandList,
+    slot: Slot,
+    with: impl FnOnce(&[&[u8]]) -> T,
+) -> T {
+    let mode: &[u8] = match transaction.flags {
+        flags if flags.has(Flags::DENYOOM) => b"GROW",
+        flags if flags.has(Flags::WRITE) => b"WRITE",
+        _ => b"READ",
+    };
+    let number = slot.0.to_string();
+    with_watched(transaction, |watched| {
+        let mut args: Vec<&[u8]> = vec![b"RD.EXEC", mode, number.as_bytes()];
+        args.extend(watched);
+        args.extend(commands.words());
+        with(&args)
+    })
+}
+
 impl Pipeline {
     /// Checks a command of a client that is unauthenticated, in a transaction or a RESP2 subscriber. Returns whether
     /// the command was queued until EXEC.
@@ -78,14 +111,15 @@ impl Pipeline {
             return Err(CommandError::ScriptsNeedUpgrade);
         }
         let spread = self.spread(host);
-        let locality = if is_publication(spec) {
-            Locality::Anywhere
-        } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
-            // A primary of the first release would refuse this command in a transaction, even with a single partition.
-            Locality::CrossSlot
-        } else {
-            locality_of(spec, args, spread, &host.table().places)?
-        };
+        let locality =
+            if matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_))) {
+                Locality::Anywhere
+            } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
+                // A primary of the first release would refuse this command in a transaction, even with a single partition.
+                Locality::CrossSlot
+            } else {
+                locality_of(spec, args, spread, &host.table().places)?
+            };
         if let Locality::Slot(slot) = locality
             && let Some(address) = self.redirect(slot.partition(spread.partitions), host)
         {
@@ -103,8 +137,8 @@ impl Pipeline {
 
     /// EXEC: runs all commands as one operation if their keys are in one slot.
     pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
-        let Transaction { watched, commands, route, whole_cluster, flags, has_scripts, .. } =
-            transaction::exec(&mut self.session)?;
+        let transaction = transaction::exec(&mut self.session)?;
+        let Transaction { ref watched, route, whole_cluster, flags, has_scripts, .. } = transaction;
         let spread = self.spread(host);
         let watched_slot = watched.first().map(|watched| spread.slot(&watched.key));
         let slot = match (route, watched_slot) {
@@ -122,6 +156,7 @@ impl Pipeline {
                 return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, true)));
             }
             (TransactionRoute::CrossSlot | TransactionRoute::Anywhere, None) => {
+                let commands = transaction.commands;
                 ReplyWriter::new(&mut self.scratch, self.session.proto()).array(commands.len());
                 self.push_scratch(wants_reply);
                 self.split = Some(Box::new(Split { commands, at: 0, wants_reply }));
@@ -129,34 +164,18 @@ impl Pipeline {
                 return Ok(());
             }
         };
-        let without = flags.has(Flags::PUBSUB).then(|| without_publications(&commands));
-        let sent = without.as_ref().unwrap_or(&commands);
-        let count = watched.len().to_string();
-        let versions: Vec<String> = watched.iter().map(|watched| watched.version.to_string()).collect();
-        let pairs =
-            watched.iter().zip(&versions).flat_map(|(watched, version)| [&*watched.key, version.as_bytes()]);
-        let watched = std::iter::once(count.as_bytes()).chain(pairs);
-        let submitted = if let Some(slot) = slot.filter(|_| !has_scripts) {
-            let mode: &[u8] = match flags {
-                _ if flags.has(Flags::DENYOOM) => b"GROW",
-                _ if flags.has(Flags::WRITE) => b"WRITE",
-                _ => b"READ",
-            };
-            let number = slot.0.to_string();
-            let mut args: Vec<&[u8]> = vec![b"RD.EXEC", mode, number.as_bytes()];
-            watched.chain(sent.words()).for_each(|word| args.push(word));
-            let spec = resolve(&args)?;
-            if without.is_none() {
-                return self.begin_other(spec, &args, wants_reply, host);
-            }
-            let op =
-                Op::new(spec, slot.partition(spread.partitions), spread.map, self.session.proto(), &args);
-            host.backend().submit(op_id(self.next, 0), op, &mut self.scratch)
-        } else {
-            let (request, watched): (_, Vec<&[u8]>) = (self.script_request(slot), watched.collect());
-            self.scripts.send_transaction(request, &watched, sent, host.backend(), &mut self.scratch)?
-        };
-        let publishes = without.is_some();
+        if transaction.uses_catalog {
+            self.begin_sequenced(Sequenced::of_transaction(transaction, slot)?, wants_reply, host);
+            return Ok(());
+        }
+        let publishes = flags.has(Flags::PUBSUB);
+        if let Some(slot) = slot.filter(|_| !has_scripts && !publishes) {
+            return with_exec_args(&transaction, &transaction.commands, slot, |args| {
+                self.begin_other(resolve(args)?, args, wants_reply, host)
+            });
+        }
+        let submitted = self.submit_transaction(op_id(self.next, 0), &transaction, slot, host)?;
+        let commands = transaction.commands;
         match submitted {
             Submitted::Done | Submitted::Failed(_) => {
                 if publishes {
@@ -177,6 +196,30 @@ impl Pipeline {
             }
         }
         Ok(())
+    }
+
+    /// Sends a transaction to its partition, without its messages. A reply that is available at once is put in `scratch`.
+    pub(super) fn submit_transaction(
+        &mut self,
+        op_id: OpId,
+        transaction: &Transaction,
+        slot: Option<Slot>,
+        host: &mut impl Host,
+    ) -> Result<Submitted, CommandError> {
+        let without =
+            transaction.flags.has(Flags::PUBSUB).then(|| without_publications(&transaction.commands));
+        let sent = without.as_ref().unwrap_or(&transaction.commands);
+        match slot.filter(|_| !transaction.has_scripts) {
+            Some(slot) => with_exec_args(transaction, sent, slot, |args| {
+                let Spread { map, partitions } = self.spread(host);
+                let op = Op::new(resolve(args)?, slot.partition(partitions), map, self.session.proto(), args);
+                Ok(host.backend().submit(op_id, op, &mut self.scratch))
+            }),
+            None => with_watched(transaction, |watched| {
+                let request = ScriptRequest { op_id, ..self.script_request(slot) };
+                self.scripts.send_transaction(request, watched, sent, host.backend(), &mut self.scratch)
+            }),
+        }
     }
 
     /// Publishes the messages of a transaction after its other commands have taken effect. Returns the reply to EXEC,

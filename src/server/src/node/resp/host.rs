@@ -106,7 +106,12 @@ impl NodeInfo for RespHost<'_> {
         let process = process::usage();
         let config = self.sink.engine.config();
         let databases = self.sink.engine.keys_of_databases();
+        let (cache, catalog) = (self.sink.engine.script_cache(), &self.sink.engine.table().catalog);
         Stats {
+            lua_bytes: self.sink.engine.script_memory(),
+            unshared_scripts: cache.unshared(catalog).count() as u64,
+            unshared_script_bytes: cache.unshared(catalog).sum::<usize>() as u64,
+            scripts_evicted: cache.evicted() - counters.scripts_evicted_at_reset.get(),
             is_loading: self.sink.engine.is_loading(),
             journal: data_directory::stats(&self.front.core),
             process_id: std::process::id(),
@@ -298,6 +303,7 @@ impl Host for RespHost<'_> {
         counters.expired_at_reset.set(self.sink.engine.stats().expired);
         counters.fields_expired_at_reset.set(self.sink.engine.stats().fields_expired);
         counters.evicted_at_reset.set(self.sink.engine.stats().evicted);
+        counters.scripts_evicted_at_reset.set(self.sink.engine.script_cache().evicted());
     }
 
     fn kill(&mut self, connection: ConnectionId) {

@@ -9,7 +9,10 @@ use super::cluster::{Cluster, entry};
 use bytes::Bytes;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use ringdove_core::ids::{Incarnation, NodeId, VoterId};
+use ringdove_core::catalog::{CatalogChange, CatalogRequest, Script};
+use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
+use ringdove_core::script::ScriptHash;
+use ringdove_core::table::TableChange;
 use tempfile::TempDir;
 
 struct OnDisk;
@@ -129,4 +132,26 @@ async fn only_the_voter_that_a_request_is_meant_for_answers_it() {
     cluster.log(2).join(VoterId(7), Incarnation(1)).await.unwrap();
     cluster.wait_for_attempts_to(2, 3).await;
     assert_eq!(cluster.log(2).status().group, None);
+}
+
+#[tokio::test]
+async fn large_scripts_are_compacted_long_before_the_log_has_many_entries() {
+    let (cluster, directory) = (Cluster::new(1).await, tempfile::tempdir().unwrap());
+    cluster.restart(1, directory.path()).await;
+    cluster.form(1).await;
+    cluster.log(1).propose(vec![TableChange::RaiseLevel(Level::SCRIPTS)]).await.unwrap();
+    for id in 1..=6 {
+        let script = Script { hash: ScriptHash([id; 20]), body: vec![id; 1 << 20].into() };
+        let request = CatalogRequest { number: id.into(), changes: vec![CatalogChange::LoadScript(script)] };
+        cluster.log(1).propose(vec![TableChange::Catalog(NodeId(1), request)]).await.unwrap();
+    }
+    let compacted = async {
+        while cluster.log(1).status().snapshot_index < Some(6) {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), compacted).await.unwrap();
+    let table = cluster.table_of(1);
+    cluster.log(1).shutdown().await;
+    assert!(cluster.restart(1, directory.path()).await.unwrap().table == Some(table));
 }

@@ -1,0 +1,92 @@
+//! Holds the reply to a catalog update back until every node that can still serve clients knows of the change.
+//!
+//! Normally, all nodes report the new table version within a round trip. A silent node is awaited for the duration of
+//! one lease after a majority of the live members has the version. A node only serves while a majority has answered it
+//! within that time, and each answer states a table version. So the silent node has then either stopped serving, or
+//! learned that it must fetch the table before it reports a script as missing.
+
+use super::waiters::Waiter;
+use crate::lane::NodeView;
+use crate::peers::Peers;
+use ringdove_core::ids::{NodeId, TableVersion};
+use std::collections::BTreeMap;
+
+/// The updates that wait for other nodes. All versions belong to the current incarnation.
+#[derive(Default)]
+pub(super) struct Propagation {
+    /// Every node that can serve clients knows of this version.
+    reached: TableVersion,
+    waiting: BTreeMap<TableVersion, Group>,
+}
+
+/// The updates that wait for the same table version.
+#[derive(Default)]
+struct Group {
+    /// Since when a majority is known to have the version.
+    majority_since_us: Option<u64>,
+    waiters: Vec<Waiter>,
+}
+
+/// The live members that are not known to have `version`.
+fn members_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl Iterator<Item = NodeId> {
+    let others = view.table.live_members().map(|member| member.node).filter(|&node| node != view.me);
+    others.filter(move |&node| peers.get(node).map_or(TableVersion(0), |peer| peer.table_version) < version)
+}
+
+/// Like [`members_behind`], but includes the nodes that are joining or marked as down, and have been heard recently.
+fn nodes_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl Iterator<Item = NodeId> {
+    let others = peers.iter().filter(move |(node, peer)| {
+        peer.table_version < version
+            && !view.table.is_live(*node)
+            && peer.stated == Some(view.table.incarnation)
+            && view.now.mono_us < peer.heard_us + view.config.peers.lease_us
+    });
+    members_behind(view, peers, version).chain(others.map(|(node, _)| node))
+}
+
+impl Propagation {
+    /// Whether a reply that depends on `version` may be sent at once.
+    pub fn has_reached(&self, view: &NodeView, peers: &Peers, version: TableVersion) -> bool {
+        version <= self.reached || nodes_behind(view, peers, version).next().is_none()
+    }
+
+    pub fn add(&mut self, version: TableVersion, waiter: Waiter) {
+        self.waiting.entry(version).or_default().waiters.push(waiter);
+    }
+
+    /// Takes the updates whose replies may be sent.
+    pub fn take_finished(&mut self, view: &NodeView, peers: &Peers) -> Vec<Waiter> {
+        let now_us = view.now.mono_us;
+        let newest = self.waiting.iter_mut().rev().take_while(|(_, group)| group.majority_since_us.is_none());
+        for (&version, group) in newest {
+            let has_majority =
+                2 * members_behind(view, peers, version).count() < view.table.live_members().count();
+            group.majority_since_us = has_majority.then_some(now_us);
+        }
+        let is_known = |(version, group): &(&TableVersion, &Group)| {
+            group.majority_since_us.is_some_and(|since_us| now_us >= since_us + view.config.peers.lease_us)
+                || self.has_reached(view, peers, **version)
+        };
+        let Some((&version, _)) = self.waiting.iter().rfind(is_known) else { return Vec::new() };
+        self.reached = self.reached.max(version);
+        self.waiting.extract_if(..=version, |_, _| true).flat_map(|(_, group)| group.waiters).collect()
+    }
+
+    /// Takes the updates for which `is_taken` returns true.
+    pub fn take_if(&mut self, is_taken: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
+        let mut taken = Vec::new();
+        self.waiting.retain(|_, group| {
+            taken.extend(group.waiters.extract_if(.., |waiter| is_taken(waiter)));
+            !group.waiters.is_empty()
+        });
+        taken
+    }
+
+    /// Sends a heartbeat to the awaited nodes, which makes them fetch the table and report their versions.
+    pub fn probe(&self, view: &NodeView, peers: &mut Peers) {
+        if let Some((&version, _)) = self.waiting.last_key_value() {
+            let awaited: Vec<NodeId> = nodes_behind(view, peers, version).collect();
+            awaited.into_iter().for_each(|node| peers.send_heartbeat_now(node));
+        }
+    }
+}
