@@ -44,8 +44,8 @@ fn an_error_keeps_earlier_writes_but_a_foreign_key_or_a_limit_undoes_them() {
         ("pcall(redis.call, 'get', 'b')", "hash tag"),
         ("redis.pcall('keys', '*')", "database from 1 to 15"),
         ("redis.pcall('select', 1)", "--together 0"),
-        ("local v = ('x'):rep(1e6) while true do redis.pcall('set', 'a', v) end", "64 MiB"),
-        ("local v = ('x'):rep(1e6) while true do redis.pcall('publish', 'a', v) end", "64 MiB"),
+        ("local v = ('x'):rep(1e6) for i = 1, 99 do redis.pcall('set', '{a}' .. i, v) end", "64 MiB"),
+        ("local v = ('x'):rep(1e6) for i = 1, 99 do redis.pcall('publish', 'a', v) end", "64 MiB"),
     ] {
         let error = reply(&mut node, &["EVAL", &format!("redis.call('set', 'a', 2) {rest}"), "0"]);
         assert!(error.starts_with('-') && error.contains(expected), "{error}");
