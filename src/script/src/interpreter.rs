@@ -1,15 +1,15 @@
 //! Runs scripts in slices, each of which ends with a reply, a pause or an abort.
 
 use crate::cache::Cache;
-use crate::calls::{Calls, Host};
+use crate::calls::{Calls, Host, Request};
 use crate::functions::{self, Registry};
 use crate::libraries::{self, Settings};
 use crate::prelude::SavedRunState;
 use crate::reply::{Encoder, OpenTable};
 use crate::sandbox::Sandbox;
 use crate::watchdog::{Cause, with_deferred_memory_check};
-use crate::{errors, source};
-use mlua::{Error, Function, LuaString, MultiValue, Result, Table, Thread, Value};
+use crate::{errors, source, values};
+use mlua::{Error, Function, LuaString, Result, Table, Thread, Value};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{Library, ScriptHash, Stopwatch};
 use std::fmt;
@@ -21,7 +21,6 @@ const DEFAULT_MEMORY_BYTES_MAX: usize = 256 << 20;
 const CACHE_SHARE: usize = 32;
 /// The garbage of a script is collected at once if the script grew the heap by this fraction of the memory limit.
 const GARBAGE_SHARE: usize = 32;
-const INPUTS_PER_CHECK: usize = 4096;
 
 /// The code to run.
 #[derive(Clone, Copy, Debug)]
@@ -301,7 +300,10 @@ impl Interpreter {
         if let Some(invocation) = invocation {
             entry = Some(self.load(sandbox, invocation.program)?);
             run.inputs = Some(with_deferred_memory_check(&sandbox.lua, || {
-                Ok((create_strings(sandbox, invocation.keys)?, create_strings(sandbox, invocation.args)?))
+                Ok((
+                    values::from_strings(&sandbox.lua, invocation.keys)?,
+                    values::from_strings(&sandbox.lua, invocation.args)?,
+                ))
             })?);
             run.worker = Some(self.idle_worker.take().map_or_else(|| sandbox.new_worker(), Ok)?);
         }
@@ -346,13 +348,14 @@ impl Interpreter {
     ) -> Result<Yielded> {
         let sandbox @ Sandbox { lua, watchdog, .. } = &*run.sandbox;
         let mut panic = None;
-        let call = |_: &_, (_, only_checks, values): (bool, bool, MultiValue)| {
+        let call = |_: &_, request: Request| {
             // mlua would turn a panic of the host into an error that the script can catch.
-            catch_unwind(AssertUnwindSafe(|| self.calls.call(sandbox, host, only_checks, &values)))
-                .unwrap_or_else(|payload| {
+            catch_unwind(AssertUnwindSafe(|| self.calls.call(sandbox, host, &request))).unwrap_or_else(
+                |payload| {
                     panic = Some(payload);
                     Err(watchdog.abort(Cause::Refused))
-                })
+                },
+            )
         };
         let yielded = lua.scope(|scope| {
             let call = with_deferred_memory_check(lua, || scope.create_function_mut(call))?;
@@ -394,17 +397,6 @@ impl Interpreter {
             }
         }
     }
-}
-
-fn create_strings(sandbox: &Sandbox, strings: &[&[u8]]) -> Result<Table> {
-    let table = sandbox.lua.create_table_with_capacity(strings.len(), 0)?;
-    for (index, string) in (1usize..).zip(strings) {
-        if index.is_multiple_of(INPUTS_PER_CHECK) {
-            sandbox.watchdog.check(&sandbox.lua)?;
-        }
-        table.raw_seti(index, sandbox.lua.create_string(string)?)?;
-    }
-    Ok(table)
 }
 
 fn error_reply(error: &Error) -> String {

@@ -6,7 +6,7 @@
 //! - `functions` runs the top level of a function library, and `cache` keeps loaded scripts and libraries.
 //! - `sandbox` builds the read-only global variables from `prelude` and `libraries`.
 //! - `interpreter` runs the script in slices. `watchdog` ends each slice, and enforces the limits of time and memory.
-//! - `calls` passes commands to the [`Host`], and converts their replies to Lua values.
+//! - `calls` passes commands to the [`Host`], and `values` converts their replies to Lua values.
 //! - `reply` converts the script's result to RESP, and `errors` words failures as Redis does.
 
 #![forbid(unsafe_code)]
@@ -23,6 +23,7 @@ mod reply;
 mod sandbox;
 mod shebang;
 mod source;
+mod values;
 mod watchdog;
 
 use ringdove_core::script::ScriptHash;

@@ -77,7 +77,10 @@ impl Sandbox {
 pub(crate) fn load(lua: &Lua, bytecode: &Bytecode, name: &str, environment: &Table) -> Result<Function> {
     environment.set_safeenv(true);
     // Luau resolves them in the global table of the current coroutine, whatever the environment of the code is.
-    lua.set_globals(environment.clone())?;
+    let constants: Table =
+        environment.metatable().expect("environments have metatables").raw_get("constants")?;
+    constants.set_safeenv(true);
+    lua.set_globals(constants)?;
     lua.load(bytecode.as_bytes())
         .set_mode(ChunkMode::Binary)
         .set_name(name)

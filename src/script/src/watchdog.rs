@@ -19,6 +19,9 @@ const STEPS_PER_READING: u64 = 16;
 const SMALL_HEAP_BYTES_MAX: usize = 8 << 20;
 /// How many steps of the garbage collector one check may add.
 const COLLECTOR_STEPS_MAX: usize = 1000;
+/// How much of the thread's stack a script may have used when it calls the compiler or the host.
+/// Only unoptimised builds get this far before Luau's own limit of 200 nested C functions.
+const STACK_BYTES_MAX: usize = 640 << 10;
 const NEVER: u64 = u64::MAX;
 
 /// Why a script is aborted.
@@ -37,6 +40,7 @@ pub(crate) struct Watchdog {
     collected_bytes: AtomicUsize,
     /// The address of the coroutine that may pause. A yield in any other coroutine would return to the script.
     outermost: AtomicUsize,
+    stack_start: AtomicUsize,
     pause_at_us: AtomicU64,
     is_pause_due: AtomicBool,
     has_slow_steps: AtomicBool,
@@ -62,6 +66,7 @@ impl Watchdog {
             memory_bytes_max: usize::MAX.into(),
             collected_bytes: 0.into(),
             outermost: 0.into(),
+            stack_start: stack_position().into(),
             pause_at_us: NEVER.into(),
             is_pause_due: false.into(),
             has_slow_steps: false.into(),
@@ -87,6 +92,7 @@ impl Watchdog {
 
     pub fn begin_slice(&self, pause_at_us: u64) {
         self.outermost.store(0, Relaxed);
+        self.stack_start.store(stack_position(), Relaxed);
         self.pause_at_us.store(pause_at_us, Relaxed);
         self.is_pause_due.store(false, Relaxed);
         self.has_slow_steps.store(false, Relaxed);
@@ -164,6 +170,12 @@ impl Watchdog {
         Ok(())
     }
 
+    /// Fails if too little of the thread's 2 MiB of stack may be left for the compiler or the host.
+    pub fn check_stack(&self) -> Result<()> {
+        let used = stack_position().abs_diff(self.stack_start.load(Relaxed));
+        if used > STACK_BYTES_MAX { Err(Error::runtime("C stack overflow")) } else { Ok(()) }
+    }
+
     /// Aborts the script, and returns the error to raise. Every later step fails too, so `pcall` cannot save the script.
     #[cold]
     pub fn abort(&self, cause: Cause) -> Error {
@@ -191,6 +203,11 @@ impl Watchdog {
         };
         Abort::Limit(format!("ERR The script was aborted and its writes were undone, because {reason}"))
     }
+}
+
+fn stack_position() -> usize {
+    let marker = 0u8;
+    std::ptr::from_ref(&marker).addr()
 }
 
 /// Runs `create` without the allocator's limit. Under a limit, mlua wraps every allocation in a protected call, which

@@ -54,7 +54,9 @@ local function new_environment(redis, fallback)
   add_loaders(globals, environment)
   freeze(setmetatable(globals, { __index = function(_, name) return fallback[name] end }))
   for name, value in next, globals do environment[name] = value end
-  return table.freeze(setmetatable(environment, { __index = setmetatable(fallback, strict) }))
+  -- Luau binds the variables in `constants` when it loads code. That table must not lead to KEYS and ARGV.
+  local metatable = { __index = setmetatable(fallback, strict), constants = table.freeze(table.clone(environment)) }
+  return table.freeze(setmetatable(environment, metatable))
 end
 
 exports.script_environment = new_environment(exports.redis_for_scripts, inputs)
@@ -65,7 +67,8 @@ freeze(getmetatable(""))
 
 -- Each library has an empty environment of its own, whose metatable selects the visible variables.
 function exports.new_function_environment()
-  return table.freeze(setmetatable({}, { __index = function_environment }))
+  local constants = getmetatable(function_environment).constants
+  return table.freeze(setmetatable({}, { __index = function_environment, constants = constants }))
 end
 
 -- Runs the top level of a library, and returns the text of its error, if any.

@@ -9,7 +9,7 @@ mod patterns;
 mod run_state;
 
 use crate::watchdog::Watchdog;
-use crate::{errors, libraries, reply, sandbox, source};
+use crate::{errors, libraries, reply, sandbox, source, values};
 use mlua::chunk::Compiler;
 use mlua::{BorrowedBytes, FromLuaMulti, Function, IntoLuaMulti, Lua, Result, Table};
 use ringdove_core::script::{REDIS_VERSION, SOURCE_BYTES_MAX, ScriptHash, Stopwatch};
@@ -76,6 +76,7 @@ pub(crate) fn run(
     native.add("position", |lua, ()| {
         Ok(errors::script_frame(lua).map(|frame| format!("{}:{}", frame.source, frame.line)))
     })?;
+    native.add("fill_array", values::fill_array)?;
     native.add_with("translate_error", watchdog, errors::translate)?;
     native.add_with("compile", watchdog, compile)?;
     native.add_with("sha1hex", watchdog, sha1hex)?;
@@ -98,7 +99,7 @@ fn compile(
     watchdog: &Watchdog,
     (code, name, environment): (BorrowedBytes, BorrowedBytes, Table),
 ) -> Result<(Option<Function>, Option<String>)> {
-    watchdog.expect_slow_steps();
+    watchdog.check_stack()?;
     watchdog.check(lua)?;
     let name = errors::excerpt(reply::until_nul(&name));
     Ok(match source::compile(&code) {

@@ -6,8 +6,8 @@ use crate::watchdog::Watchdog;
 use mlua::{BorrowedBytes, Error, Result};
 use std::sync::Arc;
 
-/// The limit for the length of the subject times the length of a repeated set.
-const SET_COMPARISONS_MAX: usize = 1 << 27;
+/// The limit for the length of the subject times the length of a repeated set or class.
+const SET_COMPARISONS_MAX: usize = 1 << 26;
 
 pub(super) fn register(native: &Native<'_>, watchdog: &Arc<Watchdog>) -> Result<()> {
     native.add("is_plain", |_, pattern: BorrowedBytes| {
@@ -46,6 +46,10 @@ fn longest_repeated_set(pattern: &[u8]) -> usize {
                     longest = longest.max(length);
                 }
                 length
+            }
+            [b'*' | b'+', ..] => {
+                longest = longest.max("%a".len());
+                1
             }
             _ => 1,
         };

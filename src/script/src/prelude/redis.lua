@@ -28,21 +28,20 @@ end
 
 exports.redis_for_loading = table.clone(redis)
 
-function redis.call(...)
-  local reply, is_error = host(false, ...)
-  if is_error then error(reply) end
-  return reply
+-- Creates a function that passes a command to the host.
+local function caller(only_checks, raises_errors)
+  return function(...)
+    local reply, is_error, elements = host(only_checks, ...)
+    if is_error and raises_errors then error(reply) end
+    if elements then
+      local offset, index = 0, 0
+      while offset < #elements do offset, index = native.fill_array(reply, elements, offset, index) end
+    end
+    return reply
+  end
 end
 
-function redis.pcall(...)
-  return (host(false, ...))
-end
-
-function redis.acl_check_cmd(...)
-  local reply, is_error = host(true, ...)
-  if is_error then error(reply) end
-  return reply
-end
+redis.call, redis.pcall, redis.acl_check_cmd = caller(false, true), caller(false, false), caller(true, true)
 
 function redis.setresp(...)
   if select("#", ...) ~= 1 then fail("redis.setresp() requires one argument.") end

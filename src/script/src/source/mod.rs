@@ -23,9 +23,8 @@ pub(crate) const SELECT: &str = "__select";
 
 /// Luau replaces calls of its standard functions with instructions, which ignore the environment and skip the
 /// watchdog. These two lists prevent that for functions that the sandbox removes or replaces, or that can be slow.
-/// Luau also looks up the first list's variables at every use, instead of once when the code is loaded.
-const DYNAMIC_GLOBALS: [&str; 9] =
-    ["KEYS", "ARGV", "string", "bit32", "buffer", "integer", "vector", "typeof", "rawlen"];
+const GLOBALS_WITHOUT_BUILTINS: [&str; 7] =
+    ["string", "bit32", "buffer", "integer", "vector", "typeof", "rawlen"];
 const DISABLED_BUILTINS: [&str; 12] = [
     "tonumber",
     "tostring",
@@ -40,6 +39,12 @@ const DISABLED_BUILTINS: [&str; 12] = [
     "math.isinf",
     "math.isfinite",
 ];
+
+/// Luau's optimiser hashes a constant string wherever the string is used, which can take quadratic time. A program for
+/// which the optimiser might hash more than this is compiled without optimisation.
+const HASHED_BYTES_MAX: usize = 1 << 26;
+/// The longest string that the optimiser builds from shorter constants.
+const FOLDED_BYTES_MAX: usize = 4096;
 
 /// The output of Luau's compiler. Luau does not verify bytecode, so only this module creates values of this type.
 pub(crate) struct Bytecode(Vec<u8>);
@@ -68,9 +73,14 @@ pub(crate) fn compile_library(code: &[u8]) -> Result<Bytecode, String> {
 /// Compiles a chunk. An error has the form `LINE: TEXT`.
 pub(crate) fn compile(source: &[u8]) -> Result<Bytecode, String> {
     check_size(source)?;
-    let compiler =
-        Compiler::new().set_mutable_globals(DYNAMIC_GLOBALS).set_disabled_builtins(DISABLED_BUILTINS);
-    compiler.compile(parser::translate(source)?).map(Bytecode).map_err(|error| match error {
+    let translation = parser::translate(source)?;
+    let hashed_bytes =
+        translation.tokens.saturating_mul(translation.longest_string_bytes.max(FOLDED_BYTES_MAX));
+    let compiler = Compiler::new()
+        .set_optimization_level(u8::from(hashed_bytes <= HASHED_BYTES_MAX))
+        .set_mutable_globals(GLOBALS_WITHOUT_BUILTINS)
+        .set_disabled_builtins(DISABLED_BUILTINS);
+    compiler.compile(translation.code).map(Bytecode).map_err(|error| match error {
         mlua::Error::SyntaxError { message, .. } => message,
         other => format!("1: {other}"),
     })

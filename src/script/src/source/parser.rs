@@ -8,6 +8,10 @@ use super::lexer::{Kind, Lexer};
 const NESTING_MAX: usize = 200;
 /// The maximum height of the syntax tree. Each link of a chain such as `a + b + c` or `elseif` adds a level.
 const HEIGHT_MAX: usize = 500;
+/// The limit for the size of a program, which bounds the time to compile it.
+const TOKENS_MAX: usize = 250_000;
+/// A function takes about as long to compile as this many tokens.
+const TOKENS_PER_FUNCTION: usize = 20;
 /// How many possibly slow operators may run between two checkpoints.
 const UNCHECKED_MAX: usize = 4;
 
@@ -30,25 +34,52 @@ pub(super) struct Parser<'a> {
     /// The line on which the previous token ended.
     pub out_line: usize,
     pub function: FunctionState,
+    tokens: usize,
+    longest_string_bytes: usize,
     nesting: usize,
     /// The height of the part of the innermost block or expression that has been parsed.
     height: usize,
 }
 
-pub(super) fn translate(source: &[u8]) -> Parsed<Vec<u8>> {
+/// A Luau program.
+pub(super) struct Translation {
+    pub code: Vec<u8>,
+    pub tokens: usize,
+    pub longest_string_bytes: usize,
+}
+
+pub(super) fn translate(source: &[u8]) -> Parsed<Translation> {
     let function = FunctionState { is_variadic: true, ..FunctionState::default() };
     let out = Vec::with_capacity(source.len());
-    let mut parser = Parser { token: Lexer::new(source)?, out, out_line: 1, function, nesting: 0, height: 0 };
+    let mut parser = Parser {
+        token: Lexer::new(source)?,
+        out,
+        out_line: 1,
+        function,
+        tokens: 0,
+        longest_string_bytes: 0,
+        nesting: 0,
+        height: 0,
+    };
     parser.block()?;
     if parser.token.kind != Kind::End {
         return Err(parser.token.error("'<eof>' expected"));
     }
-    Ok(parser.out)
+    Ok(Translation {
+        code: parser.out,
+        tokens: parser.tokens,
+        longest_string_bytes: parser.longest_string_bytes,
+    })
 }
 
 impl Parser<'_> {
     /// Copies the current token to the output, and moves to the next token.
     pub fn copy(&mut self) -> Parsed {
+        self.tokens += 1;
+        if self.tokens > TOKENS_MAX {
+            return Err(format!("{}: the source code has too many tokens or functions", self.token.line));
+        }
+        self.longest_string_bytes = self.longest_string_bytes.max(self.token.literal.len());
         self.out.resize(self.out.len() + self.token.first_line - self.out_line, b'\n');
         self.out_line = self.token.line;
         if self.token.kind == Kind::String {
@@ -301,6 +332,7 @@ impl Parser<'_> {
     }
 
     pub fn function_body(&mut self, line: usize) -> Parsed {
+        self.tokens += TOKENS_PER_FUNCTION;
         let outer = std::mem::take(&mut self.function);
         self.parameters()?;
         let start = self.out.len();

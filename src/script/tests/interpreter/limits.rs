@@ -141,14 +141,24 @@ fn deep_source_code_does_not_overflow_the_stack() {
     ] {
         let code = |depth| format!("{start}{}{middle}{}", open.repeat(depth), close.repeat(depth));
         assert!(check(code(2000).as_bytes()).unwrap_err().contains("too many syntax levels"), "{open}");
-        // The deepest accepted code is compiled below the deepest nesting of C functions.
+        // The deepest accepted code is compiled below ever more nested C functions.
+        assert_eq!(check(code(depth).as_bytes()), Ok(()));
+        let recursion = "string.gsub('a', '.', function() f(n + 1) end)";
         let body = format!(
-            "local function f(n) if n == 0 then error(type(loadstring('{}'))) end string.gsub('a', '.', function() f(n - 1) end) end f(190)",
+            "local function f(n) if n % 16 == 0 then loadstring('{}') end {recursion} end f(1)",
             code(depth)
         );
-        harness.assert_fails(&body, ": function script");
+        harness.assert_fails(&body, "stack overflow");
     }
     let chains = format!("return {}a{}", "(".repeat(50), (" or a".repeat(100) + ")").repeat(50));
     assert!(check(chains.as_bytes()).unwrap_err().contains("too many syntax levels"));
     assert!(check(&vec![b' '; SOURCE_BYTES_MAX + 1]).unwrap_err().contains("longer than"));
+}
+
+#[test]
+fn the_work_of_the_compiler_is_bounded() {
+    // Luau's optimiser would hash 18 GB for this script.
+    let body = format!("local a = '{}' return #{{{}}}", "x".repeat(900_000), "a,".repeat(20_000));
+    assert_eq!(Harness::new().eval(&body), ":20000|");
+    assert!(check("a = function() end ".repeat(10_000).as_bytes()).unwrap_err().contains("too many tokens"));
 }

@@ -107,3 +107,11 @@ fn a_stall_of_the_process_does_not_abort_a_script() {
         assert_eq!(harness.finish(step), ":2000|");
     }
 }
+
+#[test]
+fn the_conversion_of_a_long_array_pauses() {
+    let body = r"local t = redis.call('raw', '*40001\r\n' .. ('$1\r\na\r\n_\r\n'):rep(20000) .. ':7\r\n') return {t[39999], t[40001]}";
+    let mut harness = Harness::with(CountingStopwatch::shared(50_000));
+    let step = harness.start(script(body), AT_ONCE);
+    assert_eq!(harness.finish(step), "*2|$1|a|:7|");
+}

@@ -1,6 +1,7 @@
 //! What scripts can reach and change.
 
-use crate::harness::Harness;
+use crate::harness::{Harness, script};
+use ringdove_script::Invocation;
 
 #[test]
 fn the_extras_of_luau_are_missing() {
@@ -72,4 +73,22 @@ fn a_refusal_cannot_be_caught() {
 #[should_panic(expected = "the host failed")]
 fn a_panic_of_the_host_cannot_be_caught() {
     Harness::new().eval("pcall(pcall, pcall, redis.call, 'panic')");
+}
+
+#[test]
+fn a_script_never_sees_the_inputs_of_an_earlier_run() {
+    let mut harness = Harness::new();
+    for body in [
+        "return KEYS[1] .. ARGV[1]",
+        "return ARGV[1] .. KEYS[1]",
+        "return loadstring('return KEYS[1] .. _G.ARGV[1]')()",
+    ] {
+        for input in ["a", "b"] {
+            let inputs = &[input.as_bytes()];
+            assert_eq!(
+                harness.run(Invocation { keys: inputs, args: inputs, ..script(body) }),
+                format!("$2|{input}{input}|")
+            );
+        }
+    }
 }
