@@ -5,9 +5,9 @@
 //! their database or the next entry's expiry. A backup describes each [named map](NamedMap) in an auxiliary field,
 //! which Redis ignores, and stores the map's entries in a database numbered 16 or higher.
 
-use super::{CHECKSUM, Chunk, Scanner, VERSION, VERSION_MAX, codec, push_len, push_string};
-use crate::EntryView;
+use super::{CHECKSUM, Chunk, Scanner, VALKEY_VERSION, VERSION, VERSION_MAX, codec, push_len, push_string};
 use crate::value::unsupported;
+use crate::{EntryKind, EntryView};
 use crc::{Digest, Table};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
@@ -16,6 +16,8 @@ use std::io::{self, Read, Write};
 use thiserror::Error;
 
 const MAGIC: &[u8] = b"REDIS";
+/// Files of Valkey 9 begin with this word and a three-digit version instead.
+const VALKEY_MAGIC: &[u8] = b"VALKEY";
 /// The opcodes of parts other than entries. An entry begins with the type byte of its value instead.
 mod codes {
     pub const SLOTS: u8 = 244;
@@ -173,6 +175,14 @@ impl<W: Write> FileWriter<W> {
         self.write(entry)
     }
 
+    /// Writes the source code of a function library.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
+        let mut part = vec![codes::FUNCTIONS];
+        push_string(code, &mut part);
+        self.write(&part)
+    }
+
     /// Completes the file.
     #[allow(clippy::missing_errors_doc)]
     pub fn end(mut self) -> io::Result<W> {
@@ -194,7 +204,9 @@ pub enum FileError {
     #[error("it is neither a backup nor a dump.rdb of Redis (if it is compressed, decompress it first)")]
     Foreign,
     /// The file's format version is too new.
-    #[error("it has version {0} of Redis's format; versions up to {VERSION_MAX} can be read")]
+    #[error(
+        "it has version {0} of Redis's format; versions up to {VERSION_MAX} can be read, and Valkey's version {VALKEY_VERSION}"
+    )]
     TooNew(u32),
     /// The file ends prematurely.
     #[error("its end is missing: it has only {0} bytes")]
@@ -233,6 +245,13 @@ pub struct Entry {
     pub value: Vec<u8>,
 }
 
+impl Entry {
+    /// The kind of the value, if its type byte is known.
+    pub fn kind(&self) -> Option<EntryKind> {
+        codec::find(*self.value.first()?).map(|(kind, ..)| kind)
+    }
+}
+
 /// A part of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Part {
@@ -240,7 +259,9 @@ pub enum Part {
     Entry(Entry),
     /// A named map, whose entries follow.
     Map(NamedMap),
-    /// Data that ringdove doesn't support, such as a stream. The text describes what was skipped.
+    /// The source code of a function library.
+    Library(Vec<u8>),
+    /// Data that ringdove doesn't support, such as that of a module. The text describes what was skipped.
     Other(&'static str),
 }
 
@@ -260,15 +281,17 @@ impl<R: Read> FileReader<R> {
     /// See [`FileError`].
     pub fn new(input: R) -> Result<FileReader<R>, FileError> {
         let mut reader = FileReader { input: Scanner::new(input), at: 0, version: 0, database: 0 };
-        let version = match reader.input.take(9) {
-            Ok(()) => {
-                reader.input.part.strip_prefix(MAGIC).and_then(|digits| std::str::from_utf8(digits).ok())
-            }
-            Err(FileError::Truncated(_)) => None,
+        let head = match reader.input.take(9) {
+            Ok(()) => &reader.input.part,
+            Err(FileError::Truncated(_)) => return Err(FileError::Foreign),
             Err(error) => return Err(error),
         };
-        reader.version = version.and_then(|digits| digits.parse().ok()).ok_or(FileError::Foreign)?;
-        if reader.version > VERSION_MAX.into() {
+        let (digits, version_max) = match head.strip_prefix(VALKEY_MAGIC) {
+            Some(digits) => (digits, VALKEY_VERSION),
+            None => (head.strip_prefix(MAGIC).ok_or(FileError::Foreign)?, VERSION_MAX),
+        };
+        reader.version = String::from_utf8_lossy(digits).parse().map_err(|_| FileError::Foreign)?;
+        if reader.version > version_max.into() {
             return Err(FileError::TooNew(reader.version));
         }
         reader.at = reader.input.at;
@@ -305,10 +328,7 @@ impl<R: Read> FileReader<R> {
                         return Ok(Some(Part::Map(NamedMap::parse(&value).ok_or(FileError::Damaged(at))?)));
                     }
                 }
-                codes::FUNCTIONS => {
-                    self.input.string()?;
-                    return Ok(Some(Part::Other("function libraries")));
-                }
+                codes::FUNCTIONS => return Ok(Some(Part::Library(self.input.text()?))),
                 codes::MODULE => {
                     self.input.module()?;
                     return Ok(Some(Part::Other("data of modules")));

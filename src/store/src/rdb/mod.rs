@@ -4,8 +4,8 @@
 //! A dump consists of a type byte, the value, the format version (2 bytes) and a CRC64 of all preceding bytes (8
 //! bytes). The version and the checksum are little-endian. There are many type bytes, because Redis dumps small
 //! collections in their in-memory encodings, which have changed between releases. [`decode`] reads the types of Redis
-//! 2.8 to 8.8. [`encode`] writes only plain types, which Redis 4.0 and later can read, except that hashes with expiring
-//! fields need Redis 7.4.
+//! 2.8 to 8.8 and of Valkey. [`encode`] writes only plain types, which Redis 4.0 and later can read. The exceptions are
+//! streams (Redis 7.0), hashes with expiring fields (7.4), and streams with entries that XNACK has released (8.8).
 //!
 //! This module holds only the framing and the primitives that all kinds of values share. Each kind defines its own type
 //! bytes and layouts in its file under `value/`, as a `Codec` (see `codec.rs`).
@@ -16,13 +16,15 @@ pub mod file;
 #[cfg(test)]
 mod file_tests;
 pub mod functions;
+mod listpack;
 mod packs;
 mod reader;
 mod scanner;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use codec::{Chunk, Codec, Encoded, RdbType};
+pub(crate) use listpack::ListpackWriter;
 pub(crate) use packs::Pack;
 pub(crate) use reader::Reader;
 pub(crate) use scanner::{Scan, Scanner};
@@ -36,6 +38,8 @@ use thiserror::Error;
 pub(crate) const VERSION: u16 = 8;
 /// The newest format version that can be read (Redis 8.8).
 const VERSION_MAX: u16 = 14;
+/// The format version of Valkey 9. Earlier releases of Valkey write the format of Redis 7.2.
+const VALKEY_VERSION: u16 = 80;
 /// The size of the footer, which holds the version and the checksum.
 #[cfg(test)]
 const FOOTER_BYTES: usize = 2 + 8;
@@ -111,6 +115,11 @@ impl Items {
         std::mem::replace(self, Items::new(self.bytes_left))
     }
 
+    /// An empty sequence for temporary use, which may allocate as much as `self` still may.
+    pub(crate) fn scratch(&self) -> Items {
+        Items::new(self.bytes_left)
+    }
+
     /// Appends the expiry of the next element. Fails if the store cannot represent so late a time.
     pub(crate) fn push_expiry(&mut self, expire_at_ms: u64) -> Result<(), DumpError> {
         self.spend(size_of::<u64>())?;
@@ -166,7 +175,7 @@ fn open(dump: &[u8]) -> Result<&[u8], DumpError> {
     let (rest, checksum) = dump.split_last_chunk::<8>().ok_or(DumpError::Footer)?;
     let (body, version) = rest.split_last_chunk::<2>().ok_or(DumpError::Footer)?;
     let is_intact = CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum);
-    if u16::from_le_bytes(*version) > VERSION_MAX || !is_intact {
+    if !matches!(u16::from_le_bytes(*version), 0..=VERSION_MAX | VALKEY_VERSION) || !is_intact {
         return Err(DumpError::Footer);
     }
     Ok(body)
@@ -201,17 +210,21 @@ fn push_footer(start: usize, version: u16, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn push_len(len: usize, out: &mut Vec<u8>) {
-    match len {
-        0..64 => out.push(len as u8),
-        64..16_384 => out.extend([0x40 | (len >> 8) as u8, len as u8]),
-        _ => match u32::try_from(len) {
-            Ok(len) => {
+    push_number(len as u64, out);
+}
+
+pub(crate) fn push_number(number: u64, out: &mut Vec<u8>) {
+    match number {
+        0..64 => out.push(number as u8),
+        64..16_384 => out.extend([0x40 | (number >> 8) as u8, number as u8]),
+        _ => match u32::try_from(number) {
+            Ok(number) => {
                 out.push(0x80);
-                out.extend_from_slice(&len.to_be_bytes());
+                out.extend_from_slice(&number.to_be_bytes());
             }
             Err(_) => {
                 out.push(0x81);
-                out.extend_from_slice(&(len as u64).to_be_bytes());
+                out.extend_from_slice(&number.to_be_bytes());
             }
         },
     }

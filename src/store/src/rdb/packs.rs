@@ -1,5 +1,6 @@
 //! Decoders for the compact encodings in which Redis stores a small collection as a single string.
 
+use super::listpack::trailing_len_bytes;
 use super::reader::Reader;
 use super::{DumpError, Items};
 
@@ -16,7 +17,7 @@ pub(crate) enum Pack {
     Intset,
 }
 
-const END: u8 = 0xff;
+pub(super) const END: u8 = 0xff;
 
 impl Pack {
     pub fn read(self, bytes: &[u8], items: &mut Items) -> Result<(), DumpError> {
@@ -133,14 +134,9 @@ fn listpack_entry(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), Dump
 
 /// Skips the trailing length of a listpack entry of `len` bytes. The length is stored with 7 bits per byte.
 fn skip_len(reader: &mut Reader<'_>, len: usize) -> Result<(), DumpError> {
-    let bytes = match len {
-        0..=127 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
-        _ => 5,
-    };
-    reader.take(bytes).map(|_| ())
+    // Up to version 8.6, Redis writes a leading zero byte before the largest length that fits into 2, 3 or 4 bytes.
+    let is_padded = matches!(len, 16_383 | 2_097_151 | 268_435_455) && reader.peek()? == 0;
+    reader.take(trailing_len_bytes(len) + usize::from(is_padded)).map(|_| ())
 }
 
 fn zipmap_len(reader: &mut Reader<'_>) -> Result<usize, DumpError> {

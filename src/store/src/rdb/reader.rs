@@ -6,11 +6,12 @@ use std::borrow::Cow;
 
 /// A length, or how a string is encoded.
 pub(super) enum Length {
-    Plain(usize),
+    Plain(u64),
     Special(u8),
 }
 
 /// A cursor over the bytes that are not yet decoded.
+#[derive(Clone)]
 pub(crate) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -54,13 +55,18 @@ impl<'a> Reader<'a> {
             3 => return Ok(Length::Special(first & 0x3f)),
             _ => return Err(DumpError::Format),
         };
-        usize::try_from(length).map(Length::Plain).map_err(|_| DumpError::Format)
+        Ok(Length::Plain(length))
     }
 
     /// Reads a count. It is untrusted: the input may hold fewer items than it announces.
     pub fn count(&mut self) -> Result<usize, DumpError> {
+        self.number().and_then(to_usize)
+    }
+
+    /// Reads a number that is encoded like a length.
+    pub fn number(&mut self) -> Result<u64, DumpError> {
         match self.length()? {
-            Length::Plain(count) => Ok(count),
+            Length::Plain(number) => Ok(number),
             Length::Special(_) => Err(DumpError::Format),
         }
     }
@@ -69,7 +75,7 @@ impl<'a> Reader<'a> {
     /// appended.
     pub fn string(&mut self, items: &mut Items) -> Result<Cow<'a, [u8]>, DumpError> {
         let number = match self.length()? {
-            Length::Plain(len) => return self.take(len).map(Cow::Borrowed),
+            Length::Plain(len) => return self.take(to_usize(len)?).map(Cow::Borrowed),
             Length::Special(0) => i64::from(i8::from_le_bytes(self.array()?)),
             Length::Special(1) => i64::from(i16::from_le_bytes(self.array()?)),
             Length::Special(2) => i64::from(i32::from_le_bytes(self.array()?)),
@@ -82,6 +88,20 @@ impl<'a> Reader<'a> {
             Length::Special(_) => return Err(DumpError::Format),
         };
         Ok(Cow::Owned(number.to_string().into_bytes()))
+    }
+
+    /// Skips a string in any encoding.
+    pub fn skip_string(&mut self) -> Result<(), DumpError> {
+        let len = match self.length()? {
+            Length::Plain(len) => to_usize(len)?,
+            Length::Special(width @ 0..3) => 1 << width,
+            Length::Special(3) => {
+                let (packed_len, _len) = (self.count()?, self.count()?);
+                packed_len
+            }
+            Length::Special(_) => return Err(DumpError::Format),
+        };
+        self.take(len).map(drop)
     }
 
     /// Reads a count of elements, and then `per_element` strings for each element.
@@ -99,6 +119,10 @@ impl<'a> Reader<'a> {
         let bytes = self.string(items)?;
         pack.read(&bytes, items)
     }
+}
+
+fn to_usize(number: u64) -> Result<usize, DumpError> {
+    usize::try_from(number).map_err(|_| DumpError::Format)
 }
 
 /// Decompresses LZF, which consists of literal runs of up to 32 bytes and back-references that copy up to 264 of the

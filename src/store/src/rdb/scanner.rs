@@ -72,7 +72,7 @@ impl<R: Read + ?Sized> Scanner<R> {
 
     pub fn count(&mut self) -> Result<u64, FileError> {
         match self.length()? {
-            Length::Plain(count) => Ok(count as u64),
+            Length::Plain(count) => Ok(count),
             Length::Special(_) => Err(FileError::Damaged(self.at)),
         }
     }
@@ -84,7 +84,7 @@ impl<R: Read + ?Sized> Scanner<R> {
     /// Reads a string in any encoding into `part`, without decoding it.
     pub fn string(&mut self) -> Result<(), FileError> {
         let len = match self.length()? {
-            Length::Plain(len) => len as u64,
+            Length::Plain(len) => len,
             Length::Special(width @ 0..3) => 1 << width,
             Length::Special(3) => {
                 let packed = self.count()?;

@@ -1,4 +1,4 @@
-//! Tests with dumps of every encoding. The dumps of RDB version 10 and later were written by Redis 7.0, which can also
+//! Tests with dumps of every encoding. The dumps of RDB version 10 were written by Redis 7.0, which can also
 //! read the older dumps.
 
 use super::*;
@@ -9,6 +9,11 @@ use proptest::prelude::*;
 /// Each case has a description, a dump in hexadecimal, and the expected items.
 const DUMPS: &[(&str, &str, &str)] = &[
     ("a string", "000268690a00af6b9fe88e311b14", "hi"),
+    (
+        "a hash of Valkey 9 with an expiring field",
+        "160201610162bdcda5b6a201000001630164ffffffffffffffff500061563bb96d8c5bed",
+        "a b c d (1798360649149 0)",
+    ),
     ("an integer of 8 bits", "00c0f40a004474ced75aa7ef82", "-12"),
     ("an integer of 16 bits", "00c1d08a0a00d57cb019a3f85d10", "-30000"),
     ("an integer of 32 bits", "00c2a08601000a00f12403506f2fa674", "100000"),
@@ -87,7 +92,7 @@ const DUMPS: &[(&str, &str, &str)] = &[
     ("a set in a listpack", "140e0e000000020081610282626303ff0e00cee2e0de2ae58c4e", "a bc"),
 ];
 
-fn bytes(hex: &str) -> Vec<u8> {
+pub(crate) fn bytes(hex: &str) -> Vec<u8> {
     let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two digits");
     (0..hex.len()).step_by(2).map(byte).collect()
 }
@@ -144,6 +149,16 @@ fn every_type_byte_has_one_owner() {
     for rdb_type in EntryKind::ALL.iter().filter_map(|kind| kind.rdb()).flat_map(|codec| codec.types) {
         let number = rdb_type.number;
         assert!(seen.insert(number) && crate::value::unsupported::find(number).is_none(), "type {number}");
+    }
+}
+
+#[test]
+fn both_forms_of_the_length_after_a_listpack_item_are_read() {
+    for trailing in [&[0x7f, 0xff][..], &[0, 0xff, 0xff]] {
+        let rest = [b"\x01\0\xf0\xfa\x3f\0\0", &[b'x'; 16_378][..], trailing, &[0xff]].concat();
+        let (listpack, mut items) =
+            ([&(rest.len() as u32 + 4).to_le_bytes(), &rest[..]].concat(), Items::new(20_000));
+        assert_eq!((Pack::Listpack.read(&listpack, &mut items), items.len()), (Ok(()), 1));
     }
 }
 

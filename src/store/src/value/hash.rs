@@ -23,6 +23,7 @@ const RDB_HASH: u8 = 4;
 const RDB_HASH_ZIPMAP: u8 = 9;
 const RDB_HASH_ZIPLIST: u8 = 13;
 const RDB_HASH_LISTPACK: u8 = 16;
+const RDB_HASH_OF_VALKEY: u8 = 22;
 const RDB_HASH_EXPIRING: u8 = 24;
 const RDB_HASH_EXPIRING_LISTPACK: u8 = 25;
 /// The RDB version that introduced hashes with expiring fields (Redis 7.4).
@@ -51,6 +52,7 @@ const RDB: Codec = Codec {
             decode: |dump, items| dump.pack(Pack::Listpack, items),
             scan: |file| file.string(),
         },
+        RdbType { number: RDB_HASH_OF_VALKEY, decode: decode_of_valkey, scan: scan_of_valkey },
         RdbType { number: RDB_HASH_EXPIRING, decode: decode_expiring, scan: scan_expiring },
         RdbType {
             number: RDB_HASH_EXPIRING_LISTPACK,
@@ -114,6 +116,29 @@ fn scan_expiring(file: &mut Scanner<dyn Read + '_>) -> Result<(), FileError> {
         file.count()?;
         file.string()?;
         file.string()?;
+    }
+    Ok(())
+}
+
+/// Decodes Valkey's hash with expiring fields. Each field is followed by its value and its expiry; -1 means never.
+fn decode_of_valkey(dump: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
+    for _ in 0..dump.count()? {
+        let (name, value) = (dump.string(items)?, dump.string(items)?);
+        items.push(&name)?;
+        items.push(&value)?;
+        items.push_expiry(match i64::from_le_bytes(dump.array()?) {
+            -1 => 0,
+            expire_at_ms => expire_at_ms.max(1) as u64,
+        })?;
+    }
+    Ok(())
+}
+
+fn scan_of_valkey(file: &mut Scanner<dyn Read + '_>) -> Result<(), FileError> {
+    for _ in 0..file.count()? {
+        file.string()?;
+        file.string()?;
+        file.take(8)?;
     }
     Ok(())
 }

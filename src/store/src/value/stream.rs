@@ -15,17 +15,17 @@
 //! | ID, whose first byte is `10` to `18` | an [`Entry`] |
 //!
 //! In this table, "group" and "consumer" are numbers of four bytes. Entries come last, where appending fills each leaf
-//! completely. [`Stream`] reads a stream, [`Update`] encodes changes to a stream, and [`Builder`] encodes a whole stream.
+//! completely. [`Stream`] reads a stream, [`Update`] encodes changes to a stream, and [`load_parts`] restores a stream.
 //!
 //! Recovery from a delta merges two replicas element by element, which may leave parts of a write that was never
 //! acknowledged. Readers therefore assume nothing about how elements relate: a pending entry overrules both indexes,
 //! and decoding accepts any bytes.
 
 mod block;
-mod builder;
 mod entry;
 mod id;
 mod names;
+mod rdb;
 mod read;
 mod state;
 #[cfg(test)]
@@ -34,9 +34,9 @@ mod update;
 mod varint;
 
 pub use block::{BLOCK_LEN_DEFAULT, LastBlock};
-pub use builder::Builder;
 pub use entry::{Entry, Text};
 pub use id::StreamId;
+pub use rdb::load_parts;
 pub use read::Stream;
 pub use state::{Consumer, ConsumerId, Group, GroupId, Header, Pending};
 pub use update::Update;
@@ -44,5 +44,10 @@ pub use update::Update;
 use super::Traits;
 use crate::elements::Order;
 
-pub(super) const TRAITS: Traits =
-    Traits { name: "stream", is_guarded: false, order: Some(Order::Name), encoding: |_| "stream", rdb: None };
+pub(super) const TRAITS: Traits = Traits {
+    name: "stream",
+    is_guarded: false,
+    order: Some(Order::Name),
+    encoding: |_| "stream",
+    rdb: Some(rdb::RDB),
+};

@@ -1,0 +1,54 @@
+//! Reads the function libraries of a cluster for a backup, and restores them.
+
+use super::with_retries;
+use crate::Failure;
+use ringdove_client::{Client, Error};
+use ringdove_core::resp::Reply;
+use ringdove_core::text::visible;
+use ringdove_store::rdb::functions;
+
+/// The source code of each library in the cluster.
+pub async fn libraries(client: &Client) -> Result<Vec<Vec<u8>>, Error> {
+    let command: [&[u8]; 2] = [b"FUNCTION", b"DUMP"];
+    match with_retries(async || client.command(&command).await).await {
+        Ok(Reply::Bulk(dump)) => match functions::decode(&dump, usize::MAX) {
+            Ok(libraries) => Ok(libraries.iter().map(<[u8]>::to_vec).collect()),
+            Err(error) => Err(Error::Decode(format!("FUNCTION DUMP: {error}"))),
+        },
+        Ok(_) => Err(Error::Decode("unexpected reply to FUNCTION DUMP".to_owned())),
+        Err(error) if super::needs_upgrade(&error) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Loads the libraries of a file, and returns how many the cluster has accepted. `replaces` allows replacing a different
+/// library of the same name. If the cluster refuses a library, it loads none, unless `skips_refused` is set.
+pub async fn restore(client: &Client, wanted: &[Vec<u8>], replaces: bool, skips_refused: bool) -> Result<usize, Failure> {
+    let mut count = 0;
+    for batch in wanted.chunks(if skips_refused { 1 } else { usize::MAX }) {
+        match with_retries(async || restore_missing(client, batch, replaces).await).await {
+            Ok(()) => count += batch.len(),
+            Err(Error::Command(why)) if skips_refused => {
+                let first_line = batch[0].split(|&byte| byte == b'\n').next().unwrap_or_default();
+                eprintln!("ringdove: skipped the library `{}`: {}", first_line.escape_ascii(), visible(&why));
+            }
+            Err(Error::Command(why)) => {
+                return Err(Failure(format!(
+                    "cannot load the function libraries: {}. To replace libraries of the same name, add --over. \
+                     To skip the libraries that the cluster refuses, add --skip-unsupported",
+                    visible(&why)
+                )));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(count)
+}
+
+/// Leaves out the libraries that the cluster already has, which makes a retry safe.
+async fn restore_missing(client: &Client, wanted: &[Vec<u8>], replaces: bool) -> Result<(), Error> {
+    let existing = libraries(client).await?;
+    let dump = functions::encode(wanted.iter().filter(|code| !existing.contains(code)).map(Vec::as_slice));
+    let command: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &dump, if replaces { b"REPLACE" } else { b"APPEND" }];
+    client.command(&command).await.map(drop)
+}
