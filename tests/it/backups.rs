@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Pairs of a database number and a read whose reply must be the same before and after a restore.
-const READS: [(u16, &str); 14] = [
+const READS: [(u16, &str); 22] = [
     (0, "DBSIZE"),
     (0, "GET text"),
     (0, "PEXPIRETIME text"),
@@ -34,15 +34,45 @@ const READS: [(u16, &str); 14] = [
     (0, "HMGET large f0 f17 f29999"),
     (0, "PEXPIRETIME large"),
     (0, "LRANGE queue 9990 -1"),
+    (0, "XRANGE events - +"),
+    (0, "XPENDING events group"),
+    (0, "XINFO GROUPS events"),
+    (0, "PEXPIRETIME events"),
+    (0, "XLEN empty"),
+    (0, "XPENDING empty group"),
+    (0, "XINFO GROUPS empty"),
+    (0, "FUNCTION LIST WITHCODE"),
     (3, "DBSIZE"),
     (3, "HGETALL text"),
 ];
+
+/// Loads a library whose function `answer` returns this number.
+fn load_library(client: &mut Resp, answer: i64) {
+    let code = format!(
+        "#!lua name=answers\nredis.register_function{{function_name='answer', flags={{'no-writes'}}, \
+         callback=function() return {answer} end}}"
+    );
+    let reply = client.call(&["FUNCTION", "LOAD", "REPLACE", &code]).expect("a reply");
+    assert_eq!(reply, Reply::Bulk(b"answers".to_vec()));
+}
 
 fn fill(address: SocketAddr) {
     let mut client = Resp::connect(address).expect("it accepts");
     let large: String = (0..30_000).map(|field| format!(" f{field} {field}")).collect();
     let queue: String = (0..10_000).map(|item| format!(" {item}")).collect();
+    load_library(&mut client, 42);
+    for id in 1..=250 {
+        client
+            .words(&format!("XADD events {id} number {id} text{} {}", id % 3, "x".repeat(id * 10)))
+            .expect("a reply");
+    }
     for command in [
+        "XGROUP CREATE events group 0",
+        "XREADGROUP GROUP group ann COUNT 2 STREAMS events >",
+        "XREADGROUP GROUP group bob COUNT 3 STREAMS events >",
+        "XDEL events 2",
+        "PEXPIREAT events 4102444800000",
+        "XGROUP CREATE empty group 0 MKSTREAM",
         "SET text dove PXAT 4102444800000",
         &format!("SET long {}", "x".repeat(3 << 20)),
         "HSET hash f v",
@@ -106,13 +136,13 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
         is_over.store(true, Ordering::Relaxed);
         result
     });
-    assert!(saved && said.contains("11 keys"), "{said}");
+    assert!(saved && said.contains("13 keys"), "{said}");
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "nothing else is left");
 
     let target = start(&["--partitions", "1"]);
     target.serve();
     let (restored, said) = run("restore", &file, &target, &[]);
-    assert!(restored && said.contains("restored 11 keys"), "{said}");
+    assert!(restored && said.contains("restored 13 keys"), "{said}");
     assert_eq!(replies(target.resp), replies(cluster.nodes[0].resp));
     let expiries = "HPEXPIRETIME large FIELDS 2 f17 f18";
     let expiries = Resp::connect(target.resp).expect("it accepts").words(expiries).expect("a reply");
@@ -155,11 +185,36 @@ fn files_are_moved_to_and_from_a_redis_server() {
         assert!(reply.error().is_none(), "{reply:?}");
     }
     cluster.connect(0).words("FLUSHALL").expect("a reply");
+    load_library(&mut cluster.connect(0), 43);
     let (restored, said) = run("restore", &file, node, &[]);
-    assert!(!restored && said.contains("streams (1)") && said.contains("--skip-unsupported"), "{said}");
-    let (restored, said) = run("restore", &file, node, &["--skip-unsupported"]);
+    assert!(!restored && said.contains("answers") && said.contains("--over"), "{said}");
+    assert_eq!(cluster.connect(0).words("DBSIZE").expect("a reply"), Reply::Integer(0));
+    let (restored, said) = run("restore", &file, node, &["--over"]);
     assert!(restored, "{said}");
-    assert_eq!(replies(node.resp), expected);
+    assert_eq!(replies(node.resp), replies(redis.1));
+    let pending = "XREADGROUP GROUP group me STREAMS stream 0";
+    assert_eq!(cluster.connect(0).words(pending).expect("a reply"), client.words(pending).expect("a reply"));
+}
+
+#[test]
+fn data_that_the_cluster_cannot_store_is_only_skipped_on_request() {
+    let node = start(&["--hold-level"]);
+    node.serve();
+    let directory = tempfile::tempdir().expect("a directory");
+    let (file, mut client) =
+        (directory.path().join("dump.rdb"), Resp::connect(node.resp).expect("it accepts"));
+    for (part, reason) in [
+        (&b"\x07\x01m\x01\0"[..], "values of modules (1)"),
+        (b"\x0f\x01s\0\0\0\0\0", "streams (1)"),
+        (b"\xf5\x04code", "function libraries (1)"),
+    ] {
+        fs::write(&file, [b"REDIS0010\0\x01k\x01v", part, &[0xff], &[0; 8]].concat()).expect("it is written");
+        let (restored, said) = run("restore", &file, &node, &[]);
+        assert!(!restored && said.contains(reason) && said.contains("--skip-unsupported"), "{said}");
+        let (restored, said) = run("restore", &file, &node, &["--skip-unsupported"]);
+        assert!(restored && said.contains("restored 1 keys"), "{said}");
+        assert_eq!(client.words("DEL k").expect("a reply"), Reply::Integer(1));
+    }
 }
 
 #[test]
@@ -313,7 +368,7 @@ async fn the_directory_of_a_stopped_node_becomes_a_backup() {
     let before = listing(&data);
     let (saved, said) = back_up_directory(&data, &file, &[]);
     assert!(
-        saved && said.contains("11 keys") && said.contains("256 of the cluster's 256 partitions"),
+        saved && said.contains("13 keys") && said.contains("256 of the cluster's 256 partitions"),
         "{said}"
     );
     assert_eq!(listing(&data), before, "the directory is only read");

@@ -23,7 +23,12 @@ pub async fn libraries(client: &Client) -> Result<Vec<Vec<u8>>, Error> {
 
 /// Loads the libraries of a file, and returns how many the cluster has accepted. `replaces` allows replacing a different
 /// library of the same name. If the cluster refuses a library, it loads none, unless `skips_refused` is set.
-pub async fn restore(client: &Client, wanted: &[Vec<u8>], replaces: bool, skips_refused: bool) -> Result<usize, Failure> {
+pub async fn restore(
+    client: &Client,
+    wanted: &[Vec<u8>],
+    replaces: bool,
+    skips_refused: bool,
+) -> Result<usize, Failure> {
     let mut count = 0;
     for batch in wanted.chunks(if skips_refused { 1 } else { usize::MAX }) {
         match with_retries(async || restore_missing(client, batch, replaces).await).await {

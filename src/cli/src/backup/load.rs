@@ -1,7 +1,7 @@
 //! `ringdove restore`: validates a backup or a Redis dump file, and then loads it into a running cluster.
 
 use super::source::Source;
-use super::with_retries;
+use super::{functions, needs_upgrade, with_retries};
 use crate::client::{Connection, with_client};
 use crate::progress::Progress;
 use crate::{Failure, Outcome};
@@ -14,6 +14,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
 use ringdove_server::config::path;
+use ringdove_store::EntryKind;
 use ringdove_store::rdb::file::{Entry, FileError, FileReader, NamedMap, Part};
 use ringdove_store::rdb::{self, DumpError};
 use std::collections::BTreeMap;
@@ -35,10 +36,11 @@ pub struct LoadArgs {
     /// temporary file
     #[arg(value_parser = path())]
     file: PathBuf,
-    /// Load the file even if the cluster already has keys. Keys from the file replace existing keys of the same name
+    /// Load the file even if the cluster already has keys. Keys and function libraries from the file replace those of
+    /// the same name
     #[arg(long)]
     over: bool,
-    /// Skip data that ringdove does not support, such as streams
+    /// Skip data that ringdove does not support, such as the values of Redis modules
     #[arg(long)]
     skip_unsupported: bool,
 }
@@ -52,16 +54,21 @@ struct Contents {
     databases: BTreeMap<u64, u64>,
     /// The named maps, by their database numbers in the file.
     maps: BTreeMap<u64, NamedMap>,
+    /// How many of `keys` are streams that will be loaded.
+    streams: u64,
+    /// The source code of each function library.
+    libraries: Vec<Vec<u8>>,
     /// The number of items of each kind that ringdove does not support.
     others: BTreeMap<&'static str, u64>,
 }
 
-/// The numbers of keys that have been written.
+/// The numbers of keys and function libraries that have been written.
 #[derive(Default)]
 struct Loaded {
     keys: u64,
     /// How many of `keys` had already expired. Restoring such a key only deletes any existing key of that name.
     expired: u64,
+    libraries: usize,
 }
 
 /// A map of the cluster into which entries are restored.
@@ -95,9 +102,11 @@ impl LoadArgs {
             match part {
                 Part::Entry(entry) => {
                     contents.keys += 1;
+                    contents.streams += u64::from(entry.kind() == Some(EntryKind::Stream));
                     *contents.databases.entry(entry.database).or_default() += 1;
                 }
                 Part::Map(map) => drop(contents.maps.insert(map.database.into(), map)),
+                Part::Library(code) => contents.libraries.push(code),
                 Part::Other(what) => *contents.others.entry(what).or_default() += 1,
             }
         }
@@ -125,14 +134,17 @@ impl LoadArgs {
 
 pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
     let mut source = Source::open(&args.file).map_err(|error| args.failed(&error.into()))?;
-    let contents = args.check(&mut source)?;
+    let mut contents = args.check(&mut source)?;
     let file = source.rewound().map_err(|error| args.failed(&error.into()))?;
     let mut loaded = Loaded::default();
     with_client(connection, async |client| {
+        check_level(&client, args, &mut contents).await?;
         let targets = targets(&client, &contents).await?;
         if !args.over {
             check_empty(&client, &targets).await?;
         }
+        loaded.libraries =
+            functions::restore(&client, &contents.libraries, args.over, args.skip_unsupported).await?;
         let mut progress = Progress::new();
         let entries = load_entries(&client, args, file, &contents, &targets, &mut loaded, &mut progress);
         entries.await.map_err(|Failure(why)| {
@@ -149,7 +161,34 @@ pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
         count => format!("; {count} more had expired"),
     };
     eprintln!("ringdove: restored {} keys from {}{expired}", loaded.keys - loaded.expired, args.shown());
+    if loaded.libraries > 0 {
+        eprintln!("ringdove: restored {} function libraries", loaded.libraries);
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses or skips streams and functions if the cluster has not reached the level that introduced both.
+async fn check_level(client: &Client, args: &LoadArgs, contents: &mut Contents) -> Result<(), Failure> {
+    if contents.streams == 0 && contents.libraries.is_empty() {
+        return Ok(());
+    }
+    // An empty part is invalid, so this command changes nothing. A node checks the level before the part.
+    let probe = with_retries(async || client.call(MapId(0), &[b"RD.XRESTORE", b"", b""]).await).await;
+    if !probe.is_err_and(|error| needs_upgrade(&error)) {
+        return Ok(());
+    }
+    if !args.skip_unsupported {
+        return Err(Failure(format!(
+            "{} contains streams ({}) and function libraries ({}), which can be used once all nodes have been \
+             upgraded. To load the rest, add --skip-unsupported",
+            args.shown(),
+            contents.streams,
+            contents.libraries.len()
+        )));
+    }
+    contents.keys -= std::mem::take(&mut contents.streams);
+    contents.libraries.clear();
+    Ok(())
 }
 
 async fn load_entries(
@@ -165,6 +204,9 @@ async fn load_entries(
     let (mut in_flight, mut bytes) = (FuturesUnordered::new(), 0);
     while let Some(part) = reader.next_part().map_err(|error| args.failed(&error))? {
         let Part::Entry(entry) = part else { continue };
+        if contents.streams == 0 && entry.kind() == Some(EntryKind::Stream) {
+            continue;
+        }
         let target =
             targets.get(&entry.database).ok_or_else(|| Failure("the file has changed".to_owned()))?;
         let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;

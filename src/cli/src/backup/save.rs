@@ -1,6 +1,6 @@
 //! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
-use super::{directory, with_retries};
+use super::{directory, functions, with_retries};
 use crate::client::Connection;
 use crate::progress::Progress;
 use crate::signals::Signals;
@@ -160,6 +160,7 @@ pub(super) fn end_file<W: Write>(writer: FileWriter<BufWriter<W>>, keys: u64) ->
 async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), Failure> {
     let client = Client::connect(connection.config()?).await?;
     let mut writer = begin_file(out)?;
+    functions::libraries(&client).await?.iter().try_for_each(|code| writer.library(code))?;
     let partitions = u64::from(client.view().await?.partition_count());
     let (mut keys, mut progress, mut maps) = (0, Progress::new(), HashSet::new());
     let mut cursor = b"0".to_vec();

@@ -113,6 +113,11 @@ impl Export {
         self.coverage
     }
 
+    /// The source code of each function library.
+    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
+        self.table.catalog.libraries().map(|library| &library.code[..])
+    }
+
     /// The keys written so far.
     pub fn keys(&self) -> u64 {
         self.keys

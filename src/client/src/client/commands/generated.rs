@@ -276,6 +276,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.unlock", 3).keys(1, 1, 1).effects(),
     command("rd.version", -2).keys(1, -1, 1),
     command("rd.xlastid", -2).keys(1, -1, 1),
+    command("rd.xrestore", -3).keys(1, 1, 1).effects(),
     command("rd.xwait", -7).movable(Movable::Streams).timeout(Timeout::BlockOption),
     command("readonly", 1),
     command("readwrite", 1),

@@ -1,4 +1,5 @@
-//! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
+//! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis. RD.XRESTORE restores a long
+//! stream in steps.
 
 use super::events;
 use crate::command::collections::{Changes, replace};
@@ -7,8 +8,11 @@ use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
 use crate::command::spec::{CommandSpec, Flags, Group};
+use crate::command::stream::add::entry_fits;
+use crate::command::stream::check_level;
 use ringdove_core::number::parse_integer;
 use ringdove_store::elements::Element;
+use ringdove_store::value::stream::load_parts;
 use ringdove_store::{EntryKind, Value, rdb};
 
 const G: Group = Group::GENERIC;
@@ -19,6 +23,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
     CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
         .with_events(Events::Custom(events::restore)),
+    CommandSpec::key(Group::RINGDOVE, "rd.xrestore", -3, WRITE, restore_stream_parts, "0.2.0", "Add serialized parts to a stream, as `ringdove restore` does")
+        .with_events(Events::Changed("restore")),
 ];
 
 fn dump(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
@@ -95,6 +101,23 @@ fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         e.reply.ok();
         return Ok(());
     }
+    match dumped.kind {
+        EntryKind::Stream => store_stream(e, &dumped)?,
+        _ => store(e, &dumped, expire_at_ms)?,
+    }
+    if dumped.kind.is_collection() && ttl_ms != 0 {
+        e.keys.set_expiry(key, expire_at_ms);
+    }
+    if options.idle_s.is_some() || options.frequency.is_some() {
+        e.keys.set_used(key, options.idle_s.unwrap_or(0), options.frequency);
+    }
+    e.reply.ok();
+    Ok(())
+}
+
+/// Replaces the value at the command's key. Only a string gets `expire_at_ms`.
+fn store(e: &mut Execution<'_, '_>, dumped: &rdb::Dumped, expire_at_ms: u64) -> Result<(), CommandError> {
+    let key = e.key(1);
     dumped.items.iter().try_for_each(|item| e.check_value_len(item.len()))?;
     let (mut items, mut changes) = (dumped.items.iter(), Changes::default());
     match dumped.kind {
@@ -114,13 +137,30 @@ fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     if dumped.kind.is_collection() {
         replace(e, key, dumped.kind, changes)?;
-        if ttl_ms != 0 {
-            e.keys.set_expiry(key, expire_at_ms);
-        }
     }
-    if options.idle_s.is_some() || options.frequency.is_some() {
-        e.keys.set_used(key, options.idle_s.unwrap_or(0), options.frequency);
-    }
+    Ok(())
+}
+
+/// Replaces the value at the command's key by a stream.
+fn store_stream(e: &mut Execution<'_, '_>, dumped: &rdb::Dumped) -> Result<(), CommandError> {
+    check_level(e)?;
+    let (key, expire_at_ms, limits) = (e.key(1), e.default_expiry(), e.keys.context().limits);
+    let mut update = load_parts(None, dumped.items.iter(), limits, entry_fits).map_err(CommandError::err)?;
+    e.keys.delete(key);
+    e.keys.change(key, EntryKind::Stream, update.bytes(), expire_at_ms);
+    Ok(())
+}
+
+/// `RD.XRESTORE key part [part ...]` creates a stream from its first [parts](load_parts), or adds the next parts. The
+/// commands of Redis cannot rebuild every state, such as a pending entry whose entry was deleted.
+fn restore_stream_parts(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    check_level(e)?;
+    let (key, expire_at_ms, limits) = (e.key(1), e.default_expiry(), e.keys.context().limits);
+    let existing =
+        e.keys.value(key).map(|value| value.as_stream().ok_or(CommandError::WrongType)).transpose()?;
+    let mut update =
+        load_parts(existing, e.args[2..].iter().copied(), limits, entry_fits).map_err(CommandError::err)?;
+    e.keys.change(key, EntryKind::Stream, update.bytes(), expire_at_ms);
     e.reply.ok();
     Ok(())
 }

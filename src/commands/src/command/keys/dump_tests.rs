@@ -36,6 +36,26 @@ fn values_are_restored() {
 }
 
 #[test]
+fn a_stream_is_restored_in_parts() {
+    script(
+        r#"
+        RD.XRESTORE s "E\x01\x00\x01a\x01b" => -ERR Bad data format
+        RD.XRESTORE s "H\x05\x00\x09\x00\x00" "E\x01\x00\x01a\x01b" => +OK
+        RD.XRESTORE s "G\x01g\x02\x00\x02" "E\x06\x00\x01a\x01b" => -ERR Bad data format
+        XINFO GROUPS s => *0
+        RD.XRESTORE s "G\x01g\x02\x00\x02" "C\x01g\x01c\x00\x00" => +OK
+        RD.XRESTORE s "P\x01g\x01\x01d\x02\x00\x00\x01" => -ERR Bad data format
+        RD.XRESTORE s "P\x01g\x01\x01c\x02\x00\x00\x01" => +OK
+        XPENDING s g => *4 :1 $3 2-0 $3 2-0 *1 *2 $1 c $1 1
+        XADD s 5-* a c => $3 5-1
+        XLEN s => :2
+        SET s text => +OK
+        RD.XRESTORE s "H\x05\x00\x09\x00\x00" => -WRONGTYPE Operation against a key holding the wrong kind of value
+        "#,
+    );
+}
+
+#[test]
 fn dumps_of_all_types_are_restored() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
@@ -47,6 +67,8 @@ fn dumps_of_all_types_are_restored() {
         ("SADD k a LONG", "SMEMBERS k"),
         ("HSET k a 1 b LONG", "HGETALL k"),
         ("ZADD k -inf a 1.5 LONG", "ZRANGE k 0 -1 WITHSCORES"),
+        ("XADD k 5-1 a 1 b LONG", "XINFO STREAM k FULL"),
+        ("XGROUP CREATE k g 7 MKSTREAM", "XINFO STREAM k FULL"),
         ("HSETEX k PXAT 2000000000123 FIELDS 1 a 1", "HPEXPIRETIME k FIELDS 2 a b"),
     ];
     for (write, read) in cases {

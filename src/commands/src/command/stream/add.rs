@@ -126,9 +126,14 @@ fn xadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Whether the fields and values of an entry are within [`ENTRY_BYTES_MAX`].
+pub(in crate::command) fn entry_fits(pairs: &[&[u8]]) -> bool {
+    pairs.iter().map(|text| text.len() + FRAMING_BYTES).sum::<usize>() <= ENTRY_BYTES_MAX
+}
+
 fn check_entry(e: &Execution<'_, '_>, pairs: &[&[u8]]) -> Result<(), CommandError> {
     pairs.iter().try_for_each(|text| e.check_value_len(text.len()))?;
-    if pairs.iter().map(|text| text.len() + FRAMING_BYTES).sum::<usize>() > ENTRY_BYTES_MAX {
+    if !entry_fits(pairs) {
         return Err(CommandError::err(format_args!(
             "stream entry exceeds maximum allowed size ({ENTRY_BYTES_MAX} bytes)"
         )));

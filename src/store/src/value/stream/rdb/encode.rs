@@ -134,7 +134,7 @@ fn has_released(stream: &Stream<'_>) -> bool {
 fn trailer(stream: &Stream<'_>) -> Vec<u8> {
     /// Redis's default duration and size for idempotent producers, no producers, and two counters.
     const NO_PRODUCERS: [u64; 5] = [100, 100, 0, 0, 0];
-    let Header { last_id: last, entries_added, max_deleted_id: deleted } = stream.header();
+    let Header { last_id: last, entries_added, max_deleted_id: deleted, .. } = stream.header();
     let (len, first) = (stream.len() as u64, stream.first_entry_id().unwrap_or_default());
     let (has_released, mut out) = (has_released(stream), Vec::new());
     push_numbers([len, last.ms, last.seq, first.ms, first.seq, deleted.ms, deleted.seq], &mut out);

@@ -3,43 +3,47 @@
 
 use super::part::{Delivery, Part, ensure};
 use crate::rdb::DumpError;
-use crate::value::stream::{Consumer, ConsumerId, Group, GroupId, Header, Pending, Stream, StreamId, Update};
+use crate::record::Limits;
+use crate::value::stream::{
+    BLOCK_LEN_DEFAULT, Consumer, ConsumerId, Group, GroupId, Header, Pending, Stream, StreamId, Update,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Replies show counts and times as signed integers.
 const NUMBER_MAX: u64 = i64::MAX as u64;
 
 /// Returns the update that adds `parts` to the `existing` stream, or that creates a stream from them. The parts are items
-/// of a [decoded](crate::rdb::decode) stream, in their original order. The update only sets elements, and the caller
-/// checks their lengths.
+/// of a [decoded](crate::rdb::decode) stream, in their original order. `entry_fits` limits the total size of an entry.
 ///
 /// # Errors
-/// If a part is malformed, or contradicts the stream or an earlier part.
+/// If a part is malformed, exceeds a limit, or contradicts the stream or an earlier part.
 pub fn load_parts<'a>(
     existing: Option<Stream<'a>>,
     parts: impl Iterator<Item = &'a [u8]>,
+    limits: Limits,
+    entry_fits: fn(&[&[u8]]) -> bool,
 ) -> Result<Update, DumpError> {
-    let (mut parts, mut update) = (parts.map(Part::decode), Update::default());
+    let mut parts = parts.map(Part::decode);
     let header = match existing {
         Some(stream) => stream.header(),
         None => {
-            let Some(Ok(Part::Header(mut header))) = parts.next() else { return Err(DumpError::Format) };
-            header.entries_added = header.entries_added.min(NUMBER_MAX);
-            update.set_header(&header);
-            header
+            let Some(Ok(Part::Header(header))) = parts.next() else { return Err(DumpError::Format) };
+            Header { entries_added: header.entries_added.min(NUMBER_MAX), ..header }
         }
     };
     let stream = existing.unwrap_or(Stream::EMPTY);
     let mut loader = Loader {
         stream,
-        update,
+        update: Update::default(),
         header,
         len: stream.len() as u64,
         last_entry_id: stream.last_entry_id().unwrap_or_default(),
         field_lists: stream.field_lists().map(|(number, fields)| (number, fields.to_vec())).collect(),
         added: Added::default(),
+        entry_fits,
     };
-    parts.try_for_each(|part| loader.add(part?))?;
+    parts.try_for_each(|part| loader.add(part?, limits))?;
+    loader.update.set_header(&loader.header);
     Ok(loader.update)
 }
 
@@ -51,6 +55,7 @@ struct Loader<'a> {
     last_entry_id: StreamId,
     field_lists: Vec<(u8, Vec<u8>)>,
     added: Added<'a>,
+    entry_fits: fn(&[&[u8]]) -> bool,
 }
 
 /// The state of groups that is in the update, and not yet in the stream.
@@ -69,19 +74,24 @@ fn known(number: u64) -> Option<u64> {
 }
 
 impl<'a> Loader<'a> {
-    fn add(&mut self, part: Part<'a>) -> Result<(), DumpError> {
+    fn add(&mut self, part: Part<'a>, limits: Limits) -> Result<(), DumpError> {
         match part {
             Part::Header(_) => return Err(DumpError::Format),
             Part::Entry { id, pairs } => {
                 ensure(self.last_entry_id < id && id <= self.header.last_id)?;
+                ensure(
+                    pairs.iter().all(|text| text.len() <= limits.value_bytes_max as usize)
+                        && (self.entry_fits)(&pairs),
+                )?;
                 ensure(self.len < self.header.entries_added)?;
                 (self.last_entry_id, self.len) = (id, self.len + 1);
                 let lists = self.field_lists.iter().map(|(number, fields)| (*number, &fields[..]));
-                let added = self.update.add_entry_with(lists, id, &pairs);
+                self.header.last_block.add(&pairs, BLOCK_LEN_DEFAULT);
+                let added = self.update.add_entry(lists, self.header.last_block, id, &pairs);
                 self.field_lists.extend(added);
             }
             Part::Group { name, last_delivered_id, entries_read } => {
-                ensure(self.group(name).is_err())?;
+                ensure(name.len() <= limits.key_bytes_max as usize && self.group(name).is_err())?;
                 let is_taken =
                     |id| self.added.group_ids.contains(&id) || !self.stream.group_positions(id).is_empty();
                 let group = Group {
@@ -95,7 +105,7 @@ impl<'a> Loader<'a> {
             }
             Part::Consumer { group, name, seen_ms, active_ms } => {
                 let group = self.group(group)?.id;
-                ensure(self.consumer(group, name).is_err())?;
+                ensure(name.len() <= limits.key_bytes_max as usize && self.consumer(group, name).is_err())?;
                 let new = Consumer::new(name, known(seen_ms).unwrap_or(0), |id| {
                     self.added.consumer_ids.contains(&(group, id))
                         || self.stream.consumer_name(group, id).is_some()

@@ -66,7 +66,7 @@ fn read_text<'a>(input: &mut Reader<'a>) -> Result<&'a [u8], DumpError> {
 impl<'a> Part<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {
-            Part::Header(Header { last_id: last, entries_added, max_deleted_id: deleted }) => {
+            Part::Header(Header { last_id: last, entries_added, max_deleted_id: deleted, .. }) => {
                 out.push(HEADER);
                 push_numbers([last.ms, last.seq, entries_added, deleted.ms, deleted.seq], out);
             }
@@ -105,6 +105,7 @@ impl<'a> Part<'a> {
                 last_id: read_id(input)?,
                 entries_added: input.number()?,
                 max_deleted_id: read_id(input)?,
+                ..Header::default()
             }),
             ENTRY => {
                 let (id, mut pairs) = (read_id(input)?, SmallVec::new());

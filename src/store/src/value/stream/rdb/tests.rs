@@ -4,6 +4,7 @@ use super::part::{Delivery, Part};
 use super::*;
 use crate::elements::{Elements, Order, packed};
 use crate::rdb::{self, Chunk, DumpError, file};
+use crate::record::Limits;
 use crate::value::stream::{Header, Stream, StreamId};
 use crate::value::{EntryKind, Value};
 
@@ -70,7 +71,10 @@ fn stream(elements: &Elements) -> Stream<'_> {
 }
 
 fn restore(dump: &[u8]) -> Result<Elements, DumpError> {
-    Ok(Elements::of(Order::Name, load_parts(None, rdb::decode(dump, 1 << 24)?.items.iter())?.bytes()))
+    Ok(Elements::of(
+        Order::Name,
+        load_parts(None, rdb::decode(dump, 1 << 24)?.items.iter(), Limits::default(), |_| true)?.bytes(),
+    ))
 }
 
 fn dump(elements: &Elements) -> Vec<u8> {
@@ -147,8 +151,12 @@ fn a_long_stream_is_loaded_part_by_part_and_written_in_chunks() {
         .chain([0, 63, 64, 125, 126, 4_095, 4_096, 16_377, 16_378, 16_379].map(|len| "x".repeat(len)))
         .chain(["007", "-0", "+1"].map(String::from))
         .collect();
-    let mut parts =
-        vec![Part::Header(Header { last_id: StreamId::MAX, entries_added: 900, max_deleted_id: id(3) })];
+    let mut parts = vec![Part::Header(Header {
+        last_id: StreamId::MAX,
+        entries_added: 900,
+        max_deleted_id: id(3),
+        ..Header::default()
+    })];
     for (at, text) in texts.iter().enumerate() {
         parts.push(Part::Entry {
             id: id(at as u64),
@@ -166,7 +174,12 @@ fn a_long_stream_is_loaded_part_by_part_and_written_in_chunks() {
         let mut bytes = Vec::new();
         part.encode(&mut bytes);
         let load = |into: &Elements, times| {
-            load_parts((!into.is_empty()).then(|| stream(into)), std::iter::repeat_n(&bytes[..], times))
+            load_parts(
+                (!into.is_empty()).then(|| stream(into)),
+                std::iter::repeat_n(&bytes[..], times),
+                Limits::default(),
+                |_| true,
+            )
         };
         assert!(load(&elements, 2).is_err(), "a duplicate within one update");
         let mut update = load(&elements, 1).expect("a valid part");
