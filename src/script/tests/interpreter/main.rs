@@ -5,5 +5,6 @@ mod functions;
 mod harness;
 mod language;
 mod limits;
+mod log;
 mod pausing;
 mod sandbox;
