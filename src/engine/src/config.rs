@@ -13,6 +13,8 @@ pub struct EngineConfig {
     pub peers: PeerConfig,
     /// Key and value sizes that this node accepts as primary.
     pub limits: Limits,
+    /// The most entries in a block of a stream, which approximate trimming removes as a whole; 0 means no limit.
+    pub stream_block_len_max: u32,
     /// Maximum memory for entries in bytes, including the replicas that this node is not the primary of; 0 is no limit.
     pub bytes_max: u64,
     /// Which entries are evicted when the limit is reached.
@@ -85,6 +87,7 @@ impl Default for EngineConfig {
         EngineConfig {
             peers: PeerConfig::default(),
             limits: Limits::default(),
+            stream_block_len_max: ringdove_store::value::stream::BLOCK_LEN_DEFAULT,
             bytes_max: 0,
             eviction: Eviction::NoEviction,
             op_timeout_us: 8_000_000,

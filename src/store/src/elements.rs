@@ -13,7 +13,7 @@ pub use packed::{Change, Element};
 pub use tree::{BULK_LOAD_BYTES_MIN, Elements, Hint, Iter};
 
 /// The maximum size of a small collection, in bytes. It also limits the size of a leaf in a large collection, except
-/// that the leaves of lists may be twice as large, and a leaf with a single element may have any size.
+/// that the leaves of lists and streams are larger, and a leaf with a single element may have any size.
 pub(crate) const LEAF_BYTES_MAX: usize = 1_024;
 
 /// The order of a collection's elements.

@@ -8,6 +8,7 @@ use crate::record::{Effect, Limits, RecordLog};
 use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
 use crate::undo_log::UndoLog;
 use crate::value::collection::Collection;
+use crate::value::stream::BLOCK_LEN_DEFAULT;
 use crate::value::{EntryKind, Value, ValueBuf};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
@@ -93,6 +94,8 @@ pub struct Keyspace<'a> {
     pub notifications: Option<&'a mut Notifications>,
     /// The bug that the simulator injects into commands, if any.
     pub mutation: Mutation,
+    /// The most entries in a new block of a stream (`stream-node-max-entries`); 0 means no limit.
+    pub stream_block_len_max: u32,
 }
 
 impl<'a> Keyspace<'a> {
@@ -116,6 +119,7 @@ impl<'a> Keyspace<'a> {
             retry_at_ms: 0,
             notifications: None,
             mutation: Mutation::default(),
+            stream_block_len_max: BLOCK_LEN_DEFAULT,
         }
     }
 

@@ -23,7 +23,7 @@ const START_MS: u64 = 1_700_000_000_000;
 const SESSIONS: MapId = MapId(1);
 
 /// One key for each kind of entry that a command may meet.
-const KEYS: [&str; 20] = [
+const KEYS: [&str; 22] = [
     "{t}number",
     "{t}float",
     "{t}text",
@@ -43,6 +43,8 @@ const KEYS: [&str; 20] = [
     "{t}set",
     "{t}list",
     "{t}zset",
+    "{t}stream",
+    "{t}large-stream",
     "{t}missing",
 ];
 
@@ -202,6 +204,24 @@ const FORMS: &str = "
     GEOSEARCHSTORE KEY OTHER FROMLONLAT -179 -85 BYRADIUS 9999 km
     GEORADIUS OTHER -179 -85 9999 km STORE KEY
     GEORADIUSBYMEMBER KEY a 9999 km STOREDIST OTHER
+    XADD KEY * new LONG
+    XADD KEY MAXLEN 1 * f v
+    XTRIM KEY MAXLEN ~ 0 DELREF
+    XSETID KEY 9
+    XDEL KEY 1 3
+    XDELEX KEY DELREF IDS 1 1
+    XACKDEL KEY g ACKED IDS 1 2
+    XGROUP CREATE KEY new $ MKSTREAM
+    XGROUP SETID KEY g 0
+    XGROUP DESTROY KEY g
+    XGROUP CREATECONSUMER KEY g bob
+    XGROUP DELCONSUMER KEY g ann
+    XREADGROUP GROUP g bob STREAMS KEY >
+    XREADGROUP GROUP g ann CLAIM 0 COUNT 1 STREAMS KEY >
+    XACK KEY g 1 2
+    XNACK KEY g FAIL IDS 2 1 3 FORCE
+    XCLAIM KEY g bob 0 1 LASTID 3
+    XAUTOCLAIM KEY g bob 0 -
     RD.SETV KEY v
     RD.SETV KEY v NX PX 1500
     RD.SETV KEY v XX KEEPTTL
@@ -276,6 +296,11 @@ fn large_value(bytes: usize) -> LargeValue {
 impl Primary {
     /// Creates all of [`KEYS`] in both maps, last used five minutes ago. LONG stands for `large`.
     fn new(large: &LargeValue) -> Primary {
+        Primary::with_streams(large, |_| true)
+    }
+
+    /// Like [`Primary::new`], but only creates the streams that `is_needed` selects, which is faster.
+    fn with_streams(large: &LargeValue, is_needed: impl Fn(&str) -> bool) -> Primary {
         let defaults = MapDefaults { idle_ms: 1_000_000, ttl_ms: 5_000_000, ..MapDefaults::default() };
         let mut primary = Primary {
             shard: Shard::new(),
@@ -322,6 +347,14 @@ impl Primary {
                 &["RD.LOCK", "{t}lost-lock", "ann", "100000"],
             ] {
                 assert!(!primary.run(map, command).starts_with('-'), "{command:?}");
+            }
+            let streams = [("{t}stream", &hashed[..100]), ("{t}large-stream", &large[..1_500])];
+            for (key, value) in streams.into_iter().filter(|(key, _)| is_needed(key)) {
+                for id in ["1", "2", "3"] {
+                    primary.run(map, &["XADD", key, id, "f", value]);
+                }
+                primary.run(map, &["XGROUP", "CREATE", key, "g", "0"]);
+                primary.run(map, &["XREADGROUP", "GROUP", "g", "ann", "COUNT", "2", "STREAMS", key, ">"]);
             }
         }
         primary.now = primary.now.plus_us(300_000_000);
@@ -466,7 +499,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     let before = primary.state();
-    assert!(before.contents.len() == 38 && before.records.is_empty());
+    assert!(before.contents.len() == 42 && before.records.is_empty());
     let mut effective = BTreeSet::new();
     each_case(&KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);
@@ -524,7 +557,8 @@ fn commands_change_and_write_no_more_than_the_table_says() {
 fn a_committed_transaction_equals_direct_execution() {
     let large = large_value(300_000);
     each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
-        let (mut plain, mut tried) = (Primary::new(&large), Primary::new(&large));
+        let new = || Primary::with_streams(&large, |stream| stream == key);
+        let (mut plain, mut tried) = (new(), new());
         let words = words_of(&plain.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let expected = plain.run(map, &words);

@@ -662,6 +662,8 @@ impl Primary {
         let before = log.count();
         let mut keys =
             Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, log, context);
+        keys.mutation = lane.view.config.mutation;
+        keys.stream_block_len_max = lane.view.config.stream_block_len_max;
         if let Some(notifications) = &mut lane.notifications
             && notifications.classes.is_on()
         {

@@ -4,6 +4,14 @@ use crate::config::{Bounded, ByteSize, Conflict, NodeConfig, Password, Switch};
 use ringdove_commands::session::ConfigSetError;
 use ringdove_core::table::REPLICAS_MAX;
 
+/// The size of the blocks that approximate trimming removes from a stream. Only the engine stores this parameter.
+pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
+
+/// The value of [`STREAM_BLOCK_LEN`] among `parameters`, if it is there and valid.
+pub fn stream_block_len(parameters: &[(&str, &str)]) -> Option<u32> {
+    parameters.iter().find(|(name, _)| name.eq_ignore_ascii_case(STREAM_BLOCK_LEN))?.1.parse().ok()
+}
+
 /// Changes parameters, named as in Redis, and checks the resulting configuration.
 ///
 /// # Errors
@@ -56,6 +64,10 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
         }
         "min-copies" => config.cluster.min_copies = copies()?,
         "hold-level" => config.hold_level = is_on()?,
+        STREAM_BLOCK_LEN => {
+            stream_block_len(&[(name, value)])
+                .ok_or_else(|| invalid("argument must be a number from 0 to 4294967295"))?;
+        }
         "maxclients" | "proto-max-bulk-len" | "port" | "bind" | "databases" | "timeout" | "save"
         | "appendonly" | "appendfsync" | "dir" | "cluster-enabled" => return Err(ConfigSetError::Immutable),
         _ => return Err(ConfigSetError::Unknown),

@@ -15,7 +15,7 @@ use bound::{Bound, SearchKey};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
 use leaf::Leaf;
-use sizes::LEAF_BYTES_MIN;
+use sizes::{LEAF_BYTES_MIN, is_few_large};
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -48,6 +48,8 @@ const LIST_LEAF_BYTES_MAX: usize = 2 * LEAF_BYTES_MAX;
 /// The most list items that are removed in one batch. The items are adjacent, so a larger batch would not be faster.
 /// Other collections take all consecutive removals as one batch, because the names must be sorted first.
 const ITEMS_MAX: usize = 4_096;
+/// If about this many runs of neighbours remain to be removed, removing each in place is cheaper than rebuilding a leaf.
+const FEW_RUNS: usize = 4;
 const GROUP_LEN_MAX: usize = 128;
 /// Leaves that a clone still shares are skipped instead of freed. Skipping this many takes as long as freeing one leaf.
 const LEAVES_SKIPPED_PER_FREE: usize = 16;
@@ -98,7 +100,7 @@ impl Index {
 #[derive(Clone, Debug)]
 pub struct Elements {
     order: Order,
-    /// A leaf with several elements is split when it exceeds this many bytes.
+    /// A leaf with several elements is split when it exceeds this many bytes, unless [`is_few_large`] allows more.
     leaf_bytes_max: usize,
     groups: Vec<Group>,
     count: usize,
@@ -427,14 +429,14 @@ impl Elements {
             match (change, changes.peek()) {
                 (Change::Remove(first), Some(Change::Remove(_))) => {
                     let names_max = if self.order == Order::Name { ITEMS_MAX } else { usize::MAX };
-                    let mut names = Vec::with_capacity(HINTS_MAX);
+                    let mut names = SmallVec::<[_; HINTS_MAX]>::new();
                     names.push(first);
                     while names.len() < names_max
                         && let Some(change) = changes.next_if(|change| matches!(change, Change::Remove(_)))
                     {
                         names.push(change.name());
                     }
-                    changed.removed += self.remove(names);
+                    changed.removed += self.remove(&mut names);
                 }
                 (Change::Put(first), Some(Change::Put(_))) => {
                     let mut new = ArrayVec::<_, HINTS_MAX>::new();
@@ -460,7 +462,10 @@ impl Elements {
         let before = self.len();
         if self.order == Order::Name {
             while let [first, ..] = new {
-                let added = self.add_at_end(new);
+                let added = match self.add_at_end(new) {
+                    0 => self.add_in_gap(new),
+                    added => added,
+                };
                 if added == 0 {
                     self.change_one(&Change::Put(*first));
                 }
@@ -478,14 +483,14 @@ impl Elements {
 
     /// Removes the named elements, and returns how many existed. Neighbours in the same leaf are removed in one
     /// operation.
-    fn remove(&mut self, mut names: Vec<&[u8]>) -> usize {
+    fn remove(&mut self, names: &mut [&[u8]]) -> usize {
         let before = self.len();
         let ranking = self.ranking.take().map(|mut ranking| {
             // Sort the names separately for each index, because neighbours in one index are scattered in the other.
             let existing = names.iter().filter_map(|name| self.stored(name));
             let mut entries: Vec<_> = existing.map(|element| ranked(&element)).collect();
             entries.sort_unstable();
-            ranking.remove(entries.iter().map(SmallVec::as_slice).collect());
+            ranking.remove(&mut entries.iter().map(SmallVec::as_slice).collect::<Vec<_>>());
             ranking
         });
         if self.order != Order::Name {
@@ -514,6 +519,10 @@ impl Elements {
         let is_here = |name: &&&[u8]| {
             self.covers((group_at, at), SearchKey::new(packed::sort_key_in(self.order, name, &mut [0; 8])))
         };
+        if removed > 0 && names.len() - removed <= FEW_RUNS * removed {
+            self.rebalance(group_at, at, true);
+            return removed;
+        }
         let others = &names[removed..];
         let others = &others[..others.iter().take_while(is_here).count()];
         if removed == 0 && others.len() <= 1 {
@@ -607,6 +616,7 @@ impl Elements {
             && let (Change::Put(_), None) = (change, &found)
             && leaf.count > 0
             && leaf.bytes.len() + packed::len_of(change) > self.leaf_bytes_max
+            && !is_few_large(leaf.count + 1, leaf.bytes.len() + packed::len_of(change), self.leaf_bytes_max)
         {
             let is_first = group_at + at + range.start == 0;
             if is_first || (is_last && range.end == leaf.bytes.len()) {

@@ -2,7 +2,7 @@
 
 use super::args::{self, is};
 use super::reply::{self, DELIVERY_BYTES_MAX};
-use super::trim::Trim;
+use super::trim::{Trim, block_len_max};
 use super::{G, WRITE, apply, check_level, notify, stream_at};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
@@ -11,7 +11,7 @@ use crate::command::size::{self, ElementBound};
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Classes;
-use ringdove_store::value::stream::{BLOCK_LEN_DEFAULT, Stream, StreamId, Update};
+use ringdove_store::value::stream::{Stream, StreamId, Update};
 
 const GROW: Flags = WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 
@@ -20,7 +20,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Append an entry to a stream")
         .with_size(added_bytes).with_elements(ElementBound::Zero).with_events(Events::Direct),
     CommandSpec::key(G, "xtrim", -4, WRITE, xtrim, "5.0.0", "Remove the oldest entries of a stream")
-        .with_events(Events::Direct),
+        .changing_groups().with_events(Events::Direct),
     CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Set the last ID and the counters of a stream")
         .with_events(Events::Changed("xsetid")),
     CommandSpec::key(G, "xcfgset", -2, Flags::FAST, refuse_producers, "8.6.0", "Not supported: configure idempotent producers"),
@@ -103,7 +103,7 @@ fn xadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
     let trusts_clock = e.keys.mutation.is(Mutant::StreamIdFromClock);
     let (key, now_ms) = (e.key(1), if trusts_clock { e.keys.now_ms() } else { e.keys.monotonic_ms() });
-    let block_len_max = BLOCK_LEN_DEFAULT;
+    let block_len_max = block_len_max(e);
     let found = stream_at(e.keys, key)?;
     let (is_new, stream) = (found.is_none(), found.unwrap_or(Stream::EMPTY));
     if is_new && !may_create {

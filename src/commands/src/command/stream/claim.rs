@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xclaim", -6, WRITE_AND_READ.and(Flags::FAST), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
-        .with_events(Events::Direct),
+        .changing_groups().with_events(Events::Direct),
     CommandSpec::key(G, "xautoclaim", -6, WRITE_AND_READ.and(Flags::FAST), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
-        .with_events(Events::Direct),
+        .changing_groups().with_events(Events::Direct),
 ];
 
 const COUNT_DEFAULT: usize = 100;

@@ -3,7 +3,7 @@
 use super::args::{self, RefPolicy, is};
 use super::{G, WRITE, WRITE_AND_READ, apply, find_group, notify, stream_at};
 use crate::command::error::CommandError;
-use crate::command::events::Events;
+use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::key::KeyRef;
@@ -15,9 +15,9 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xdel", -3, WRITE.and(Flags::FAST), xdel, "5.0.0", "Delete entries of a stream")
         .with_events(Events::Direct),
     CommandSpec::key(G, "xdelex", -5, WRITE_AND_READ.and(Flags::FAST), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
-        .with_events(Events::Direct),
+        .changing_groups().with_events(Events::Direct),
     CommandSpec::key(G, "xackdel", -6, WRITE_AND_READ.and(Flags::FAST), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
-        .with_events(Events::Direct),
+        .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];
 
 /// The reply of XDELEX and XACKDEL for one ID.

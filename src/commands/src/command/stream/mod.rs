@@ -25,7 +25,8 @@ pub(super) mod waiting;
 
 use super::error::CommandError;
 use super::execution::Execution;
-use super::spec::{self, ElementArg, Flags};
+use super::size::{self, ElementBound};
+use super::spec::{self, CommandSpec, ElementArg, Flags};
 use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Classes;
@@ -41,6 +42,14 @@ const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 const WRITE: Flags = Flags::WRITE.and(Flags::UNBOUNDED_WRITES);
 /// A write whose reply may be longer than its arguments.
 const WRITE_AND_READ: Flags = WRITE.and(Flags::UNBOUNDED);
+
+impl CommandSpec {
+    /// Sets the size of a command that changes the state of groups. A transaction only counts the arguments of such a
+    /// command, so that the length of the stream doesn't matter.
+    const fn changing_groups(self) -> CommandSpec {
+        self.with_size(size::stored_and_arguments).with_elements(ElementBound::Zero)
+    }
+}
 
 /// The stream at a key, if there is one. Refuses a value of another kind.
 #[inline]

@@ -13,9 +13,9 @@ use ringdove_store::value::stream::{GroupId, Pending, Stream, StreamId, Update};
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xack", -4, WRITE.and(Flags::FAST), xack, "5.0.0", "Acknowledge entries, so that they are no longer pending in a group")
-        .with_events(Events::Silent).with_misses(Misses::AllKeys),
+        .changing_groups().with_events(Events::Silent).with_misses(Misses::AllKeys),
     CommandSpec::key(G, "xnack", -7, WRITE_AND_READ.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
-        .with_events(Events::Silent),
+        .changing_groups().with_events(Events::Silent),
     CommandSpec::key(G, "xpending", -3, READ, xpending, "5.0.0", "Summarize or list the pending entries of a group"),
 ];
 

@@ -25,7 +25,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xreadgroup", -7, WRITE_AND_READ, read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Deliverable)
-        .with_events(Events::Direct).with_misses(Misses::AllKeys),
+        .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];
 
 /// A read that may block writes its consumer's seen time at most this often while it finds nothing, because that write

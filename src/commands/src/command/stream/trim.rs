@@ -9,7 +9,7 @@ use crate::command::execution::Execution;
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_store::EntryKind;
-use ringdove_store::value::stream::{BLOCK_LEN_DEFAULT, Stream, StreamId, Update};
+use ringdove_store::value::stream::{Stream, StreamId, Update};
 use std::ops::Range;
 
 /// Without LIMIT, approximate trimming removes at most the entries of this many full blocks.
@@ -28,6 +28,16 @@ pub(super) struct Trim {
     is_approximate: bool,
     limit: Option<usize>,
     policy: Option<RefPolicy>,
+}
+
+/// The most entries in a block.
+pub(super) fn block_len_max(e: &Execution<'_, '_>) -> u32 {
+    /// A block reaches its maximum size in bytes before it has this many entries.
+    const UNLIMITED: u32 = 512;
+    match e.keys.stream_block_len_max {
+        len @ 1..UNLIMITED => len,
+        _ => UNLIMITED,
+    }
 }
 
 fn syntax(text: &str) -> CommandError {
@@ -84,7 +94,7 @@ impl Trim {
     /// Trims the stream at `key`, and returns the number of removed entries.
     pub fn run(&self, e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<usize, CommandError> {
         let Some(threshold) = self.threshold else { return Ok(0) };
-        let block_len_max = BLOCK_LEN_DEFAULT as usize;
+        let block_len_max = block_len_max(e) as usize;
         let Some(stream) = stream_at(e.keys, key)? else { return Ok(0) };
         let entries = stream.entry_positions();
         let kept = match threshold {
@@ -96,16 +106,20 @@ impl Trim {
             None | Some(0) => usize::MAX,
             Some(limit) => limit,
         };
-        let excess = entries.len().saturating_sub(kept).min(limit);
-        let mut count =
-            if self.is_approximate { whole_blocks(&stream, &entries, excess, block_len_max) } else { excess };
+        let excess = entries.len().saturating_sub(kept);
+        let rounded = |count: usize| whole_blocks(&stream, &entries, count.min(entries.len()), block_len_max);
+        let mut count = match self.policy.unwrap_or_default() {
+            _ if !self.is_approximate || excess == 0 => excess,
+            RefPolicy::Keep => rounded(excess.min(limit)),
+            // As in Redis, only the limit is approximate with these policies.
+            RefPolicy::Delete | RefPolicy::Acked => excess.min(rounded(limit)),
+        };
         if count == 0 {
             return Ok(0);
         }
         let mut update = Update::default();
         if self.policy == Some(RefPolicy::Acked) && stream.group_count() > 0 {
-            let block_len_max = if self.is_approximate { block_len_max } else { 1 };
-            count = remove_acked(&stream, threshold, excess, block_len_max, &mut update);
+            count = remove_acked(&stream, threshold, count, &mut update);
         } else {
             if self.policy == Some(RefPolicy::Delete) {
                 remove_references(&stream, count, &mut update);
@@ -144,31 +158,15 @@ fn remove_references(stream: &Stream<'_>, count: usize, update: &mut Update) {
     }
 }
 
-/// Removes up to `count_max` entries that all groups have acknowledged, block by block. Returns how many were removed.
-fn remove_acked(
-    stream: &Stream<'_>,
-    threshold: Threshold,
-    count_max: usize,
-    block_len_max: usize,
-    update: &mut Update,
-) -> usize {
+/// Removes up to `count_max` entries that all groups have read and acknowledged. Returns how many were removed.
+fn remove_acked(stream: &Stream<'_>, threshold: Threshold, count_max: usize, update: &mut Update) -> usize {
     let groups: Vec<_> = stream.groups().map(|(_, group)| group).collect();
-    let read_by_all = groups.iter().map(|group| group.last_delivered_id).min().unwrap_or(StreamId::MAX);
-    let is_acked =
-        |id| id <= read_by_all && groups.iter().all(|group| stream.pending(group.id, id).is_none());
-    let (mut entries, mut block, mut count) = (stream.entries(StreamId::ALL).peekable(), Vec::new(), 0);
-    while let Some(&first) = entries.peek().filter(|entry| entry.id <= read_by_all) {
-        let neighbours = std::iter::from_fn(|| entries.next_if(|entry| entry.block_tag == first.block_tag));
-        block.extend(neighbours.take(block_len_max).map(|entry| entry.id));
-        if count + block.len() > count_max
-            || matches!(threshold, Threshold::MinId(id) if block.last() >= Some(&id))
-        {
-            break;
-        }
-        for id in block.drain(..).filter(|&id| is_acked(id)) {
-            update.remove_entry(id);
-            count += 1;
-        }
-    }
-    count
+    let last = match threshold {
+        Threshold::MaxLen(_) => StreamId::MAX,
+        Threshold::MinId(id) => id.previous().unwrap_or_default(),
+    };
+    let last = groups.iter().map(|group| group.last_delivered_id).fold(last, StreamId::min);
+    let read = stream.entries(StreamId::MIN..=last).map(|entry| entry.id);
+    let acked = read.filter(|&id| groups.iter().all(|group| stream.pending(group.id, id).is_none()));
+    acked.take(count_max).inspect(|&id| update.remove_entry(id)).count()
 }

@@ -179,6 +179,7 @@ impl NodeInfo for RespHost<'_> {
         visit("replicas", &settings.replicas.to_string());
         visit("min-copies", &settings.min_copies.to_string());
         visit("hold-level", yes_or_no(config.holds_level));
+        visit(parameters::STREAM_BLOCK_LEN, &config.stream_block_len_max.to_string());
         visit(EVENTS, &self.sink.engine.notifications().to_string());
     }
 
@@ -271,6 +272,9 @@ impl Host for RespHost<'_> {
         self.sink.engine.configure(|engine| {
             engine.bytes_max = config.memory_bytes_max;
             engine.eviction = config.eviction;
+            if let Some(len) = parameters::stream_block_len(parameters) {
+                engine.stream_block_len_max = len;
+            }
         });
         if config.hold_level != self.sink.engine.config().holds_level {
             self.sink.engine.hold_level(config.hold_level);

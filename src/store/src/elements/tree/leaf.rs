@@ -16,6 +16,8 @@ pub(super) struct Leaf {
     /// The encoded size of each element, if all are known to have the same size; otherwise 0. Equal sizes are common in
     /// collections of ids.
     stride: u32,
+    /// The encoded size of the last element, or 0 if that size is unknown. It lets an append skip the other elements.
+    last_len: u32,
     pub bytes: Buffer,
 }
 
@@ -25,7 +27,14 @@ impl Leaf {
         let (count, due_s) = packed::count_and_due_s(&bytes);
         let stride = bytes.len() / count.max(1);
         let is_even = packed::parts(&bytes, 1).all(|element| element.len() == stride);
-        Leaf { from, count: count as u32, due_s, stride: if is_even { stride as u32 } else { 0 }, bytes }
+        Leaf {
+            from,
+            count: count as u32,
+            due_s,
+            stride: if is_even { stride as u32 } else { 0 },
+            last_len: 0,
+            bytes,
+        }
     }
 
     pub(super) fn size(&self) -> u64 {
@@ -36,9 +45,16 @@ impl Leaf {
     #[inline(always)]
     pub(super) fn after(&self, count: usize) -> &[u8] {
         match self.stride as usize {
+            0 if self.last_len > 0 && count == self.count as usize - 1 => self.last(),
             0 => packed::after(&self.bytes, count),
             stride => self.bytes.get(count.saturating_mul(stride)..).unwrap_or_default(),
         }
+    }
+
+    /// The bytes of the last element; empty if its size is unknown.
+    #[inline(always)]
+    fn last(&self) -> &[u8] {
+        &self.bytes[self.bytes.len() - self.last_len as usize..]
     }
 
     /// The element at a position.
@@ -50,7 +66,12 @@ impl Leaf {
     /// Like [`packed::seek`].
     #[inline]
     pub(super) fn seek(&self, order: Order, name: &[u8]) -> (Range<usize>, Option<Element<'_>>) {
-        let skipped = if order == Order::Name && self.stride > 0 { self.bytes_before(name) } else { 0 };
+        let is_before = |last: Element<'_>| packed::is_before(last.name, name);
+        let skipped = match order {
+            Order::Name if self.stride > 0 => self.bytes_before(name),
+            Order::Name if packed::take_element(&mut self.last()).is_some_and(is_before) => self.bytes.len(),
+            _ => 0,
+        };
         let (range, found) = packed::seek(order, &self.bytes[skipped..], name);
         (skipped + range.start..skipped + range.end, found)
     }
@@ -82,32 +103,42 @@ impl Leaf {
     #[inline]
     pub(super) fn change(&mut self, range: Range<usize>, change: &Change<'_>) {
         self.count -= u32::from(!range.is_empty());
-        let Change::Put(_) = change else { return self.bytes.replace(range, [&[]; 3]) };
+        let Change::Put(_) = change else { return self.remove(range, 0) };
         let mut header = packed::Header::new();
         let parts = packed::encode(change, &mut header);
         let len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
         self.stride = if self.count == 0 || len == self.stride { len } else { 0 };
         self.count += 1;
+        if range.end == self.bytes.len() {
+            self.last_len = len;
+        }
         self.bytes.replace(range, parts);
     }
 
-    /// Adds elements without an expiry at the back, or at the front in reverse order.
-    pub(super) fn add_at_end(&mut self, is_front: bool, new: &[Element<'_>]) {
+    /// Inserts elements without an expiry at a byte offset.
+    pub(super) fn insert<'a>(&mut self, at: usize, new: impl Iterator<Item = &'a Element<'a>>) {
         let mut bytes = Vec::with_capacity(LEAF_BYTES_MAX / 2);
-        for at in 0..new.len() {
+        for &element in new {
             let start = bytes.len();
-            packed::push(&Change::Put(new[if is_front { new.len() - 1 - at } else { at }]), &mut bytes);
-            if bytes.len() - start != self.stride as usize {
+            packed::push(&Change::Put(element), &mut bytes);
+            let len = (bytes.len() - start) as u32;
+            if len != self.stride {
                 self.stride = 0;
             }
+            if at == self.bytes.len() {
+                self.last_len = len;
+            }
+            self.count += 1;
         }
-        let at = if is_front { 0 } else { self.bytes.len() };
         self.bytes.replace(at..at, [&bytes, &[], &[]]);
-        self.count += new.len() as u32;
     }
 
     /// Removes the byte range `bytes`, which must hold `count` elements without an expiry.
+    #[inline]
     pub(super) fn remove(&mut self, bytes: Range<usize>, count: usize) {
+        if bytes.end == self.bytes.len() {
+            self.last_len = 0;
+        }
         self.bytes.replace(bytes, [&[]; 3]);
         self.count -= count as u32;
     }

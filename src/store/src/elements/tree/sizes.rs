@@ -1,6 +1,6 @@
 //! Leaves and groups are split and merged as they grow and shrink.
 
-use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf};
+use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES};
 use crate::elements::LEAF_BYTES_MAX;
 use std::sync::Arc;
 
@@ -8,12 +8,22 @@ use std::sync::Arc;
 pub(super) const LEAF_BYTES_MIN: usize = LEAF_BYTES_MAX / 4;
 const GROUP_LEN_MIN: usize = GROUP_LEN_MAX / 8;
 
+/// Whether a leaf of a list or a stream may exceed `leaf_bytes_max`, because it has only a few large elements. An element
+/// of about 1 KiB would otherwise have a leaf to itself, and waste a quarter of the allocation.
+pub(super) fn is_few_large(count: u32, bytes: usize, leaf_bytes_max: usize) -> bool {
+    const COUNT_MAX: u32 = 4;
+    leaf_bytes_max > LEAF_BYTES_MAX && count <= COUNT_MAX && bytes <= 2 * leaf_bytes_max + OVERHEAD_BYTES
+}
+
 impl Elements {
     /// Splits or merges the leaf at a position, if a change has made it too large or too small.
     pub(super) fn rebalance(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
         let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
         let leaf = &mut leaves[at];
-        if leaf.bytes.len() > self.leaf_bytes_max && leaf.count > 1 {
+        if leaf.bytes.len() > self.leaf_bytes_max
+            && leaf.count > 1
+            && !is_few_large(leaf.count, leaf.bytes.len(), self.leaf_bytes_max)
+        {
             self.bytes -= leaf.size();
             let upper = leaf.split(self.order);
             self.bytes += leaf.size() + upper.as_ref().map_or(0, Leaf::size);

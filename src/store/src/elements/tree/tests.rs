@@ -306,3 +306,41 @@ fn every_position_is_found_from_either_end() {
         );
     }
 }
+
+/// Adds and removes runs of similar names anywhere, as streams do with their pending entries.
+#[test]
+fn runs_of_names_are_added_and_removed_in_the_middle() {
+    let mut random = 1;
+    let mut below = |bound: u64| ringdove_core::random::next_random(&mut random) % bound;
+    let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
+    for step in 0..1_500 {
+        let mut changes = Vec::new();
+        for _ in 0..=below(3) {
+            let (mut number, is_put) = (below(6_000), below(2) == 0);
+            for _ in 0..below(40) {
+                number += [1, 1, 1, 1, 1, 0, 9][below(7) as usize];
+                let (name, value) =
+                    (format!("{number:012}").into_bytes(), vec![step as u8; below(300) as usize]);
+                if is_put {
+                    packed::push(&Change::Put(Element::new(&name, &value)), &mut changes);
+                    model.insert(name, (value, 0));
+                } else {
+                    packed::push(&Change::Remove(&name), &mut changes);
+                    model.remove(&name);
+                }
+            }
+        }
+        elements.change(packed::changes(&changes));
+        if step % 100 == 99 {
+            check(&elements, &model);
+            assert!(model.keys().all(|name| elements.get(name).is_some()));
+            let name = format!("{:012}", below(6_000)).into_bytes();
+            let mut leaves: Vec<_> = elements.leaves_before(&name).collect();
+            leaves.reverse();
+            let all = leaves.into_iter().flat_map(packed::elements).chain(elements.iter_from_name(&name));
+            assert!(all.map(|element| element.name).eq(model.keys()));
+            assert_eq!(elements.iter_from_name(&name).count(), model.range(name..).count());
+        }
+    }
+    assert!(elements.groups.len() > 1);
+}

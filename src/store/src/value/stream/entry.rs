@@ -77,8 +77,6 @@ impl Deref for Text<'_> {
 pub struct Entry<'a> {
     /// The entry's ID.
     pub id: StreamId,
-    /// Neighbours with equal tags form a block, which approximate trimming removes as a whole.
-    pub block_tag: u8,
     /// The shared list of field names; `None` if `body` contains the names.
     pub(super) fields: Option<&'a [u8]>,
     pub(super) body: &'a [u8],

@@ -75,7 +75,8 @@ impl<'a> Stream<'a> {
         names::id_of(self.0.at(self.0.positions().checked_sub(1)?)?.name)
     }
 
-    /// The [block tags](Entry::block_tag) of the entries from one of the [positions](Stream::entry_positions) on.
+    /// The tags of the entries from one of the [positions](Stream::entry_positions) on. Neighbours with equal tags form a
+    /// block, which approximate trimming removes as a whole.
     pub fn block_tags(&self, position: usize) -> impl Iterator<Item = u8> + use<'a> {
         self.0.iter_from(position).map(block_tag)
     }
@@ -109,7 +110,7 @@ impl<'a> Stream<'a> {
                 let shared = || all.get(&[FIELD_LISTS, number]).map_or(&[][..], |list| list.value);
                 (list, fields) = (number, (number != OWN_FIELDS).then(shared));
             }
-            Some(Entry { id, block_tag: block_tag(element), fields, body })
+            Some(Entry { id, fields, body })
         }
     }
 
