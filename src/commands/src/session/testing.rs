@@ -181,7 +181,7 @@ impl TestNode {
             maps: &self.table.maps,
             places: &self.table.places,
             limits: self.limits,
-            level: Level::NEWEST,
+            level: self.table.level,
         };
         let mut keys = Keyspace::new(shard, &mut self.arena, hlc, log, context);
         if op.spec.flags.has(Flags::SCRIPT) {
