@@ -38,6 +38,7 @@ mod key_types;
 mod large_collections;
 mod leaving;
 mod levels;
+mod long_scripts;
 mod manual;
 mod model;
 mod monitoring;

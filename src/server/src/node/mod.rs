@@ -317,11 +317,18 @@ impl NodeCore {
 
     /// Gives long scripts their turns, alternating with all other work.
     pub async fn run_scripts(self) {
+        /// A turn only takes this long if a script has run code that cannot be paused.
+        const STALL_US: u64 = 50_000;
         loop {
             self.0.scripts.notified().await;
             // Yielding also lets the runtime check its sockets and timers.
             tokio::task::yield_now().await;
+            let began_us = self.mono_us();
             self.with(Engine::run_scripts);
+            if self.mono_us() >= began_us + STALL_US {
+                // Leave time for round trips to other nodes, so that a series of stalls does not look like a failure.
+                tokio::time::sleep(std::time::Duration::from_micros(STALL_US)).await;
+            }
         }
     }
 

@@ -149,8 +149,10 @@ fn a_script_starts_again_after_a_handover_and_is_not_overtaken() {
 fn a_paused_script_leaves_nothing_when_its_primary_dies() {
     let mut stage = Stage::new(3, 3, Mutation::default());
     let script = stage.pause(stage.other(), ENDLESS);
-    stage.cluster.crash(stage.primary());
+    let primary = stage.primary();
+    stage.cluster.crash(primary);
     assert!(stage.wait(script).starts_with("-INDOUBT"));
+    stage.cluster.start_on(node_spec(stage.cluster.nodes[&primary].disk.unwrap()));
     stage.assert_both("old");
 }
 

@@ -1,0 +1,47 @@
+//! Scripts that never end, on real nodes with real clocks.
+
+use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
+use crate::harness::resp::{Resp, encode};
+use crate::harness::wait::eventually;
+use ringdove_core::resp::Reply;
+
+fn start(cluster: &Cluster, node: usize, key: &str, rest: &str) -> Resp {
+    let mut client = cluster.connect(node);
+    client.send(&encode(&["EVAL", &format!("redis.call('SET', KEYS[1], 1) {rest}"), "1", key])).unwrap();
+    client
+}
+
+fn error(client: &mut Resp) -> String {
+    let reply = String::from_utf8(client.reply_bytes().unwrap()).unwrap();
+    assert!(reply.starts_with('-'), "{reply}");
+    reply
+}
+
+#[test]
+fn endless_scripts_are_undone_and_cause_no_failover() {
+    let cluster = Cluster::start(3);
+    let version = cluster.status().table_version;
+    let mut client = cluster.connect(0);
+
+    let mut killed = start(&cluster, 1, "a", "while true do pcall(function() while true do end end) end");
+    for key in ["b", "c", "d", "e", "f", "g"] {
+        let reply = client.call(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", key]).unwrap();
+        assert_eq!(reply, Reply::Integer(1));
+    }
+    eventually("a script to kill", HEAL_DEADLINE, || match client.words("SCRIPT KILL").unwrap() {
+        Reply::Error(error) => Err(format!("{error:?}")),
+        _ => Ok(()),
+    });
+    assert!(error(&mut killed).contains("SCRIPT KILL"));
+
+    // The interpreter cannot pause inside a pattern match. The hash tag sends all of these scripts to one node.
+    let pattern = "return string.find(('a'):rep(99), ('a*'):rep(30) .. 'b')";
+    let mut stalled: Vec<Resp> =
+        (0..12).map(|at| start(&cluster, at % 3, &format!("{{a}}{at}"), pattern)).collect();
+    for client in &mut stalled {
+        let error = error(client);
+        assert!(error.contains("cannot be paused") || error.starts_with("-TRYAGAIN"), "{error}");
+    }
+    assert_eq!(client.words("DBSIZE").unwrap(), Reply::Integer(6));
+    assert_eq!(cluster.status().table_version, version);
+}
