@@ -121,7 +121,7 @@ impl ScriptHost<'_, '_> {
             return Err(reply_error("Write commands are not allowed from read-only scripts."));
         }
         match spec.route {
-            Route::Key | Route::PerKey(_) | Route::Copies | Route::PerPartition(_) => {
+            Route::Key | Route::Streams | Route::PerKey(_) | Route::Copies | Route::PerPartition(_) => {
                 self.run(spec, args, reply)?
             }
             Route::Session(SessionOp::Publish(kind)) => self.publish(kind, args, reply)?,
@@ -131,7 +131,7 @@ impl ScriptHost<'_, '_> {
             Route::Session(op) if is_answered_anywhere(op) => {
                 run_part(self.keys, self.script.map, spec, args, reply)
             }
-            _ => return Err(not_allowed()),
+            Route::Session(_) | Route::Slot | Route::Script(_) => return Err(not_allowed()),
         }
         self.operation.check_size(self.keys).map_err(CallError::Abort)
     }
