@@ -55,5 +55,6 @@ mod service_manager;
 mod set_aside;
 mod slow_disk;
 mod tidy;
+mod typed_scripts;
 mod typed_streams;
 mod voters;

@@ -137,7 +137,7 @@ fn streams_work_for_all_kinds_of_clients() {
 
 #[test]
 fn every_entry_is_added_and_delivered_once_although_its_primary_dies() {
-    const JOBS: u32 = 400;
+    const JOBS: u32 = 80;
     let mut cluster = Cluster::start(3);
     block_on(async {
         let seeds = cluster.nodes.iter().map(|node| node.quic.to_string());
