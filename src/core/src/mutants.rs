@@ -129,7 +129,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 30] = [
+    pub const ALL: [Mutant; 31] = [
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,
@@ -159,11 +159,13 @@ impl Mutant {
         Mutant::TrimIncludesHeader,
         Mutant::AnswerFirst,
         Mutant::AnnounceTableEarly,
+        Mutant::ScriptOnOldTable,
         Mutant::ReplyUnsynced,
     ];
 
     /// The mutants that must be detected by simulating random outages of nodes with data directories.
-    pub const OF_OUTAGES: [Mutant; 5] = [
+    pub const OF_OUTAGES: [Mutant; 6] = [
+        Mutant::SegmentWithoutCatalog,
         Mutant::ContinueWithoutOne,
         Mutant::CountAddresses,
         Mutant::TrustReplicas,

@@ -194,7 +194,7 @@ impl LeaderState {
                 return;
             }
             Report::Catalog(request) => {
-                if self.catalog.add(&self.table, from, request) {
+                if self.catalog.add(now, &self.table, from, request) {
                     self.wake(now, 0);
                 }
                 return;
@@ -362,7 +362,7 @@ impl LeaderState {
         {
             draft.push(TableChange::NoteVoters(voters.clone()));
         }
-        self.catalog.conclude(&mut draft);
+        self.catalog.conclude(now, &mut draft);
         draft.into_entry()
     }
 

@@ -25,10 +25,8 @@ impl Engine {
             CatalogCommand::Query(query) if query.is_local() || !is_loading => {
                 catalog.query(view, peers, request_id, query, out)
             }
-            CatalogCommand::Update(update) if !is_loading => {
-                catalog.update(view, peers, request_id, update, out)
-            }
-            _ => refuse(LOADING, out),
+            CatalogCommand::Update(update) => catalog.update(view, peers, request_id, update, out),
+            CatalogCommand::Query(_) => refuse(LOADING, out),
         };
         if let Submitted::Pending(_) = submitted {
             self.settle();

@@ -30,7 +30,7 @@ impl ReservedFile {
         // Wait for the lock, because a node that ran earlier in the same process may still be closing the file.
         file.lock()?;
         let len = file.metadata()?.len();
-        match reserve(&file) {
+        match reserve(&file, len) {
             // A new log on a full disk would fail at its first write.
             Err(error) if len == 0 && is_full(&error) => return Err(error),
             // Not every file system can reserve space.
@@ -46,15 +46,17 @@ impl ReservedFile {
     }
 }
 
-/// Allocates the reserved space without changing the length of the file.
+/// Allocates the reserved space without changing the length `len` of the file. A file that a large catalog has
+/// made longer than `RESERVED_BYTES` also gets room for another snapshot.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn reserve(file: &File) -> io::Result<()> {
+fn reserve(file: &File, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
-    Ok(rustix::io::retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES))?)
+    let bytes = if len > RESERVED_BYTES { len + RESERVED_BYTES / 2 } else { RESERVED_BYTES };
+    Ok(rustix::io::retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes))?)
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-fn reserve(_: &File) -> io::Result<()> {
+fn reserve(_: &File, _: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -76,6 +78,9 @@ impl StorageBackend for ReservedFile {
         }
         if len > on_disk {
             self.file.set_len(len)?;
+            if let Err(error) = reserve(&self.file, len) {
+                tracing::debug!(%error, "cannot reserve more disk space for the Raft log");
+            }
         }
         self.len.store(len, Ordering::Relaxed);
         Ok(())
