@@ -3,6 +3,8 @@
 
 #[path = "../../.fuzz/decoders.rs"]
 mod decoders;
+#[path = "../../.fuzz/script_libraries.rs"]
+mod script_libraries;
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -47,7 +49,8 @@ const TELLING: [&[u8]; 12] = [
     b"[",
 ];
 
-fn mutate(seeds: &[Vec<u8>], random: &mut StdRng) -> Vec<u8> {
+/// Returns one of the seeds after a few random changes.
+pub fn mutate(seeds: &[Vec<u8>], random: &mut StdRng) -> Vec<u8> {
     let mut bytes = seeds[random.random_range(0..seeds.len())].clone();
     for _ in 0..random.random_range(0..6) {
         let at = random.random_range(0..=bytes.len());
@@ -480,4 +483,47 @@ fn configuration_files() {
         "quic = \"127.0.0.1:0\"\nlog = \"info,ringdove=debug\"\ndrain_timeout = \"9s\"\nsurvival = 'majority'\n",
     ]);
     smoke("config", 6, ROUNDS / 4, &seeds, decoders::config);
+}
+
+/// Valid inputs of `cjson.decode`.
+pub fn json_samples() -> Vec<Vec<u8>> {
+    texts(&[
+        r#"{"id":17,"opts":{"delay":1.5e3,"tags":["a","b"],"keep":true},"parent":null}"#,
+        r#" [ [], {}, [[false]], -0, 0.1, 1E-7, 123456789012345678 ] "#,
+        r#""\"\\\/\b\f\n\r\t \u0000\u00e9\u20AC\ud83d\ude00 é""#,
+        "[+1,007,0x1F,-0x.8p1,1.,-.5,inf,-Infinity,NaN,nan(a_1)]",
+        "-12.5e+10",
+    ])
+}
+
+/// Valid inputs of `cmsgpack.unpack`.
+pub fn msgpack_samples() -> Vec<Vec<u8>> {
+    let samples: [&[u8]; 5] = [
+        b"\x83\xa2id\x11\xa4tags\x93\xa1a\xc0\xc3\x05\x81\xc2\x90",
+        b"\xcc\xff\xcd\x01\x00\xce\x00\x01\x00\x00\xcf\x00\x00\x01\x00\x00\x00\x00\x00",
+        b"\xff\xd0\x80\xd1\x80\x00\xd2\x80\x00\x00\x00\xd3\x80\x00\x00\x00\x00\x00\x00\x00",
+        b"\xca\x3f\xc0\x00\x00\xcb\x3f\xb9\x99\x99\x99\x99\x99\x9a\xd9\x01a\xda\x00\x01b\xdb\x00\x00\x00\x01c",
+        b"\xdc\x00\x01\xdd\x00\x00\x00\x01\xde\x00\x01\x01\xdf\x00\x00\x00\x01\x02\x03",
+    ];
+    samples.map(<[u8]>::to_vec).into()
+}
+
+#[test]
+fn json_in_scripts() {
+    smoke("cjson", 20, ROUNDS / 4, &json_samples(), script_libraries::cjson);
+}
+
+#[test]
+fn msgpack_in_scripts() {
+    smoke("cmsgpack", 21, ROUNDS / 4, &msgpack_samples(), script_libraries::cmsgpack);
+}
+
+#[test]
+fn structs_in_scripts() {
+    let seeds = texts(&[
+        ">bBhH<lLT=0123456789012345678901234567890123456789",
+        "!4 b i3 x I16 f ! d=01234567890123456789012345678901234567890123456789",
+        "Bc0sc2=\x03abcdef\0gh",
+    ]);
+    smoke("lua_struct", 22, ROUNDS / 4, &seeds, script_libraries::lua_struct);
 }

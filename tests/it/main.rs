@@ -22,6 +22,7 @@ mod data_directory;
 mod databases;
 mod deploy;
 mod differential;
+mod differential_scripts;
 mod differential_streams;
 mod examples;
 mod expiring_fields;

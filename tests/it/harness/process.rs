@@ -37,7 +37,8 @@ pub fn ringdove() -> Command {
     without_settings(Command::new(program()))
 }
 
-fn without_settings(mut command: Command) -> Command {
+/// Removes `RINGDOVE_*` and `RUST_LOG` from the environment of a command.
+pub fn without_settings(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("RINGDOVE_") || name == "RUST_LOG" {
             command.env_remove(name);

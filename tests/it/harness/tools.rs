@@ -9,15 +9,20 @@ use std::path::PathBuf;
 /// If none is installed and `RINGDOVE_REQUIRE_CLIENTS=1`.
 #[track_caller]
 pub fn find(programs: &[&str]) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = programs
-        .iter()
-        .flat_map(|program| std::env::split_paths(&path).map(move |directory| directory.join(program)))
-        .find(|candidate| candidate.is_file());
+    let found = find_optional(programs);
     if found.is_none() {
         missing(&format!("{} is not installed", programs.join(" or ")));
     }
     found
+}
+
+/// Like `find`, but silent, for programs that even CI may lack.
+pub fn find_optional(programs: &[&str]) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    programs
+        .iter()
+        .flat_map(|program| std::env::split_paths(&path).map(move |directory| directory.join(program)))
+        .find(|candidate| candidate.is_file())
 }
 
 /// Prints that the test is skipped, and why.

@@ -38,23 +38,21 @@ fn expect(lua: &mut Interpreter, script: &str, expected: &str) {
     assert!(outcome.contains(expected), "{script}: {outcome:.300}");
 }
 
+/// Like other threads, the thread of a test has a stack of 2 MiB.
 #[test]
 fn the_deepest_values_fit_on_the_stack_of_a_thread() {
-    let test = || {
-        let lua = &mut interpreter(0);
-        expect(lua, "cjson.encode_max_depth(1e9) local t = {} t.t = {t} cjson.encode(t)", "nesting (1001)");
-        expect(lua, "cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e6))", "structures (8001)");
-        expect(lua, r"cmsgpack.unpack(('\145\129'):rep(1e6))", "too many nested tables");
-        expect(lua, "local t = {} t[t] = 1 return #cmsgpack.pack(t)", ":33");
-        // Encode at the bottom of the deepest possible recursion through native functions.
-        let script = "local t, outcome = {}, '' t[1] = t \
+    let lua = &mut interpreter(0);
+    expect(lua, "cjson.encode_max_depth(1e9) local t = {} t.t = {t} cjson.encode(t)", "nesting (1001)");
+    expect(lua, "cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e6))", "structures (8001)");
+    expect(lua, r"cmsgpack.unpack(('\145\129'):rep(1e6))", "too many nested tables");
+    expect(lua, "local t = {} t[t] = 1 return #cmsgpack.pack(t)", ":33");
+    // Encode at the bottom of the deepest possible recursion through native functions.
+    let script = "local t, outcome = {}, '' t[1] = t \
             local function descend() \
                 pcall(string.gsub, 'x', '.', descend) \
                 if not outcome:find('1001') then outcome = select(2, pcall(cjson.encode, t)) end \
             end descend() return outcome";
-        expect(lua, script, "nesting (1001)");
-    };
-    std::thread::Builder::new().stack_size(2 << 20).spawn(test).unwrap().join().unwrap();
+    expect(lua, script, "nesting (1001)");
 }
 
 #[test]
