@@ -11,6 +11,7 @@ mod harness;
 // `examples/chaos.rs` shares this module. Only the example saves results to a file.
 #[allow(dead_code)]
 mod operations;
+mod queues;
 mod rig;
 
 use operations::{scenarios, side_by_side, trial};

@@ -1,0 +1,73 @@
+"""Usage: python3 dramatiq_jobs.py PRODUCER_URL WORKER_URL
+
+Enqueues and runs dramatiq jobs until the standard input is closed, and prints one line for each event.
+"""
+
+import logging
+import os
+import select
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import dramatiq
+import redis
+from dramatiq.brokers.redis import MAINTENANCE_SCALE, RedisBroker
+
+BACKLOG = 500
+THREADS = 16
+producer_url, worker_url = sys.argv[1:]
+ran = set()
+
+
+def report(event, detail):
+    # A single write keeps the lines of different threads apart.
+    os.write(sys.stdout.fileno(), f"{event} {detail}\n".encode())
+
+
+class ErrorReporter(logging.Handler):
+    def emit(self, record):
+        report("error", f"{record.msg.splitlines()[0]} {record.exc_info[1] if record.exc_info else ''}")
+
+
+def job(number):
+    time.sleep(0.01)
+    ran.add(number)
+    report("ran", number)
+
+
+def start_worker(**options):
+    broker = RedisBroker(url=worker_url, **options)
+    dramatiq.actor(job, broker=broker)
+    worker = dramatiq.Worker(broker, worker_threads=THREADS, worker_timeout=100)
+    worker.start()
+    return worker
+
+
+def input_is_closed():
+    return bool(select.select([sys.stdin], [], [], 0)[0])
+
+
+def enqueue(number):
+    try:
+        producer.send(number)
+        report("acknowledged", number)
+    except redis.RedisError as error:
+        report("error", error)
+
+
+logging.getLogger("dramatiq").addHandler(ErrorReporter(logging.WARNING))
+producer = dramatiq.actor(job, broker=RedisBroker(url=producer_url))
+with ThreadPoolExecutor(THREADS) as pool:
+    sent = len(list(pool.map(enqueue, range(BACKLOG))))
+    worker = start_worker()
+    while not input_is_closed():
+        sent += len(list(pool.map(enqueue, range(sent, len(ran) + BACKLOG))))
+        time.sleep(0.005)
+
+# If a fetch or an acknowledgement fails, dramatiq leaves the message with its worker for as long as that worker lives.
+# A new worker therefore finishes the queue, and takes over such messages.
+worker.stop()
+worker = start_worker(heartbeat_timeout=2000, maintenance_chance=MAINTENANCE_SCALE)
+producer.broker.join(producer.queue_name)
+worker.stop()
