@@ -9,7 +9,8 @@ pub enum Mutant {
     /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
     /// it), and does not ask for a snapshot.
     StandInForgets,
-    /// The fast path for reads sees the changes of a paused script.
+    /// The fast path for reads sees the changes of a paused script. This mutant, the next three and
+    /// `PublishBeforeCommit` are for `src/sim/tests/directed/script.rs`.
     ReadDuringScript,
     /// A snapshot includes the changes of a paused script.
     SnapshotDuringScript,
@@ -129,7 +130,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 31] = [
+    pub const ALL: [Mutant; 32] = [
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,
@@ -160,6 +161,7 @@ impl Mutant {
         Mutant::AnswerFirst,
         Mutant::AnnounceTableEarly,
         Mutant::ScriptOnOldTable,
+        Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
     ];
 
