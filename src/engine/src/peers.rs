@@ -10,6 +10,7 @@
 mod backlog;
 pub mod builds;
 mod leases;
+mod tables;
 
 use crate::lane::{PeerView, Returns, ToPeer, forward_reply};
 use crate::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Message};
@@ -138,8 +139,8 @@ pub struct Peer {
     evicted_for_us: u64,
     /// When the last heartbeat was sent. A valid ack of a heartbeat cannot echo a later time.
     heartbeat_sent_us: u64,
-    /// When the peer may next be sent a partition table at its request.
-    table_due_us: u64,
+    /// When the peer may next be sent a partition table.
+    tables: tables::TablePacing,
     lease_until_us: u64,
     granted_until_us: u64,
     /// Partitions of which the peer was the primary, and for which the local node has promised a later epoch. Each
@@ -188,9 +189,6 @@ impl Arrivals {
     }
 }
 
-/// The minimum time between two whole partition tables sent to one peer on request. This is half the interval at which
-/// the peer repeats its request.
-const TABLE_SEND_INTERVAL_US: u64 = 50_000;
 /// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
 /// this, which leaves room for the message that crosses the limit, and for records.
 const URGENT_BYTES_MAX: usize = 64 << 20;
@@ -621,17 +619,6 @@ impl Peers {
         Ok(marks)
     }
 
-    /// Whether `node` may be sent a partition table now, with this many bytes of catalog entries. The next table is then
-    /// due after `TABLE_SEND_INTERVAL_US`, plus the time that those bytes take at 64 Mbit/s.
-    pub fn may_send_table(&mut self, node: NodeId, now_us: u64, catalog_bytes: usize) -> bool {
-        let Some(peer) = self.peers.get_mut(&node) else { return false };
-        let due = now_us >= peer.table_due_us;
-        if due {
-            peer.table_due_us = now_us + TABLE_SEND_INTERVAL_US + catalog_bytes as u64 / 8;
-        }
-        due
-    }
-
     /// Abandons batches that have timed out although a later batch was answered. Their partitions resend the records
     /// themselves. If no later batch was answered, the link may just be slow, and the ack may still arrive.
     pub fn expire_batches(&mut self, now_us: u64) {
@@ -774,6 +761,7 @@ impl Peer {
         self.urgent.clear();
         self.backlog = Backlog::default();
         self.control.clear();
+        self.tables.clear();
         self.records.clear();
         self.marks.clear();
         self.in_flight.clear();

@@ -121,13 +121,9 @@ impl Node {
         let Some(table) = self.newer_table_than(incarnation, version) else { return };
         let has_base = [incarnation, self.view.table.incarnation] == [table.incarnation; 2]
             && self.is_in_incarnation(from, &table);
-        let message = table_message(&table, has_base.then_some(version));
-        let catalog_bytes = match &message {
-            Message::TableDelta(delta) => delta.catalog.bytes(),
-            _ => table.catalog.bytes(),
-        };
-        if self.peers.may_send_table(from, self.view.now.mono_us, catalog_bytes) {
-            self.peers.send_control(from, &message);
+        let now_us = self.view.now.mono_us;
+        if self.peers.may_send_table(from, now_us) {
+            self.peers.send_table(from, now_us, &table_message(&table, has_base.then_some(version)));
         }
     }
 
@@ -155,8 +151,8 @@ impl Node {
         for (&node, member) in table.members.iter().chain(gone) {
             if node != me && member.status != MemberStatus::Down {
                 match matches!(message, Message::TableDelta(_)) && !self.is_in_incarnation(node, table) {
-                    true => self.peers.send_control(node, &table_message(table, None)),
-                    false => self.peers.send_control(node, &message),
+                    true => self.peers.send_table(node, self.view.now.mono_us, &table_message(table, None)),
+                    false => self.peers.send_table(node, self.view.now.mono_us, &message),
                 }
             }
         }
