@@ -50,6 +50,8 @@ pub struct CommandSpec {
     pub group: Group,
     /// The version of Redis that introduced the command, or the version of ringdove for ringdove's own commands.
     pub since: &'static str,
+    /// The arguments of a subcommand, as HELP shows them. May be empty.
+    pub usage: &'static str,
     /// The subcommands, if the command is a container such as CLIENT.
     pub subcommands: &'static [CommandSpec],
     /// An optional fast path for a command that only reads one collection.
@@ -430,6 +432,7 @@ impl CommandSpec {
             summary,
             group,
             since,
+            usage: "",
             subcommands,
             collection_read: None,
             elements: ElementBound::All,
@@ -506,6 +509,11 @@ impl CommandSpec {
 
     pub(super) const fn with_route(mut self, route: Route) -> CommandSpec {
         self.route = route;
+        self
+    }
+
+    pub(super) const fn with_usage(mut self, usage: &'static str) -> CommandSpec {
+        self.usage = usage;
         self
     }
 

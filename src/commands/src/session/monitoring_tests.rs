@@ -27,7 +27,7 @@ fn replies_of_resp2() {
         ACL LOG RESET => +OK
         ACL LOG x => -ERR value is not an integer or out of range
         ACL CAT nosuch => -ERR Unknown category 'nosuch'
-        ACL CAT scripting => *0
+        ACL CAT scripting => *21 $4 eval $7 eval_ro $7 evalsha $10 evalsha_ro $5 fcall $8 fcall_ro $15 function|delete $13 function|dump $14 function|flush $13 function|help $13 function|kill $13 function|list $13 function|load $16 function|restore $14 function|stats $12 script|debug $13 script|exists $12 script|flush $11 script|help $11 script|kill $11 script|load
         ACL CAT transaction => *5 $5 multi $4 exec $7 discard $5 watch $7 unwatch
         ACL DRYRUN default get k => +OK
         ACL DRYRUN default get => -ERR wrong number of arguments for 'get' command

@@ -149,7 +149,7 @@ pub fn write_help(reply: &mut ReplyWriter<'_>, container: &CommandSpec) {
     reply.simple(&format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
     for spec in container.subcommands {
         let own = spec.name.split_once('|').map_or(spec.name, |(_, own)| own);
-        reply.simple(&own.to_ascii_uppercase());
+        reply.simple(format!("{} {}", own.to_ascii_uppercase(), spec.usage).trim_end());
         reply.simple(&format!("    {}.", spec.summary));
     }
 }
