@@ -7,18 +7,26 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { Queue, Worker } = require('bullmq');
 
 const BACKLOG = 500;
-const PRODUCERS = 25;
+const PRODUCERS = 16;
 const concurrently = task => Promise.all(Array.from({ length: PRODUCERS }, task));
 const [producerUrl, workerUrl] = process.argv.slice(2);
 const report = error => console.log(`error ${error.message.split('\n')[0]}`);
 const ran = new Set();
 let sent = 0;
+let failed = 0;
 
 const queue = new Queue('jobs', { connection: { url: producerUrl } }).on('error', report);
 
 async function enqueue() {
   const number = sent++;
-  await queue.add('job', { number }).then(() => console.log(`acknowledged ${number}`), report);
+  try {
+    // If the command that completes a job fails, BullMQ counts a failed attempt. The default is a single attempt.
+    await queue.add('job', { number }, { attempts: 3 });
+    console.log(`acknowledged ${number}`);
+  } catch (error) {
+    failed++;
+    report(error);
+  }
 }
 
 async function run(job) {
@@ -28,14 +36,16 @@ async function run(job) {
 }
 
 async function produce() {
-  while (!process.stdin.readableEnded) await (sent - ran.size < BACKLOG ? enqueue() : sleep(5));
+  while (!process.stdin.readableEnded) await (sent - failed - ran.size < BACKLOG ? enqueue() : sleep(5));
 }
 
 async function main() {
   process.stdin.resume();
   while (sent < BACKLOG) await concurrently(enqueue);
-  const options = { connection: { url: workerUrl }, concurrency: 8 };
-  const workers = Array.from({ length: 4 }, () => new Worker('jobs', run, options).on('error', report));
+  // After an INDOUBT error, BullMQ runs a job again once the job's lock has expired. By default that takes 30 s or more.
+  const recovery = { lockDuration: 8000, stalledInterval: 1000, maxStalledCount: 10 };
+  const options = { connection: { url: workerUrl }, concurrency: 8, ...recovery };
+  const workers = Array.from({ length: 2 }, () => new Worker('jobs', run, options).on('error', report));
   await concurrently(produce);
   while (await queue.getJobCountByTypes('waiting', 'active') > 0) await sleep(50);
   assert.deepStrictEqual(await queue.getJobCounts('completed', 'failed'), { completed: ran.size, failed: 0 });

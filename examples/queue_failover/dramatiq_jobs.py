@@ -17,7 +17,7 @@ from dramatiq.brokers.redis import MAINTENANCE_SCALE, RedisBroker
 BACKLOG = 500
 THREADS = 16
 producer_url, worker_url = sys.argv[1:]
-ran = set()
+ran, failed = set(), set()
 
 
 def report(event, detail):
@@ -27,7 +27,7 @@ def report(event, detail):
 
 class ErrorReporter(logging.Handler):
     def emit(self, record):
-        report("error", f"{record.msg.splitlines()[0]} {record.exc_info[1] if record.exc_info else ''}")
+        report("error", record.exc_info[1] if record.exc_info else record.getMessage())
 
 
 def job(number):
@@ -53,6 +53,7 @@ def enqueue(number):
         producer.send(number)
         report("acknowledged", number)
     except redis.RedisError as error:
+        failed.add(number)
         report("error", error)
 
 
@@ -62,7 +63,7 @@ with ThreadPoolExecutor(THREADS) as pool:
     sent = len(list(pool.map(enqueue, range(BACKLOG))))
     worker = start_worker()
     while not input_is_closed():
-        sent += len(list(pool.map(enqueue, range(sent, len(ran) + BACKLOG))))
+        sent += len(list(pool.map(enqueue, range(sent, len(ran) + len(failed) + BACKLOG))))
         time.sleep(0.005)
 
 # If a fetch or an acknowledgement fails, dramatiq leaves the message with its worker for as long as that worker lives.
