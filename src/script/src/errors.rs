@@ -61,7 +61,7 @@ fn split_position(text: &str) -> (&str, &str) {
     text.split_at(text.find(": ").filter(|&end| ends_with_line(&text[..end])).map_or(0, |end| end + 2))
 }
 
-/// Lua 5.1's wording of one of Luau's messages. Lua 5.1 also names the variable, which Luau does not know.
+/// Lua 5.1's wording of one of Luau's messages. Lua 5.1 also names the variable, which `name_variable` adds later.
 fn reword(message: &str) -> Option<String> {
     let culprit = |types: &str, separator: &str| {
         types

@@ -17,7 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 const DEFAULT_MEMORY_BYTES_MAX: usize = 256 << 20;
-/// Each of the two caches holds bytecode up to this fraction of the memory limit.
+/// Each of the two caches holds code up to this fraction of the memory limit.
 const CACHE_SHARE: usize = 32;
 /// The garbage of a script is collected at once if the script grew the heap by this fraction of the memory limit.
 const GARBAGE_SHARE: usize = 32;
@@ -103,6 +103,8 @@ impl fmt::Display for Name {
 /// Everything that belongs to one run of a script.
 struct Run {
     name: Name,
+    /// The source code, once the script is loaded.
+    source: Option<Arc<[u8]>>,
     proto: Proto,
     /// The coroutine, until the script returns.
     worker: Option<Thread>,
@@ -140,6 +142,9 @@ impl Drop for Run {
     }
 }
 
+/// The function to call, and its source code.
+type Loaded = (Function, Arc<[u8]>);
+
 /// What a worker yields: whether the script succeeded, its result or error message, and the position of the error.
 /// A pause yields nothing.
 type Yielded = (Option<bool>, Value, Option<LuaString>);
@@ -148,7 +153,7 @@ type Yielded = (Option<bool>, Value, Option<LuaString>);
 pub struct Interpreter {
     stopwatch: Arc<dyn Stopwatch>,
     memory_bytes_max: usize,
-    scripts: Cache<Function>,
+    scripts: Cache<Loaded>,
     libraries: Cache<Registry>,
     idle_worker: Option<Thread>,
     calls: Calls,
@@ -210,6 +215,7 @@ impl Interpreter {
                 Program::Function { name, .. } => Name::Function(name.to_owned()),
             },
             proto: invocation.proto,
+            source: None,
             worker: None,
             inputs: None,
             state: SavedRunState::new(invocation.entropy),
@@ -298,7 +304,7 @@ impl Interpreter {
         let (sandbox, proto) = (&*run.sandbox, run.proto);
         let mut entry = None;
         if let Some(invocation) = invocation {
-            entry = Some(self.load(sandbox, invocation.program)?);
+            (entry, run.source) = Some(self.load(sandbox, invocation.program)?).unzip();
             run.inputs = Some(with_deferred_memory_check(&sandbox.lua, || {
                 Ok((
                     values::from_strings(&sandbox.lua, invocation.keys)?,
@@ -327,7 +333,12 @@ impl Interpreter {
             Value::String(message) if !has_succeeded => {
                 let position =
                     position.map(|position| format!(", on {}", position.display())).unwrap_or_default();
-                encoder.failure(&message.as_bytes(), &format!(" script: {}{position}.", run.name))?;
+                let message = message.as_bytes();
+                let named = run.source.as_ref().and_then(|code| source::name_variable(code, &message));
+                encoder.failure(
+                    named.as_ref().map_or(&message[..], String::as_bytes),
+                    &format!(" script: {}{position}.", run.name),
+                )?;
             }
             result => encoder.value(result)?,
         }
@@ -374,17 +385,17 @@ impl Interpreter {
     }
 
     /// Finds a program in the cache, or loads it.
-    fn load(&mut self, sandbox: &Sandbox, program: Program<'_>) -> Result<Function> {
+    fn load(&mut self, sandbox: &Sandbox, program: Program<'_>) -> Result<Loaded> {
         let bytes_max = self.memory_bytes_max / CACHE_SHARE;
         match program {
             Program::Script { hash, body } => {
-                if let Some(function) = self.scripts.get(&hash) {
-                    return Ok(function.clone());
+                if let Some(loaded) = self.scripts.get(&hash) {
+                    return Ok(loaded.clone());
                 }
                 let bytecode = source::compile_script(body).map_err(Error::runtime)?;
-                let function = sandbox.load_script(&bytecode)?;
-                self.scripts.insert(hash, function.clone(), bytecode.as_bytes().len(), bytes_max);
-                Ok(function)
+                let loaded = (sandbox.load_script(&bytecode)?, Arc::from(body));
+                self.scripts.insert(hash, loaded.clone(), bytecode.as_bytes().len() + body.len(), bytes_max);
+                Ok(loaded)
             }
             Program::Function { library, name } => {
                 if self.libraries.get(&library.hash).is_none() {
@@ -393,7 +404,7 @@ impl Interpreter {
                     self.libraries.insert(library.hash, registry, bytecode.as_bytes().len(), bytes_max);
                 }
                 let function = self.libraries.get(&library.hash).and_then(|registry| registry.find(name));
-                function.ok_or_else(|| Error::runtime("Function not found"))
+                Ok((function.ok_or_else(|| Error::runtime("Function not found"))?, library.code.clone()))
             }
         }
     }

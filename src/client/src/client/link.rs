@@ -255,6 +255,11 @@ fn handle_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(
                 Ok(Some((parsed, taken))) if taken == reply.len() => {
                     shared.answer(id, Answer::Reply(parsed));
                 }
+                // A script can return such a reply. The frame is intact, so other calls on the link are not affected.
+                Err(ringdove_core::resp::ReplyError::TooBig) => {
+                    let error = "ERR The command has run, but its reply is too large or too deeply nested for this client";
+                    shared.answer(id, Answer::Reply(Reply::Error(error.to_owned())));
+                }
                 _ => return Err("the node sent a reply that is not valid RESP".to_owned()),
             }
         }

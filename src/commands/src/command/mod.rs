@@ -61,7 +61,7 @@ pub(crate) use number::database;
 pub use plan::{Plan, has_many_slots, plan};
 pub use script::management::{CatalogOp, ScriptingOp};
 pub use script::{Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command};
-pub(crate) use script::{ScriptHeader, redirected_slot};
+pub(crate) use script::{ScriptCall, ScriptHeader, redirected_slot};
 pub(crate) use server::basic::answer_anywhere;
 pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,

@@ -56,7 +56,7 @@ pub fn plan(
                 None => Err(CommandError::CrossSlot),
             }
         }
-        Route::Script(source) => ScriptCall::parse(source, args)?.slot(spread).map(Plan::Script),
+        Route::Script(source) => ScriptCall::slot(source, args, spread).map(Plan::Script),
         Route::Slot => {
             let slot = slot_argument(args)?;
             Ok(one(spread.together().unwrap_or(slot), partitions))

@@ -17,7 +17,7 @@ pub use decoder::{
     ProtocolError, Trust,
 };
 pub use excess::{Excess, Limit};
-pub use reply::{Reply, ReplyError, ReplyLimits};
+pub use reply::{Reply, ReplyError, ReplyLimits, reply_len};
 pub use writer::ReplyWriter;
 
 use serde::{Deserialize, Serialize};

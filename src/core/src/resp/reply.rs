@@ -95,6 +95,24 @@ impl Reply {
     }
 }
 
+/// The length of the reply at the front of `buffer`, which a node has encoded; `None` if the reply is incomplete. Unlike
+/// [`Reply::parse`], this accepts any size and nesting, as the replies of scripts require.
+pub fn reply_len(buffer: &[u8]) -> Option<usize> {
+    let (mut at, mut values_left) = (0usize, 1usize);
+    while values_left > 0 {
+        let (kind, rest) = buffer.get(at..)?.split_first()?;
+        let line = &rest[..rest.iter().position(|&byte| byte == b'\r')?];
+        (at, values_left) = (at + line.len() + 3, values_left - 1);
+        match (kind, length(line, buffer.len())) {
+            (b'$' | b'=' | b'!', length) => at += length.ok()?.map_or(0, |bytes| bytes + 2),
+            (b'*' | b'~' | b'>', count) => values_left += count.ok()?.unwrap_or(0),
+            (b'%', count) => values_left += 2 * count.ok()??,
+            _ => {}
+        }
+    }
+    (at <= buffer.len()).then_some(at)
+}
+
 struct Cursor<'a> {
     buffer: &'a [u8],
     position: usize,

@@ -1,6 +1,7 @@
 //! Checks and copies the expressions of a Lua 5.1 program.
 
 use super::lexer::Kind;
+use super::names::Operand;
 use super::parser::{Parsed, Parser};
 
 const AND: u8 = 2;
@@ -33,7 +34,7 @@ fn precedence(token: &[u8]) -> u8 {
     }
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     pub fn expressions(&mut self) -> Parsed {
         self.expression()?;
         while self.accept(",")? {
@@ -119,13 +120,15 @@ impl Parser<'_> {
 
     /// Parses a name or an expression in parentheses, followed by any indexes and calls.
     pub fn suffixed(&mut self) -> Parsed<Form> {
+        let mut operand =
+            if self.token.kind == Kind::Name { Operand::Variable(self.token.text) } else { Operand::Unnamed };
         let mut form = self.prefix()?;
         loop {
             let (parsed, next) = match (self.token.kind, self.token.text) {
-                (_, b".") => (self.member(), Form::Variable),
-                (_, b"[") => (self.index(), Form::Variable),
-                (_, b":") => (self.member().and_then(|()| self.arguments()), Form::Call),
-                (Kind::String, _) | (_, b"(" | b"{") => (self.arguments(), Form::Call),
+                (_, b".") => (self.member(&mut operand), Form::Variable),
+                (_, b"[") => (self.subscript(&mut operand), Form::Variable),
+                (_, b":") => (self.member(&mut operand).and_then(|()| self.call(&mut operand)), Form::Call),
+                (Kind::String, _) | (_, b"(" | b"{") => (self.call(&mut operand), Form::Call),
                 _ => return Ok(form),
             };
             parsed?;
@@ -147,9 +150,23 @@ impl Parser<'_> {
         }
     }
 
-    fn member(&mut self) -> Parsed {
+    /// Parses `.name` or `:name` after `operand`. This function and the next two replace `operand` with their result.
+    fn member(&mut self, operand: &mut Operand<'a>) -> Parsed {
+        let is_method = self.token.text == b":";
         self.copy()?;
+        let result = if is_method { Operand::Unnamed } else { Operand::Field(self.token.text) };
+        self.names.note("index", self.token.line, std::mem::replace(operand, result));
         self.name()
+    }
+
+    fn subscript(&mut self, operand: &mut Operand<'a>) -> Parsed {
+        self.names.note("index", self.token.line, std::mem::replace(operand, Operand::Unnamed));
+        self.index()
+    }
+
+    fn call(&mut self, operand: &mut Operand<'a>) -> Parsed {
+        self.names.note("call", self.out_line, std::mem::replace(operand, Operand::Unnamed));
+        self.arguments()
     }
 
     fn index(&mut self) -> Parsed {

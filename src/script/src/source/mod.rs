@@ -11,7 +11,10 @@
 
 mod expression;
 mod lexer;
+mod names;
 mod parser;
+
+pub(crate) use names::name_variable;
 
 use crate::shebang;
 use mlua::chunk::Compiler;
@@ -73,7 +76,7 @@ pub(crate) fn compile_library(code: &[u8]) -> Result<Bytecode, String> {
 /// Compiles a chunk. An error has the form `LINE: TEXT`.
 pub(crate) fn compile(source: &[u8]) -> Result<Bytecode, String> {
     check_size(source)?;
-    let translation = parser::translate(source)?;
+    let translation = parser::translate(source, names::Names::default())?;
     let hashed_bytes =
         translation.tokens.saturating_mul(translation.longest_string_bytes.max(FOLDED_BYTES_MAX));
     let compiler = Compiler::new()

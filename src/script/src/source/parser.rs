@@ -3,6 +3,7 @@
 use super::SELECT;
 use super::expression::Form;
 use super::lexer::{Kind, Lexer};
+use super::names::Names;
 
 /// How deeply blocks and expressions may be nested. Lua 5.1 has the same limit.
 const NESTING_MAX: usize = 200;
@@ -34,6 +35,7 @@ pub(super) struct Parser<'a> {
     /// The line on which the previous token ended.
     pub out_line: usize,
     pub function: FunctionState,
+    pub names: Names<'a>,
     tokens: usize,
     longest_string_bytes: usize,
     nesting: usize,
@@ -42,13 +44,14 @@ pub(super) struct Parser<'a> {
 }
 
 /// A Luau program.
-pub(super) struct Translation {
+pub(super) struct Translation<'a> {
+    pub names: Names<'a>,
     pub code: Vec<u8>,
     pub tokens: usize,
     pub longest_string_bytes: usize,
 }
 
-pub(super) fn translate(source: &[u8]) -> Parsed<Translation> {
+pub(super) fn translate<'a>(source: &'a [u8], names: Names<'a>) -> Parsed<Translation<'a>> {
     let function = FunctionState { is_variadic: true, ..FunctionState::default() };
     let out = Vec::with_capacity(source.len());
     let mut parser = Parser {
@@ -56,6 +59,7 @@ pub(super) fn translate(source: &[u8]) -> Parsed<Translation> {
         out,
         out_line: 1,
         function,
+        names,
         tokens: 0,
         longest_string_bytes: 0,
         nesting: 0,
@@ -66,6 +70,7 @@ pub(super) fn translate(source: &[u8]) -> Parsed<Translation> {
         return Err(parser.token.error("'<eof>' expected"));
     }
     Ok(Translation {
+        names: parser.names,
         code: parser.out,
         tokens: parser.tokens,
         longest_string_bytes: parser.longest_string_bytes,
@@ -122,6 +127,12 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Copies the name of a new local variable.
+    fn declaration(&mut self) -> Parsed {
+        self.names.locals.push(self.token.text);
+        self.variable()
+    }
+
     /// Parses a child in the syntax tree.
     pub fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         let siblings = std::mem::take(&mut self.height);
@@ -168,6 +179,7 @@ impl Parser<'_> {
     fn block(&mut self) -> Parsed {
         self.nested(|parser| {
             let (mut is_last, mut tallest) = (false, 0);
+            let locals = parser.names.locals.len();
             while !is_last && !parser.is_at_block_end() {
                 is_last = matches!(parser.token.text, b"return" | b"break");
                 parser.statement()?;
@@ -177,6 +189,7 @@ impl Parser<'_> {
                 }
             }
             parser.height = tallest;
+            parser.names.locals.truncate(locals);
             Ok(())
         })
     }
@@ -234,7 +247,8 @@ impl Parser<'_> {
     }
 
     fn for_statement(&mut self, line: usize) -> Parsed {
-        self.variable()?;
+        let locals = self.names.locals.len();
+        self.declaration()?;
         if self.accept("=")? {
             self.loop_bound()?;
             self.expect(",")?;
@@ -244,7 +258,7 @@ impl Parser<'_> {
             }
         } else if matches!(self.token.text, b"," | b"in") {
             while self.accept(",")? {
-                self.variable()?;
+                self.declaration()?;
             }
             self.expect("in")?;
             self.expressions()?;
@@ -253,6 +267,7 @@ impl Parser<'_> {
         }
         self.expect("do")?;
         self.loop_body()?;
+        self.names.locals.truncate(locals);
         self.close("end", "for", line)
     }
 
@@ -298,12 +313,12 @@ impl Parser<'_> {
 
     fn local_statement(&mut self, line: usize) -> Parsed {
         let is_function = self.accept("function")?;
-        self.variable()?;
+        self.declaration()?;
         if is_function {
             return self.function_body(line);
         }
         while self.accept(",")? {
-            self.variable()?;
+            self.declaration()?;
         }
         if self.accept("=")? { self.expressions() } else { Ok(()) }
     }
@@ -334,9 +349,11 @@ impl Parser<'_> {
     pub fn function_body(&mut self, line: usize) -> Parsed {
         self.tokens += TOKENS_PER_FUNCTION;
         let outer = std::mem::take(&mut self.function);
+        let outer_locals = std::mem::replace(&mut self.names.outer_locals, self.names.locals.len());
         self.parameters()?;
         let start = self.out.len();
         self.block()?;
+        self.names.locals.truncate(std::mem::replace(&mut self.names.outer_locals, outer_locals));
         let inner = std::mem::replace(&mut self.function, outer);
         if !inner.is_variadic {
             self.function.uses_arg |= inner.uses_arg;
@@ -356,7 +373,7 @@ impl Parser<'_> {
             } else if self.token.kind != Kind::Name {
                 return Err(self.token.error("<name> or '...' expected"));
             }
-            self.variable()?;
+            self.declaration()?;
             has_more = self.accept(",")?;
         }
         self.expect(")")

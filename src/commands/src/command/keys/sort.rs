@@ -217,8 +217,12 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
             _ => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
         }
     };
-    if !options.is_ordered && kind == Set && options.to.is_some() {
-        // A set has no order of its own, so sort it alphabetically before storing it as a list.
+    if !options.is_ordered
+        && kind == Set
+        && (options.to.is_some() || e.sources == crate::command::Sources::NonBlocking)
+    {
+        // A set has no order of its own, so sort it alphabetically before storing it as a list. As in Redis, scripts
+        // also get that order.
         (options.is_ordered, options.is_alphabetic, options.by) = (true, true, None);
     }
     let len = collection.map_or(0, |all| all.len());

@@ -121,12 +121,9 @@ impl ScriptHost<'_, '_> {
             return Err(reply_error("Write commands are not allowed from read-only scripts."));
         }
         match spec.route {
-            Route::Key
-            | Route::Streams
-            | Route::PerKey(_)
-            | Route::Copies
-            | Route::Streams
-            | Route::PerPartition(_) => self.run(spec, args, reply)?,
+            Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams | Route::PerPartition(_) => {
+                self.run(spec, args, reply)?
+            }
             Route::Session(SessionOp::Publish(kind)) => self.publish(kind, args, reply)?,
             Route::Session(SessionOp::Select) => self.select(args[1], reply)?,
             Route::Session(SessionOp::Info) => write_static_info(&args[1..], reply),

@@ -24,8 +24,6 @@ const REDIRECT: &str = "SCRIPTSLOT ";
 
 /// The arguments of EVAL, EVALSHA or FCALL.
 pub(crate) struct ScriptCall<'a> {
-    /// The script's source code, its hash, or the name of a function.
-    pub source: &'a [u8],
     pub keys: &'a [&'a [u8]],
     pub args: &'a [&'a [u8]],
 }
@@ -42,15 +40,21 @@ impl<'a> ScriptCall<'a> {
         let (keys, args) = command[3..]
             .split_at_checked(count)
             .ok_or_else(|| CommandError::err("Number of keys can't be greater than number of args"))?;
-        Ok(ScriptCall { source: command[1], keys, args })
+        Ok(ScriptCall { keys, args })
     }
 
     /// The slot in which the script runs. Returns `None` if the database is sharded and the script declares no keys.
-    pub fn slot(&self, spread: Spread) -> Result<Option<Slot>, CommandError> {
+    /// Invalid arguments count as no keys, and the partition reports them.
+    pub fn slot(
+        source: ScriptSource,
+        command: &[&[u8]],
+        spread: Spread,
+    ) -> Result<Option<Slot>, CommandError> {
         if let Some(slot) = spread.together() {
             return Ok(Some(slot));
         }
-        let mut slots = self.keys.iter().map(|key| Slot::of(key));
+        let keys = ScriptCall::parse(source, command).map(|call| call.keys).unwrap_or_default();
+        let mut slots = keys.iter().map(|key| Slot::of(key));
         let first = slots.next();
         if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(CommandError::ScriptCrossSlot) }
     }

@@ -194,8 +194,12 @@ impl ScriptRun {
             _ => return Err(CommandError::Syntax),
         };
         let spread = Spread { map: op.map, partitions: keys.context().partition_count };
-        let prepared = ScriptCall::parse(source, command).and_then(|call| {
-            let (program, flags) = find_program(env.table, source, call.source)?;
+        let parsed = match (ScriptCall::parse(source, command), find_program(env.table, source, command[1])) {
+            // Redis looks a function up before it checks the number of keys, and a script afterwards.
+            (_, Err(error)) if source == ScriptSource::Function => Err(error),
+            (call, found) => call.and_then(|call| Ok((call, found?))),
+        };
+        let prepared = parsed.and_then(|(call, (program, flags))| {
             Ok((call, program, self.apply_flags(flags, op.spec.is_write() && spec.has_effects(), spread)?))
         });
         let (call, program, script) = match prepared {

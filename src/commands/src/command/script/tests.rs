@@ -13,7 +13,7 @@ fn scripts_check_their_arguments_and_commands() {
         EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0 => -NOSCRIPT No matching script. Please use EVAL.
         EVAL "return 1" 0 => :1
         EVALSHA E0E1F9FABFC9D4800C877A703B823AC0578FF8DB 0 => :1
-        FCALL nope 0 => -ERR Function not found
+        FCALL nope -1 => -ERR Function not found
         EVAL "return redis.pcall('nope')" 0 => -ERR Unknown Redis command called from script
         EVAL "return redis.pcall('get')" 0 => -ERR Wrong number of args calling Redis command from script
         EVAL "return redis.pcall('eval', 'return 1', 0)" 0 => -ERR This Redis command is not allowed from script
@@ -121,4 +121,31 @@ fn random_commands_of_one_script_are_independent() {
         SCARD {s}2 => :4
         "#,
     );
+}
+
+#[test]
+fn a_transaction_that_publishes_passes_on_deeply_nested_replies() {
+    script(&format!(
+        r#"
+        MULTI => +OK
+        EVAL "local t = 'x' for i = 1, 99 do t = {{t}} end return t" 1 a => +QUEUED
+        PUBLISH c m => +QUEUED
+        EXEC => *2 {}$1 x :0
+        "#,
+        "*1 ".repeat(99)
+    ));
+}
+
+#[test]
+fn errors_name_a_variable_only_if_it_is_certain() {
+    let mut node = TestNode::new(1);
+    for (code, expected) in [
+        ("local t\nreturn t.x", "index local 't' (a nil value)"),
+        ("local f = 1\nlocal function g() f() end\ng()", "call upvalue 'f' (a number value)"),
+        ("return redis.nope()", "call field 'nope' (a nil value)"),
+        ("local t = {} return t.x.y", "index a nil value"),
+    ] {
+        let error = reply(&mut node, &["EVAL", code, "0"]);
+        assert!(error.contains(expected), "{error}");
+    }
 }

@@ -88,11 +88,9 @@ pub fn locality_of(
             Err(CommandError::err("SELECT of another database is not allowed inside a transaction"))
         }
         Route::Session(op) if is_answered_anywhere(op) => Ok(Locality::Anywhere),
-        Route::Script(source) => match ScriptCall::parse(source, args) {
-            Ok(call) => Ok(call.slot(spread)?.map_or(Locality::Anywhere, Locality::Slot)),
-            // The command fails wherever it runs.
-            Err(_) => Ok(spread.together().map_or(Locality::Anywhere, Locality::Slot)),
-        },
+        Route::Script(source) => {
+            Ok(ScriptCall::slot(source, args, spread)?.map_or(Locality::Anywhere, Locality::Slot))
+        }
         // The last key has no value, so the command fails wherever it runs.
         Route::Key | Route::PerKey(_) if spec.keys.step == 2 && args.len().is_multiple_of(2) => {
             Ok(Locality::Anywhere)

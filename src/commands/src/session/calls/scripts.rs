@@ -4,7 +4,8 @@
 //! key, that partition redirects it, and [`ScriptSender`] sends the script again.
 
 use crate::command::{
-    CommandError, CommandList, CommandSpec, Route, ScriptHeader, ScriptSource, redirected_slot, resolve,
+    CommandError, CommandList, CommandSpec, Route, ScriptCall, ScriptHeader, ScriptSource, redirected_slot,
+    resolve,
 };
 use crate::op::{Op, ReplyBytes, Submitted};
 use crate::session::ScriptLocation;
@@ -165,7 +166,10 @@ fn locate(
 ) -> Result<Option<Arc<[u8]>>, CommandError> {
     let Route::Script(source) = spec.route else { return Ok(None) };
     let needed = match source {
-        ScriptSource::Body => return backend.cache_script(args[1]).map(|_| None).map_err(CommandError::Text),
+        ScriptSource::Body => {
+            ScriptCall::parse(source, args)?;
+            return backend.cache_script(args[1]).map(|_| None).map_err(CommandError::Text);
+        }
         ScriptSource::Function => backend.find_function(args[1]),
         ScriptSource::Hash => {
             match backend.find_script(&ScriptHash::parse(args[1]).ok_or(CommandError::NoScript)?) {

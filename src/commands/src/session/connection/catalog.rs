@@ -13,7 +13,7 @@ use crate::op::Submitted;
 use crate::session::transaction::Transaction;
 use crate::session::{Host, catalog};
 use ringdove_core::ids::Slot;
-use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::resp::{ReplyWriter, reply_len};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of SCRIPT and FUNCTION commands in a transaction with keys or scripts. Their replies are held
@@ -107,10 +107,9 @@ impl Sequenced {
         let (head, mut rest) =
             reply.split_at(reply.iter().position(|&byte| byte == b'\n').map_or(0, |at| at + 1));
         let (mut whole, mut position) = (head.to_vec(), 0);
-        while !self.replies.is_empty() {
-            let Ok(Some((_, length))) = Reply::parse(rest, &ReplyLimits::default()) else {
-                return b"-ERR The transaction was executed, but its reply is too large or too deeply nested\r\n".to_vec();
-            };
+        while !self.replies.is_empty()
+            && let Some(length) = reply_len(rest)
+        {
             whole.extend_from_slice(self.replies.remove(&position).as_deref().unwrap_or(&rest[..length]));
             (rest, position) = (&rest[length..], position + 1);
         }

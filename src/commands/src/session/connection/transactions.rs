@@ -12,7 +12,7 @@ use crate::session::transaction::{self, Transaction, TransactionRoute};
 use crate::session::{Backend, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
-use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::resp::{ReplyWriter, reply_len};
 use ringdove_core::timeout::with_block_option;
 
 /// The error for a transaction with keys in several slots. Its text suggests ways to avoid the error.
@@ -233,7 +233,7 @@ impl Pipeline {
         }
         let (mut whole, mut rest, mut at) = (reply[..head].to_vec(), &reply[head..], 0);
         while let Some(args) = commands.next(&mut at)
-            && let Ok(Some((_, length))) = Reply::parse(rest, &ReplyLimits::default())
+            && let Some(length) = reply_len(rest)
         {
             match resolve(&args).map(|spec| spec.route) {
                 Ok(Route::Session(SessionOp::Publish(kind))) => {
