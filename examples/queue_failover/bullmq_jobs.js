@@ -20,8 +20,7 @@ const queue = new Queue('jobs', { connection: { url: producerUrl } }).on('error'
 async function enqueue() {
   const number = sent++;
   try {
-    // If the command that completes a job fails, BullMQ counts a failed attempt. The default is a single attempt.
-    await queue.add('job', { number }, { attempts: 3 });
+    await queue.add('job', { number });
     console.log(`acknowledged ${number}`);
   } catch (error) {
     failed++;
@@ -42,9 +41,7 @@ async function produce() {
 async function main() {
   process.stdin.resume();
   while (sent < BACKLOG) await concurrently(enqueue);
-  // After an INDOUBT error, BullMQ runs a job again once the job's lock has expired. By default that takes 30 s or more.
-  const recovery = { lockDuration: 8000, stalledInterval: 1000, maxStalledCount: 10 };
-  const options = { connection: { url: workerUrl }, concurrency: 8, ...recovery };
+  const options = { connection: { url: workerUrl }, concurrency: 8 };
   const workers = Array.from({ length: 2 }, () => new Worker('jobs', run, options).on('error', report));
   await concurrently(produce);
   while (await queue.getJobCountByTypes('waiting', 'active') > 0) await sleep(50);

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import dramatiq
 import redis
-from dramatiq.brokers.redis import MAINTENANCE_SCALE, RedisBroker
+from dramatiq.brokers.redis import RedisBroker
 
 BACKLOG = 500
 THREADS = 16
@@ -36,8 +36,8 @@ def job(number):
     report("ran", number)
 
 
-def start_worker(**options):
-    broker = RedisBroker(url=worker_url, **options)
+def start_worker():
+    broker = RedisBroker(url=worker_url)
     dramatiq.actor(job, broker=broker)
     worker = dramatiq.Worker(broker, worker_threads=THREADS, worker_timeout=100)
     worker.start()
@@ -66,9 +66,5 @@ with ThreadPoolExecutor(THREADS) as pool:
         sent += len(list(pool.map(enqueue, range(sent, len(ran) + len(failed) + BACKLOG))))
         time.sleep(0.005)
 
-# If a fetch or an acknowledgement fails, dramatiq leaves the message with its worker for as long as that worker lives.
-# A new worker therefore finishes the queue, and takes over such messages.
-worker.stop()
-worker = start_worker(heartbeat_timeout=2000, maintenance_chance=MAINTENANCE_SCALE)
 producer.broker.join(producer.queue_name)
 worker.stop()

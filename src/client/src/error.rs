@@ -10,7 +10,7 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 pub enum Error {
     /// When the deadline passed, the partition was still moving to another primary, or the node was still loading its
     /// data.
-    #[error("try again: the partition is moving to another primary, or the node is loading its data")]
+    #[error("try again: the partition is busy or moving to another primary, or the node is loading its data")]
     TryAgain,
     /// The partition has fewer live replicas than the cluster requires for a write.
     #[error("the partition has fewer live replicas than a write needs")]

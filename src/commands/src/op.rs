@@ -402,6 +402,13 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_RELAY)
     }
 
+    /// The client and the request number of an exactly-once write.
+    #[inline]
+    pub fn request(self) -> Option<(ClientId, u64)> {
+        let mut rest = Reader(self.0.get(HEAD..).filter(|_| self.has(FLAG_EXACTLY_ONCE))?);
+        Some((ClientId(rest.u64()?), rest.u64()?))
+    }
+
     /// Whether the operation can be sent again without taking effect twice.
     pub fn may_repeat(self) -> bool {
         self.has(FLAG_EXACTLY_ONCE) || self.has(FLAG_REPEATABLE)

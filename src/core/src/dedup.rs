@@ -178,6 +178,18 @@ impl DedupTable {
         if might_have_run { Verdict::Forgotten } else { Verdict::Fresh }
     }
 
+    /// Like [`check`](DedupTable::check), for a client that marks its retries, and whose writes must run in order.
+    pub fn check_in_order(&self, tag: &RequestTag, now_ms: u64, is_retry: bool) -> Verdict<'_> {
+        let latest = self.clients.get(&tag.client).and_then(|window| window.ran.last());
+        // A first attempt cannot have run before any client was forgotten.
+        match self.check(tag, if is_retry { now_ms } else { u64::MAX }) {
+            Verdict::Fresh if is_retry && latest.is_some_and(|(request, _)| *request > tag.request) => {
+                Verdict::Forgotten
+            }
+            verdict => verdict,
+        }
+    }
+
     /// Records that a write ran. The primary calls this when it executes the write, and the other replicas when the
     /// update arrives. Recording the same update twice changes nothing.
     pub fn record(&mut self, update: &DedupUpdate<'_>) {

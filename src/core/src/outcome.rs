@@ -28,7 +28,7 @@ pub enum OpOutcome {
 /// Why an operation could not run before its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unavailable {
-    /// The partition is moving to another primary.
+    /// The partition is busy, for example with a long script, or is moving to another primary.
     TryAgain,
     /// Fewer than `min_copies` replicas are available.
     NoReplicas,
@@ -40,7 +40,9 @@ impl Unavailable {
     /// The RESP error, without the leading `-`.
     pub fn resp_error(self) -> &'static str {
         match self {
-            Unavailable::TryAgain => "TRYAGAIN The partition is moving to another primary; retry in 100 ms",
+            Unavailable::TryAgain => {
+                "TRYAGAIN The partition is busy or is moving to another primary; retry in 100 ms"
+            }
             Unavailable::NoReplicas => "NOREPLICAS Not enough live replicas to accept the write",
             Unavailable::NoPrimary => "CLUSTERDOWN No primary for this key answers",
         }

@@ -5,9 +5,10 @@
 //! unless it was asked to relay the operation. A relay never asks another node to relay, so there are no loops.
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are retried. Other writes
-//! fail with an unknown outcome.
+//! fail with an unknown outcome. `script_tags.rs` turns the scripts of Redis clients into exactly-once writes.
 
 mod relays;
+pub(crate) mod script_tags;
 
 use crate::lane::Parked;
 use crate::partition::primary::ReplyTo;
@@ -50,6 +51,8 @@ impl Forwarded {
 pub struct Router {
     /// The relays for primaries to which this node has no link.
     pub relays: Relays,
+    /// The exactly-once tags of forwarded scripts.
+    pub(crate) script_tags: script_tags::ScriptTags,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
     next_id: u64,
@@ -121,9 +124,12 @@ impl Router {
         }
     }
 
-    /// Takes all operations sent to `node`, in the order they were sent.
-    pub fn lost(&mut self, node: NodeId) -> Vec<Forwarded> {
-        self.take(|forwarded| forwarded.to == node)
+    /// Takes all operations sent to `node`, in the order they were sent. Each comes with a flag that is false if a
+    /// retry would change the order of its connection's commands. `me` is the local node.
+    pub fn lost(&mut self, me: NodeId, node: NodeId) -> Vec<(Forwarded, bool)> {
+        let lost = self.take(|forwarded| forwarded.to == node);
+        let keeps_order = script_tags::keeps_order(me, &lost, self.parked.values().flatten());
+        lost.into_iter().zip(keeps_order).collect()
     }
 
     /// Takes the forwarded operations whose answer is overdue, in the order they were sent.
@@ -210,6 +216,11 @@ impl Router {
         }
         self.parked_count -= 1;
         taken
+    }
+
+    /// How many operations are parked.
+    pub fn parked_count(&self) -> usize {
+        self.parked_count
     }
 
     /// Whether operations are parked at a partition: later ones must not overtake them.

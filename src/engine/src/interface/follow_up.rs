@@ -3,8 +3,10 @@
 
 use super::Engine;
 use crate::controller::ControllerOutput;
+use crate::lane::Parked;
 use crate::message::Message;
 use ringdove_core::mutants::Mutant;
+use std::collections::BTreeSet;
 
 impl Engine {
     /// Does the follow-up work of an input. It runs in several rounds, because each step can cause more work.
@@ -24,9 +26,7 @@ impl Engine {
             if runnable.is_empty() && to_retry.is_empty() && !self.node.queues.has_reports() {
                 break;
             }
-            for parked in to_retry {
-                self.run(parked);
-            }
+            self.retry_in_order(to_retry);
             for id in runnable {
                 let mut queue = self.node.router.unpark(id);
                 if queue.len() > 1 && self.node.view.config.mutation.is(Mutant::LoseLastQueued) {
@@ -46,6 +46,20 @@ impl Engine {
         }
         self.collect();
         self.node.send_pulls();
+    }
+
+    /// Retries operations. Once one of them is parked, the later ones of its partition are parked behind it.
+    fn retry_in_order(&mut self, operations: impl IntoIterator<Item = Parked>) {
+        let mut waiting = BTreeSet::new();
+        for parked in operations {
+            let (id, parked_count) = (parked.op.encoded().partition(), self.node.router.parked_count());
+            if waiting.contains(&id) {
+                self.node.router.park(parked);
+            } else {
+                self.run(parked);
+                waiting.extend((self.node.router.parked_count() > parked_count).then_some(id));
+            }
+        }
     }
 
     fn drain_controller(&mut self) {

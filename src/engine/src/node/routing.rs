@@ -7,6 +7,8 @@ use crate::lane::Parked;
 use crate::message::{ForwardOutcome, Message};
 use crate::partition::primary::{Executed, IN_DOUBT, ReplyBytes, ReplyTo};
 use crate::router::Forwarded;
+use crate::router::script_tags::own_number;
+use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
@@ -53,7 +55,12 @@ impl Node {
         if !self.peers.has_capacity(to) {
             return Executed::NotNow(Unavailable::TryAgain);
         }
-        let mut op = OwnedOp::new(op, &self.view.table.places);
+        let mut op = if op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) && op.exactly_once.is_none() {
+            let exactly_once = Some(self.router.script_tags.issue(&self.view, op.partition, deadline_us));
+            OwnedOp::new(&Op { exactly_once, ..*op }, &self.view.table.places)
+        } else {
+            OwnedOp::new(op, &self.view.table.places)
+        };
         if op.encoded().0.len() > OPERATION_BYTES_MAX {
             append_error(out, COMMAND_TOO_LONG);
             return Executed::Done;
@@ -201,19 +208,19 @@ impl Node {
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
     /// writes fail with an unknown outcome.
     pub(crate) fn abort_forwarded_to(&mut self, node: NodeId) {
-        for forwarded in self.router.lost(node) {
-            self.abort_forwarded(forwarded);
+        for (forwarded, keeps_order) in self.router.lost(self.view.me, node) {
+            self.abort_forwarded(forwarded, keeps_order);
         }
     }
 
-    fn abort_forwarded(&mut self, mut forwarded: Forwarded) {
+    fn abort_forwarded(&mut self, mut forwarded: Forwarded, keeps_order: bool) {
         let writes = forwarded.op.encoded().writes();
         let ReplyTo::Local(request_id) = forwarded.reply_to else {
             let stale = ForwardOutcome::Stale(self.view.table.version);
             let outcome = if writes { ForwardOutcome::InDoubt } else { stale };
             return self.answer(forwarded.reply_to, outcome, &[]);
         };
-        if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
+        if writes && (forwarded.is_cancelled || !keeps_order || !forwarded.op.encoded().may_repeat()) {
             self.stats.in_doubt += 1;
             self.queues.complete_error(request_id, IN_DOUBT);
         } else if forwarded.is_cancelled {
@@ -252,7 +259,10 @@ impl Node {
             (false, false) => self.router.relays.passed(forwarded.primary),
         }
         match outcome {
-            ForwardOutcome::Done => self.queues.complete(request_id, ReplyBytes::from_node(reply)),
+            ForwardOutcome::Done => {
+                self.router.script_tags.close(self.view.me, &forwarded.op);
+                self.queues.complete(request_id, ReplyBytes::from_node(reply));
+            }
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
                 self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
@@ -272,12 +282,9 @@ impl Node {
             }
             ForwardOutcome::Expired(reason) => self.refuse(request_id, forwarded.op.encoded(), reason),
             ForwardOutcome::InDoubt => {
-                if forwarded.op.encoded().may_repeat() {
-                    self.abort_forwarded(forwarded);
-                } else {
-                    self.stats.in_doubt += 1;
-                    self.queues.complete_error(request_id, IN_DOUBT);
-                }
+                // Later commands of a script's connection may already have run.
+                let keeps_order = own_number(self.view.me, &forwarded.op).is_none();
+                self.abort_forwarded(forwarded, keeps_order);
             }
         }
     }

@@ -487,7 +487,13 @@ impl Primary {
     ) -> Option<Executed> {
         let id = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup))?;
         let (start, now_ms) = (out.len(), cx.replica.hlc.last().wall_ms().max(cx.lane.view.now.wall_ms));
-        match cx.replica.dedup.check(id, now_ms) {
+        let is_from_node =
+            op.spec.flags.has(Flags::SCRIPT) && cx.lane.view.table.members.contains_key(&NodeId(id.client.0));
+        let verdict = match is_from_node {
+            true => cx.replica.dedup.check_in_order(id, now_ms, op.may_have_run),
+            false => cx.replica.dedup.check(id, now_ms),
+        };
+        match verdict {
             Verdict::Fresh => None,
             Verdict::Duplicate(reply) => {
                 out.extend_from_slice(reply);

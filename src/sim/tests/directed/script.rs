@@ -156,6 +156,38 @@ fn a_paused_script_leaves_nothing_when_its_primary_dies() {
     stage.assert_both("old");
 }
 
+/// Sends a pipeline through another node, and kills the primary after its follower has received some of the writes.
+fn replies_across_a_failover(seed: u64, commands: &[&[&str]]) -> Vec<String> {
+    let mut stage = Stage::new(seed, 3, Mutation::default());
+    let (primary, other) = (stage.primary(), stage.other());
+    let numbers: Vec<u64> = commands.iter().map(|args| stage.send(other, args)).collect();
+    let follower = *stage.cluster.agreed().unwrap().partitions[stage.partition.index()]
+        .isr
+        .iter()
+        .find(|&&node| node != primary)
+        .unwrap();
+    let goal = stage.cluster.engine(follower).stats().records_applied + 1 + seed % 3;
+    while stage.cluster.engine(follower).stats().records_applied < goal {
+        stage.cluster.run(50);
+    }
+    stage.cluster.crash(primary);
+    numbers.into_iter().map(|number| stage.wait(number)).collect()
+}
+
+#[test]
+fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
+    let increment: &[&str] = &["EVAL", "return redis.call('INCR', KEYS[1])", "1", "{t}n"];
+    let read: &[&str] = &["EVAL", "return tonumber(redis.call('GET', KEYS[1]) or 0)", "1", "{t}n"];
+    for seed in 0..6 {
+        assert_eq!(replies_across_a_failover(seed, &[increment; 5]), [":1", ":2", ":3", ":4", ":5"]);
+        for read in [read, &["GET", "{t}n"]] {
+            let replies = replies_across_a_failover(seed, &[increment, read, increment, increment]);
+            let is_in_doubt = replies[1..3].iter().any(|reply| reply.starts_with("-INDOUBT"));
+            assert!(replies[1].ends_with('1') || is_in_doubt, "{replies:?}");
+        }
+    }
+}
+
 fn seal(mutation: Mutation) {
     let mut stage = Stage::new(4, 3, mutation);
     let (primary, id) = (stage.primary(), stage.partition);
