@@ -26,6 +26,18 @@ fn a_half_closed_connection_still_gets_its_replies() {
     }
 }
 
+#[test]
+fn a_blocked_client_that_disconnects_gets_no_error() {
+    let cluster = Cluster::start(1);
+    for command in ["BZPOPMIN a 0", "XREAD BLOCK 0 STREAMS a $", "XREAD BLOCK 0 STREAMS a b 0 0"] {
+        let mut stream = TcpStream::connect(cluster.nodes[0].resp).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream.write_all(format!("PING\r\n{command}\r\n").as_bytes()).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(std::io::read_to_string(stream).unwrap(), "+PONG\r\n", "{command}");
+    }
+}
+
 /// The commands take more than one time slice, so the node notices the disconnect before it has run them all.
 #[test]
 fn commands_run_although_their_client_is_gone() {

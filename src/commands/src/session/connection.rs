@@ -133,6 +133,7 @@ impl Connection {
                 messages_after: 0,
                 translates_excess: false,
                 closing: false,
+                has_given_up: false,
                 commands: 0,
                 awaited: 0,
                 has_run: false,
@@ -505,6 +506,8 @@ struct Pipeline {
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
     translates_excess: bool,
     closing: bool,
+    /// Whether the client has disconnected, so that its blocking command was cancelled.
+    has_given_up: bool,
     commands: u64,
     /// Number of commands so far that didn't reply at once.
     awaited: u64,

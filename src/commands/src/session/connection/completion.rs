@@ -97,6 +97,14 @@ impl Pipeline {
 
     /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
     pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
+        if self.has_given_up
+            && (reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"_\r\n"))
+            && at + 1 == self.pending.len()
+            && self.pending[at].waits_for_key()
+        {
+            // Clients such as ioredis still read after closing their side, and would report the cancellation.
+            return self.close_without_reply(at);
+        }
         self.end_wait(at, reply, now);
         if at + 1 == self.pending.len() {
             self.barrier = false;

@@ -101,6 +101,7 @@ impl Connection {
     /// lock, and `DM.DESTROY` empties no further partitions.
     pub fn give_up(&mut self, host: &mut impl Host) {
         if self.runs_long() {
+            self.pipeline.has_given_up = true;
             host.backend().stop_waiting();
         }
         for pending in &mut self.pipeline.pending {
