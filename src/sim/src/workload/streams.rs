@@ -250,8 +250,17 @@ impl Streams {
     /// Handles an engine's reply to an operation.
     pub fn take(&mut self, cluster: &mut Cluster, node: NodeId, id: RequestId, reply: ReplyBytes) -> Checked {
         self.operations.answered(node, id).map_err(|detail| (ANSWERED, detail))?;
+        let is_last_id = reply.starts_with(b"*1\r\n$");
         let answered =
             self.with_calls(cluster, node, |calls, backend| calls.reply(id.number, reply, backend));
+        if is_last_id && answered.is_none() {
+            // The node has only now resolved a `$`. If the network lost its first attempt, the probe has overtaken it.
+            for request in self.requests.values_mut().filter(|request| request.node == node) {
+                if let Intent::Tail { since } = &mut request.intent {
+                    *since = self.next_number.max(*since);
+                }
+            }
+        }
         answered.map_or(Ok(()), |(number, reply)| self.answered(cluster, number, &reply))
     }
 
