@@ -49,7 +49,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
 ];
 
 /// The number of buckets in the index: a power of two, well above the number of commands.
-const BUCKETS: usize = 512;
+const BUCKETS: usize = 1_024;
 /// The maximum length of a command's name.
 const NAME_BYTES_MAX: usize = 20;
 

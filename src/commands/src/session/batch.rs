@@ -143,8 +143,26 @@ impl<'a> Batch<'a> {
             }
             self.keys.len() as u32 - 1
         });
+        if key.is_none()
+            && let Some(spec @ CommandSpec { route: Route::Script(_), .. }) = spec
+        {
+            self.note_script_key(spec, args_at, spread);
+        }
         let (args_at, args_end) = (args_at as u32, self.args.len() as u32);
         self.commands.push(DecodedCommand { spec, args_at, args_end, key_at, end });
+    }
+
+    /// Adds the first key that a script declares to the keys to prefetch.
+    #[inline(never)]
+    fn note_script_key(&mut self, spec: &CommandSpec, args_at: usize, spread: Spread) {
+        let args = &self.args[args_at..];
+        if let Some(&key) =
+            args.get(3).filter(|key| key.len() <= KEY_BYTES_MAX && spec.keys.any(args, |_| true))
+        {
+            self.keys.push(locate(spread, key));
+            self.last_key = key;
+            self.writes |= spec.has_effects();
+        }
     }
 
     /// Looks up the command whose arguments start at `args_at`. It is usually the same as the previous command, and
