@@ -160,6 +160,11 @@ impl<'a> Keyspace<'a> {
         }
     }
 
+    /// Whether a transaction is in progress, whose changes can be undone.
+    pub fn has_undo_log(&self) -> bool {
+        self.undo_log.is_some()
+    }
+
     /// The number of records in the log. During a transaction, only the transaction's own records count.
     pub fn logged(&self) -> usize {
         self.log.count()

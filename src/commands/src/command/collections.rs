@@ -358,6 +358,9 @@ pub(super) fn random_with_values(
     random(e, kind, count, with_values)
 }
 
+/// The most elements that one command of a script may draw with repeats.
+const SCRIPT_DRAWS_MAX: i64 = 1_000_000;
+
 /// Replies with random elements. A positive `count` asks for that many distinct elements. A negative `count` asks for
 /// as many elements as its absolute value, and allows repeats.
 pub(super) fn random(
@@ -368,6 +371,12 @@ pub(super) fn random(
 ) -> Result<(), CommandError> {
     if count.is_some_and(|count| count.unsigned_abs() > (i64::MAX / 2) as u64) {
         return Err(CommandError::err("value is out of range"));
+    }
+    // Scripts run with an undo log, and cannot pause inside a command.
+    if e.keys.has_undo_log() && count.is_some_and(|count| count < -SCRIPT_DRAWS_MAX) {
+        return Err(CommandError::err(format_args!(
+            "a script can draw at most {SCRIPT_DRAWS_MAX} elements at a time"
+        )));
     }
     let (key, mut entropy, start) = (e.key(1), e.keys.context().entropy, e.reply.out.len());
     let collection = collection_at(e.keys, key, kind)?;
@@ -381,6 +390,9 @@ pub(super) fn random(
     };
     let (wanted, len) = (count.unsigned_abs() as usize, collection.len());
     let replies = if count < 0 { wanted } else { wanted.min(len) };
+    if replies > REPLY_BYTES_MAX / b"$0\r\n\r\n".len() {
+        return Err(CommandError::ReplyTooLong);
+    }
     let reply = &mut e.reply;
     let in_pairs = with_values && reply.proto == Proto::Resp3;
     reply.array(if with_values && !in_pairs { replies * 2 } else { replies });

@@ -286,6 +286,18 @@ fn a_retried_script_publishes_once_even_after_a_failover() {
 }
 
 #[test]
+fn a_script_that_imitates_a_redirection_publishes_nothing_before_it_is_sent_again() {
+    let mut stage = Stage::new(11, 1, Mutation::default());
+    stage.cluster.input(stage.primary(), |engine, _| {
+        engine.set_stopwatch(ringdove_core::script::CountingStopwatch::shared(1))
+    });
+    let script = "redis.call('PUBLISH', 'news', 'x') return {err = 'SCRIPTSLOT 5'}";
+    assert_eq!(stage.call(stage.primary(), &["EVAL", script, "0"]), "-SCRIPTSLOT 5");
+    stage.cluster.run(100_000);
+    assert_eq!(stage.cluster.messages.len(), 1);
+}
+
+#[test]
 fn blocked_clients_are_served_after_the_whole_script() {
     let mut stage = Stage::new(9, 3, Mutation::default());
     let pop = stage.send(stage.other(), &["BLPOP", "{t}list", "5"]);

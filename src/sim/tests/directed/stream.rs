@@ -349,3 +349,28 @@ fn a_stream_keeps_its_state_through_a_restart_a_migration_and_a_failover() {
     run.cluster.run(100 * SECOND_US);
     assert_eq!(state(&mut run), [&before[0], "-ERR no such key"], "after a failover and the expiry");
 }
+
+/// How often an entry is delivered as new if the primary dies before its follower has recorded the first delivery.
+fn deliveries_across_a_failover(mutation: Mutation) -> usize {
+    let mut run = Run::new(1, 3);
+    assert_eq!(run.call("XADD a 1-0 f v"), "1-0");
+    let [primary, other] = run.nodes();
+    run.cluster.input(primary, |engine, _| engine.configure(|config| config.mutation = mutation));
+    run.cluster.live().into_iter().for_each(|node| run.cluster.break_link(primary, node));
+    let first = run.send(primary, "XREADGROUP GROUP g c STREAMS a >");
+    run.cluster.crash(primary);
+    run.cluster.run(10 * SECOND_US);
+    let second = run.send(other, "XREADGROUP GROUP g c STREAMS a >");
+    let replies = [Some(run.answer_within(second, 8_000)), run.replies.remove(&first)];
+    replies.iter().flatten().filter(|reply| reply.contains("1-0")).count()
+}
+
+#[test]
+fn a_delivery_is_answered_only_after_its_commit() {
+    assert_eq!(deliveries_across_a_failover(Mutation::default()), 1);
+    #[cfg(feature = "mutants")]
+    assert_eq!(
+        deliveries_across_a_failover(Mutation::of(ringdove_core::mutants::Mutant::DeliverUncommitted)),
+        2
+    );
+}

@@ -2,7 +2,7 @@
 
 use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
-use super::operation::{ScriptCall, slot_of, wrapped_command};
+use super::operation::{ScriptCall, redirected_slot, slot_of, wrapped_command};
 use crate::command::error::CommandError;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::{lookup, resolve};
@@ -95,7 +95,12 @@ impl ScriptRun {
         if !self.reply.is_empty() {
             out.splice(start..start, self.reply.drain(..));
         }
-        Slice::Done
+        // A script may return the text of a redirection. The sender then runs the script again, so this run must not count.
+        if self.operation.slot.is_none() && redirected_slot(&out[start..]).is_some() {
+            Slice::Aborted
+        } else {
+            Slice::Done
+        }
     }
 
     fn run_slice(

@@ -312,7 +312,7 @@ async fn oversize_entries_are_refused_before_they_are_sent() {
     let cluster = Cluster::new(1).await;
     cluster.form(1).await;
     let huge: Vec<TableChange> =
-        (0..200_000).map(|n| TableChange::RemoveMember(NodeId(u64::MAX - n))).collect();
+        (0..300_000).map(|n| TableChange::RemoveMember(NodeId(u64::MAX - n))).collect();
     assert_eq!(cluster.log(1).propose(huge).await.unwrap_err(), ProposeError::TooLarge);
 }
 
