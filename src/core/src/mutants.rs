@@ -81,7 +81,6 @@ pub enum Mutant {
     /// Each primary resolves the `$` of a blocking XREAD, so a read that moves to another primary may skip entries.
     ResolveLastIdAgain,
     /// XREADGROUP is answered before its delivery is committed.
-    /// Random runs rarely catch this bug, but `src/sim/tests/directed/stream.rs` does.
     DeliverUncommitted,
     /// A new stream entry wakes only the first blocked XREAD.
     WakeFirstReader,
@@ -131,7 +130,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 31] = [
+    pub const ALL: [Mutant; 32] = [
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,
@@ -155,6 +154,7 @@ impl Mutant {
         Mutant::WaitForEachRequest,
         Mutant::SwapParts,
         Mutant::ResolveLastIdAgain,
+        Mutant::DeliverUncommitted,
         Mutant::WakeFirstReader,
         Mutant::StreamIdFromClock,
         Mutant::TrimIncludesHeader,
