@@ -1,5 +1,7 @@
 //! The two ways in which Redis writes Lua's numbers as text.
 
+use smallvec::SmallVec;
+use std::fmt::Arguments;
 use std::io::Write;
 
 /// Appends `value` like C's `%.*g`, with a `precision` of 1 to 17 digits. Lua 5.1 uses 14 digits.
@@ -7,7 +9,7 @@ pub(crate) fn write(out: &mut Vec<u8>, value: f64, precision: usize) {
     if write_simple(out, value, 10u64.pow(precision as u32) - 1) {
         return;
     }
-    let (digits, exponent) = split(&format!("{:.*e}", precision - 1, value.abs()));
+    let (digits, exponent) = split(out, format_args!("{:.*e}", precision - 1, value.abs()));
     if (-4..precision as i32).contains(&exponent) {
         write_plain(out, &digits, exponent);
     } else {
@@ -22,7 +24,7 @@ pub(crate) fn write_shortest(out: &mut Vec<u8>, value: f64) {
     if write_simple(out, value, 1 << 62) {
         return;
     }
-    let (digits, exponent) = split(&format!("{:e}", value.abs()));
+    let (digits, exponent) = split(out, format_args!("{:e}", value.abs()));
     let last_digit_exponent = exponent + 1 - digits.len() as i32;
     if (-6..8).contains(&last_digit_exponent) || exponent.abs() < 4 {
         write_plain(out, &digits, exponent);
@@ -48,22 +50,31 @@ fn write_simple(out: &mut Vec<u8>, value: f64, integer_max: u64) -> bool {
     true
 }
 
-/// Splits scientific notation into the significant digits and the exponent of the first digit.
-fn split(text: &str) -> (Vec<u8>, i32) {
-    let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
-    (
-        mantissa.trim_end_matches('0').bytes().filter(u8::is_ascii_digit).collect(),
-        exponent.parse().unwrap_or(0),
-    )
+/// Splits scientific notation into the significant digits and the exponent of the first digit. The end of `scratch` holds
+/// the text for a moment, which saves an allocation.
+fn split(scratch: &mut Vec<u8>, scientific: Arguments<'_>) -> (SmallVec<[u8; 24]>, i32) {
+    let start = scratch.len();
+    let _ = scratch.write_fmt(scientific);
+    let text = str::from_utf8(&scratch[start..]).unwrap_or_default();
+    let (mantissa, exponent) = text.rsplit_once('e').unwrap_or((text, "0"));
+    let (mut digits, exponent) =
+        (SmallVec::from_slice(mantissa.trim_end_matches('0').as_bytes()), exponent.parse().unwrap_or(0));
+    if digits.get(1) == Some(&b'.') {
+        digits.remove(1);
+    }
+    scratch.truncate(start);
+    (digits, exponent)
 }
 
+/// Appends `digits` without an exponent. The first digit has the weight 10 to the power of `exponent`.
 fn write_plain(out: &mut Vec<u8>, digits: &[u8], exponent: i32) {
-    let last = exponent + 1 - digits.len() as i32;
-    for place in (last.min(0)..=exponent.max(0)).rev() {
-        if place == -1 {
-            out.push(b'.');
-        }
-        let digit = usize::try_from(exponent - place).ok().and_then(|index| digits.get(index));
-        out.push(*digit.unwrap_or(&b'0'));
+    let whole_len = usize::try_from(exponent + 1).unwrap_or(0);
+    let (whole, fraction) = digits.split_at(whole_len.min(digits.len()));
+    out.extend_from_slice(whole);
+    out.resize(out.len() + whole_len.max(1) - whole.len(), b'0');
+    if !fraction.is_empty() {
+        out.push(b'.');
+        out.resize(out.len() + usize::try_from(-exponent - 1).unwrap_or(0), b'0');
+        out.extend_from_slice(fraction);
     }
 }
