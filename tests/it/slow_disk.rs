@@ -88,10 +88,11 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     // Replies must not wait for the slow sync, so they all arrive while the sync is still running.
     let mut client = Resp::connect(nodes[0].resp).expect("it accepts");
     fs::write(&disk, "10000").expect("it is written");
+    // The last acknowledged key. A write that fails is repeated, so all keys up to this one must exist at the end.
     let mut key = 0;
     eventually("the disk falls behind", DEADLINE, || {
+        write(&mut client, key + 1)?;
         key += 1;
-        write(&mut client, key)?;
         let late_ms = unsynced_ms(&nodes[2]);
         if late_ms > 3_000 { Ok(()) } else { Err(format!("{late_ms} ms")) }
     });
@@ -103,8 +104,8 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
 
     fs::write(&disk, "-1").expect("it is written");
     eventually("the node ends", DEADLINE, || {
+        write(&mut client, key + 1)?;
         key += 1;
-        write(&mut client, key)?;
         if nodes[2].is_running() { Err("it runs".to_owned()) } else { Ok(()) }
     });
     let said = nodes[2].lines.all().join("\n");
