@@ -48,7 +48,7 @@ impl Engine {
         self.node.send_pulls();
     }
 
-    /// Retries operations. Once one of them is parked, the later ones of its partition are parked behind it.
+    /// Retries operations in order. Once an operation is parked, all later operations for the same partition are parked too.
     fn retry_in_order(&mut self, operations: impl IntoIterator<Item = Parked>) {
         let mut waiting = BTreeSet::new();
         for parked in operations {
