@@ -1,4 +1,4 @@
-//! The catalog: the definitions that every node of a cluster needs, such as scripts and function libraries.
+//! The catalog: the definitions that every node of a cluster needs, such as scripts, function libraries and settings.
 //!
 //! The catalog is part of the partition table, so Raft orders its changes, every member journals it, and a new
 //! incarnation of the cluster inherits it. Successive tables share one catalog until a change copies its index.
@@ -52,6 +52,8 @@ enum Origin {
 enum Definition {
     Script(Script, Origin),
     Library(Arc<Library>),
+    /// The name and the value of a setting.
+    Setting(String, String),
 }
 
 /// The name of an entry.
@@ -59,6 +61,7 @@ enum Definition {
 enum Key {
     Script(ScriptHash),
     Library(Arc<[u8]>),
+    Setting(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +98,7 @@ struct State {
     permanent_bytes: usize,
 }
 
-/// The scripts and function libraries of a cluster. Clones share their contents.
+/// The scripts, function libraries and settings of a cluster. Clones share their contents.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Catalog(Arc<State>);
 
@@ -114,7 +117,7 @@ impl Catalog {
     pub fn script(&self, hash: &ScriptHash) -> Option<&[u8]> {
         match &self.0.entries.get(&Key::Script(*hash))?.definition {
             Definition::Script(script, _) => Some(&script.body),
-            Definition::Library(_) => None,
+            _ => None,
         }
     }
 
@@ -136,6 +139,19 @@ impl Catalog {
     pub fn libraries(&self) -> impl Iterator<Item = &Library> {
         let entries = self.0.entries.range(Key::Library(Arc::default())..);
         entries.map_while(|(_, entry)| entry.definition.as_library())
+    }
+
+    /// The value of a cluster-wide setting.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.settings().find(|(known, _)| *known == name).map(|(_, value)| value)
+    }
+
+    /// The names and values of all cluster-wide settings, ordered by name.
+    pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.entries.range(Key::Setting(String::new())..).map_while(|(_, entry)| match &entry.definition {
+            Definition::Setting(name, value) => Some((name.as_str(), value.as_str())),
+            _ => None,
+        })
     }
 
     /// The number of scripts.
@@ -179,7 +195,7 @@ impl State {
         match definition {
             Definition::Script(_, Origin::Cached) => &mut self.cached_bytes,
             Definition::Script(_, Origin::Loaded) => &mut self.loaded_bytes,
-            Definition::Library(_) => &mut self.permanent_bytes,
+            _ => &mut self.permanent_bytes,
         }
     }
 
@@ -198,6 +214,7 @@ impl State {
                     self.functions.insert(name, (library.clone(), index));
                 }
             }
+            Definition::Setting(..) => {}
         }
         self.entries.insert(key, entry);
     }
@@ -214,6 +231,7 @@ impl State {
                     self.functions.remove(&*lower_case(function.name.as_bytes()));
                 }
             }
+            Definition::Setting(..) => {}
         }
     }
 
@@ -229,6 +247,7 @@ impl Definition {
         match self {
             Definition::Script(script, _) => Key::Script(script.hash),
             Definition::Library(library) => Key::Library(library.name.as_bytes().into()),
+            Definition::Setting(name, _) => Key::Setting(name.clone()),
         }
     }
 
@@ -236,13 +255,14 @@ impl Definition {
         match self {
             Definition::Script(script, _) => script.bytes(),
             Definition::Library(library) => library_bytes(library),
+            Definition::Setting(name, value) => setting_bytes(name, value),
         }
     }
 
     fn as_library(&self) -> Option<&Library> {
         match self {
             Definition::Library(library) => Some(library),
-            Definition::Script(..) => None,
+            _ => None,
         }
     }
 }
@@ -260,6 +280,10 @@ pub fn library_bytes(library: &Library) -> usize {
     };
     let functions: usize = library.functions.iter().map(function_bytes).sum();
     OVERHEAD_BYTES + library.name.len() + library.code.len() + functions
+}
+
+fn setting_bytes(name: &str, value: &str) -> usize {
+    OVERHEAD_BYTES + name.len() + value.len()
 }
 
 fn lower_case(name: &[u8]) -> SmallVec<[u8; 64]> {

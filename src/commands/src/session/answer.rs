@@ -9,6 +9,7 @@ use crate::command::{
     CommandError, CommandSpec, DMapOp, ScriptingOp, SessionOp, answer_anywhere, database, lookup, write_all,
     write_docs, write_help, write_info, write_keys, write_list,
 };
+use ringdove_core::catalog::CatalogChange;
 use ringdove_core::database::{DATABASES, DatabaseMaps};
 use ringdove_core::ids::{Level, Slot};
 use ringdove_core::number::parse_integer;
@@ -19,7 +20,7 @@ use ringdove_core::resp::ReplyWriter;
 const SLEEP_S_MAX: f64 = 3_600.0;
 
 /// What the connection has to do after [`answer`] returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// The reply has been written, and nothing else remains to be done.
     Written,
@@ -44,6 +45,8 @@ pub(super) enum Answer {
     Swap([u8; 2]),
     /// Run this subcommand of SCRIPT or FUNCTION, whose reply may depend on other nodes.
     Scripting(ScriptingOp),
+    /// Make this change to the catalog. The reply comes when all nodes know of the change.
+    Catalog(CatalogChange),
     /// Execute the queued transaction, and send its reply.
     Exec,
     /// Fetch the versions of the keys to watch, and then reply.

@@ -651,7 +651,9 @@ impl Pipeline {
             None => resolve(args)?,
         };
         self.session.info.command = spec.name;
-        if self.session.access != Access::All && self.check_or_queue(spec, args, wants_reply, host)? {
+        if (self.session.access != Access::All || self.session.hooks.any())
+            && self.check_or_queue(spec, args, wants_reply, host)?
+        {
             return Ok(());
         }
         if let Some((partition, hash)) = key {
@@ -807,6 +809,7 @@ impl Pipeline {
                 self.barrier = true;
             }
             Answer::Scripting(op) => self.begin_scripting(op, args, wants_reply, host),
+            Answer::Catalog(change) => self.change_catalog(change, wants_reply, host),
             Answer::Exec => self.exec(wants_reply, host)?,
             Answer::Watch => self.watch(args, wants_reply, host)?,
             Answer::Translate(op) => self.translate(op, args, wants_reply, host)?,

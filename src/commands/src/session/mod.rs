@@ -23,6 +23,7 @@ mod cluster;
 mod config;
 mod connection;
 mod hello;
+mod hooks;
 mod host;
 mod info;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The server's state for a client.
 
+use super::hooks::Hooks;
 use super::host::{ClientInfo, ConnectionId};
 use super::pubsub;
 use super::transaction::Transaction;
@@ -46,6 +47,7 @@ pub struct Session {
     /// The details that CLIENT LIST shows.
     pub(super) info: ClientInfo,
     pub(super) access: Access,
+    pub(super) hooks: Hooks,
     pub(super) replies: ReplyMode,
     /// Created by the first WATCH, or by the first command after MULTI.
     pub(super) transaction: Option<Box<Transaction>>,
@@ -83,7 +85,13 @@ impl Session {
             input_bytes: 0,
             output_bytes: 0,
         };
-        Session { info, access: Access::initial(password), replies: ReplyMode::On, transaction: None }
+        Session {
+            info,
+            access: Access::initial(password),
+            hooks: Hooks::default(),
+            replies: ReplyMode::On,
+            transaction: None,
+        }
     }
 
     /// The protocol version that the client uses.

@@ -5,13 +5,13 @@
 
 use super::{
     CATALOG_BYTES_MAX, Catalog, Definition, Entry, Key, OVERHEAD_BYTES, Origin, PERMANENT_BYTES_MAX, Script,
-    State, library_bytes, lower_case,
+    State, library_bytes, lower_case, setting_bytes,
 };
 use crate::ids::{Level, NodeId, TableVersion};
 use crate::script::{Library, SOURCE_BYTES_MAX};
 use crate::table::Table;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A refusal quotes at most this many characters of a name.
@@ -35,6 +35,8 @@ pub enum CatalogChange {
     AddLibraries(Vec<Arc<Library>>, OnConflict),
     /// Removes the library with this name.
     DeleteLibrary(Vec<u8>),
+    /// Stores each of these settings, or removes a setting whose value is `None`.
+    Configure(BTreeMap<String, Option<String>>),
 }
 
 /// What happens to existing libraries when libraries are added.
@@ -93,12 +95,20 @@ impl CatalogChange {
                 libraries.iter().map(|library| library_bytes(library)).sum::<usize>().max(OVERHEAD_BYTES)
             }
             CatalogChange::DeleteLibrary(name) => OVERHEAD_BYTES + name.len(),
+            CatalogChange::Configure(settings) => {
+                let sizes =
+                    settings.iter().map(|(name, value)| setting_bytes(name, value.as_deref().unwrap_or("")));
+                sizes.sum::<usize>().max(OVERHEAD_BYTES)
+            }
         }
     }
 
     /// Whether the contents of the catalog can make this change fail.
     pub fn may_be_refused(&self) -> bool {
-        matches!(self, CatalogChange::AddLibraries(..) | CatalogChange::DeleteLibrary(_))
+        matches!(
+            self,
+            CatalogChange::AddLibraries(..) | CatalogChange::DeleteLibrary(_) | CatalogChange::Configure(_)
+        )
     }
 
     /// Whether the change adds entries.
@@ -106,6 +116,7 @@ impl CatalogChange {
         match self {
             CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } => true,
             CatalogChange::AddLibraries(libraries, _) => !libraries.is_empty(),
+            CatalogChange::Configure(settings) => settings.values().any(Option::is_some),
             CatalogChange::FlushScripts | CatalogChange::DeleteLibrary(_) => false,
         }
     }
@@ -197,6 +208,16 @@ impl Catalog {
             CatalogChange::DeleteLibrary(name) => {
                 self.library(name).map(|_| false).ok_or(Refusal::NoLibrary)?
             }
+            CatalogChange::Configure(settings) => {
+                let size =
+                    |name: &str, value: Option<&str>| value.map_or(0, |value| setting_bytes(name, value));
+                let freed: usize = settings.keys().map(|name| size(name, self.setting(name))).sum();
+                let needed: usize = settings.iter().map(|(name, value)| size(name, value.as_deref())).sum();
+                if state.permanent_bytes - freed + needed > PERMANENT_BYTES_MAX {
+                    return Err(Refusal::Full);
+                }
+                settings.iter().all(|(name, value)| self.setting(name) == value.as_deref())
+            }
         };
         Ok(is_satisfied.then_some(self.version()))
     }
@@ -251,6 +272,14 @@ impl State {
                 definitions().for_each(|definition| self.add(definition));
             }
             CatalogChange::DeleteLibrary(name) => self.remove(&Key::Library(name.as_slice().into())),
+            CatalogChange::Configure(settings) => {
+                settings.keys().for_each(|name| self.remove(&Key::Setting(name.clone())));
+                for (name, value) in settings {
+                    if let Some(value) = value {
+                        self.add(Definition::Setting(name.clone(), value.clone()));
+                    }
+                }
+            }
         }
     }
 

@@ -121,7 +121,8 @@ impl CatalogDelta {
         // An index is incomplete if two scripts have the same offset, or two functions the same name.
         let functions: usize = catalog.libraries().map(|library| library.functions.len()).sum();
         let is_indexed = catalog.function_count() == functions
-            && catalog.script_count() + catalog.libraries().count() == catalog.0.entries.len();
+            && catalog.script_count() + catalog.libraries().count() + catalog.settings().count()
+                == catalog.0.entries.len();
         (is_valid && is_indexed).then_some((catalog, is_complete))
     }
 }

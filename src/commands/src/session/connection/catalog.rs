@@ -11,7 +11,8 @@ use super::{Pending, Pipeline, State, op_id};
 use crate::command::{CatalogOp, CommandError, CommandList, Flags, Route, ScriptingOp, SessionOp, resolve};
 use crate::op::Submitted;
 use crate::session::transaction::Transaction;
-use crate::session::{Host, catalog};
+use crate::session::{Backend, CatalogCommand, CatalogUpdate, Host, catalog};
+use ringdove_core::catalog::CatalogChange;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::{ReplyWriter, reply_len};
 use std::collections::{BTreeMap, VecDeque};
@@ -139,6 +140,19 @@ impl Pipeline {
                 self.push(State::Waiting(bytes), wants_reply);
                 // The node finds a script as soon as its SCRIPT LOAD has begun, so later commands need not wait.
                 self.barrier = op != ScriptingOp::Catalog(CatalogOp::ScriptLoad);
+            }
+        }
+    }
+
+    /// Begins a command that changes the catalog. Later commands wait for its reply.
+    pub(super) fn change_catalog(&mut self, change: CatalogChange, wants_reply: bool, host: &mut impl Host) {
+        let command = CatalogCommand::Update(CatalogUpdate::of(change));
+        match host.backend().use_catalog(op_id(self.next, 0), command, &mut self.scratch) {
+            Submitted::Done | Submitted::Failed(_) => self.push_scratch(wants_reply),
+            Submitted::Pending(bytes) => {
+                self.pending_bytes += bytes;
+                self.push(State::Waiting(bytes), wants_reply);
+                self.barrier = true;
             }
         }
     }

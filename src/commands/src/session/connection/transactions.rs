@@ -93,8 +93,8 @@ fn with_exec_args<T>(
 }
 
 impl Pipeline {
-    /// Checks a command of a client that is unauthenticated, in a transaction or a RESP2 subscriber. Returns whether
-    /// the command was queued until EXEC.
+    /// Checks a command of a client that is unauthenticated, in a transaction or a RESP2 subscriber, or that has
+    /// [hooks](crate::session::hooks::Hooks). Returns whether the command was queued until EXEC.
     #[cold]
     pub(super) fn check_or_queue(
         &mut self,
