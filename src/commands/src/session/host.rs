@@ -47,6 +47,10 @@ pub trait NodeInfo {
     fn stats(&self) -> Stats;
     /// The password that clients have to send, if there is one.
     fn password(&self) -> Option<&[u8]>;
+    /// Whether the cluster has a user of this name.
+    fn has_user(&self, name: &[u8]) -> bool {
+        name == b"default"
+    }
     /// Calls `visit` with the CONFIG name and the value of every parameter.
     fn config(&self, visit: &mut dyn FnMut(&str, &str));
     /// Calls `visit` for every *other* connection.
@@ -138,6 +142,8 @@ pub struct ClientInfo {
     pub remote: SocketAddr,
     /// The node's address that the client connected to.
     pub local: SocketAddr,
+    /// The name of the client's user. It is `default` until the client authenticates as another user.
+    pub user: String,
     /// The name from CLIENT SETNAME; empty if the client has not set one.
     pub name: String,
     /// The client library's name; empty if the client has not reported it.

@@ -68,6 +68,7 @@ impl Session {
             id,
             remote: canonical(remote),
             local: canonical(local),
+            user: "default".to_owned(),
             name: String::new(),
             lib_name: String::new(),
             lib_version: String::new(),
