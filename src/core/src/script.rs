@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The version of Redis that INFO, HELLO and `redis.REDIS_VERSION` report.
-pub const REDIS_VERSION: &str = "7.2.4";
+pub const REDIS_VERSION: &str = "8.4.0";
 
 /// The maximum length of the source code of a script or a library.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;

@@ -2,6 +2,7 @@
 
 use crate::journal::buffer::FRAME_BYTES_MAX;
 use crate::peers::PeerConfig;
+use ringdove_commands::session::ServerMode;
 use ringdove_core::mutants::Mutation;
 use ringdove_store::Eviction;
 use ringdove_store::record::{self, Limits};
@@ -19,6 +20,8 @@ pub struct EngineConfig {
     pub bytes_max: u64,
     /// Which entries are evicted when the limit is reached.
     pub eviction: Eviction,
+    /// The kind of server that this node announces to Redis clients and to the scripts that it runs.
+    pub mode: ServerMode,
     /// How long an operation waits for a primary, for enough replicas or for the end of a handover.
     pub op_timeout_us: u64,
     /// Replaces `op_timeout_us` on a node that has lost the quorum. Failing early lets the client try another node.
@@ -90,6 +93,7 @@ impl Default for EngineConfig {
             stream_block_len_max: ringdove_store::value::stream::BLOCK_LEN_DEFAULT,
             bytes_max: 0,
             eviction: Eviction::NoEviction,
+            mode: ServerMode::Cluster,
             op_timeout_us: 8_000_000,
             minority_timeout_us: 500_000,
             tail_bytes_max: 64 << 20,

@@ -10,8 +10,18 @@ pub fn files_max() -> Option<u64> {
 /// Raises the limit on open files as far as this process may. The default soft limit is low only for compatibility with
 /// old programs.
 pub fn raise_files_max() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let _as_before = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    raise(current, maximum, |current| setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok());
+}
+
+/// Offers ever lower limits to `set` until it accepts one, but none that would lower the `current` limit. `None` means
+/// no limit. Some systems, such as older versions of macOS, report no hard limit but refuse an unlimited soft limit.
+fn raise(current: Option<u64>, maximum: Option<u64>, set: impl FnMut(Option<u64>) -> bool) {
+    /// The usual ceilings of Linux and macOS.
+    const FINITE: [u64; 4] = [1 << 20, 61_440, 24_576, 10_240];
+    let Some(current) = current else { return };
+    let helps = |limit: &u64| *limit > current && maximum.is_none_or(|maximum| *limit < maximum);
+    let _is_raised = [maximum].into_iter().chain(FINITE.into_iter().filter(helps).map(Some)).any(set);
 }
 
 /// File descriptors that are withheld from Redis clients if the limit allows. Links to other nodes, name lookups and
@@ -109,6 +119,20 @@ pub fn usage() -> Usage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_limit_on_files_is_retried_with_finite_values() {
+        let raised = |current: u64, maximum: Option<u64>, ceiling: u64| {
+            let mut limit = current;
+            raise(Some(current), maximum, |wanted| {
+                wanted.filter(|wanted| *wanted <= ceiling).map(|wanted| limit = wanted).is_some()
+            });
+            limit
+        };
+        assert_eq!(raised(256, None, 10_240), 10_240);
+        assert_eq!(raised(1_024, Some(524_288), 1 << 20), 524_288);
+        assert_eq!(raised(20_000, None, 20_000), 20_000);
+    }
 
     #[test]
     fn the_machine_has_memory() {

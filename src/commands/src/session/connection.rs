@@ -672,6 +672,7 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
+        host.mode().check(spec)?;
         let direct = self.pending.is_empty();
         if direct {
             self.reply_of(self.read);

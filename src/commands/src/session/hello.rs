@@ -67,7 +67,7 @@ pub(super) fn hello(
     reply.bulk(b"id");
     reply.count(session.info.id.0);
     reply.bulk(b"mode");
-    reply.bulk(b"cluster");
+    reply.bulk(host.mode().as_str().as_bytes());
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");

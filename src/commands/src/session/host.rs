@@ -72,6 +72,10 @@ pub trait NodeInfo {
     }
     /// Calls `visit` for every replica on this node.
     fn local_replicas(&self, _visit: &mut dyn FnMut(&LocalReplica<'_>)) {}
+    /// The kind of server that the node announces.
+    fn mode(&self) -> super::ServerMode {
+        super::ServerMode::Cluster
+    }
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool;
     /// Whether a transaction on keys of several slots may run, one command after the other.

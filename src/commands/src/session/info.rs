@@ -1,6 +1,7 @@
 //! The INFO command, with the sections and field names of Redis.
 
 use super::host::{JournalStats, NodeInfo, Stats};
+use super::mode::ServerMode;
 use super::telemetry::Telemetry;
 use ringdove_core::resp::ReplyWriter;
 use std::fmt::Write;
@@ -30,7 +31,7 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("commandstats", false, command_stats),
     ("errorstats", true, error_stats),
     ("latencystats", false, latency_stats),
-    ("cluster", true, |text, _| cluster(text)),
+    ("cluster", true, |text, sources| cluster(text, sources.node_info.mode())),
     ("keyspace", true, keyspace),
 ];
 
@@ -55,10 +56,10 @@ pub(super) fn info(
     write_sections(names, SECTIONS, |text, section| section(text, &sources), reply);
 }
 
-/// INFO in a script. A partition has no access to the node's statistics, so this shows only the fields that never change.
-pub(crate) fn write_static_info(names: &[&[u8]], reply: &mut ReplyWriter<'_>) {
-    let sections = [("server", true, build as fn(&mut Text)), ("cluster", true, cluster)];
-    write_sections(names, sections, |text, section| section(text), reply);
+/// INFO in a script. A partition has no access to the node's statistics, so this shows only the version and the mode.
+pub(crate) fn write_static_info(names: &[&[u8]], mode: ServerMode, reply: &mut ReplyWriter<'_>) {
+    let sections = [("server", true, build as fn(&mut Text, ServerMode)), ("cluster", true, cluster)];
+    write_sections(names, sections, |text, section| section(text, mode), reply);
 }
 
 fn write_sections<S>(
@@ -88,15 +89,15 @@ fn write_sections<S>(
     reply.verbatim(text.0.as_bytes());
 }
 
-fn build(text: &mut Text) {
+fn build(text: &mut Text, mode: ServerMode) {
     text.line("redis_version", REDIS_VERSION);
     text.line("ringdove_version", env!("CARGO_PKG_VERSION"));
-    text.line("redis_mode", "cluster");
+    text.line("redis_mode", mode.as_str());
     text.line("arch_bits", usize::BITS);
 }
 
 fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
-    build(text);
+    build(text, node_info.mode());
     text.line("process_id", stats.process_id);
     text.line("run_id", super::cluster::redis_id(node_info.me()));
     text.line("tcp_port", stats.tcp_port);
@@ -259,8 +260,8 @@ fn latency_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
     }
 }
 
-fn cluster(text: &mut Text) {
-    text.line("cluster_enabled", 1);
+fn cluster(text: &mut Text, mode: ServerMode) {
+    text.line("cluster_enabled", u8::from(mode == ServerMode::Cluster));
 }
 
 fn keyspace(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {

@@ -30,6 +30,7 @@ mod info;
 mod large_value_tests;
 #[cfg(test)]
 mod limit_tests;
+mod mode;
 mod monitoring;
 #[cfg(test)]
 mod monitoring_tests;
@@ -60,6 +61,7 @@ pub use host::{
     Stats, Submitted,
 };
 pub(crate) use info::write_static_info;
+pub use mode::ServerMode;
 pub use script_cache::{ScriptCache, ScriptLocation};
 pub use state::Session;
 pub use telemetry::Telemetry;

@@ -94,7 +94,7 @@ fn the_password_is_not_revealed() {
         AUTH hush => +OK
         AUTH default hush => +OK
         AUTH hushh => -WRONGPASS invalid username-password pair or user is disabled.
-        HELLO 2 AUTH default hush => *14 $6 server $5 redis $7 version $5 7.2.4 $5 proto :2 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
+        HELLO 2 AUTH default hush => *14 $6 server $5 redis $7 version $5 8.4.0 $5 proto :2 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
         CONFIG SET requirepass hush => -ERR Unknown option or number of arguments for CONFIG SET - 'requirepass'
         ACL LIST => *1 $27 user default on ~* &* +@all
         ",

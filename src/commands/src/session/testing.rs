@@ -40,6 +40,7 @@ pub struct TestNode {
     pub password: Option<Vec<u8>>,
     pub debug: bool,
     pub splits: bool,
+    pub mode: super::ServerMode,
     pub config: Vec<(String, String)>,
     pub others: Vec<ClientInfo>,
     pub killed: Vec<ConnectionId>,
@@ -91,6 +92,7 @@ impl TestNode {
             password: None,
             debug: false,
             splits: false,
+            mode: super::ServerMode::Cluster,
             config: vec![
                 ("maxmemory".into(), "0".into()),
                 ("port".into(), "6379".into()),
@@ -187,7 +189,8 @@ impl TestNode {
         if op.spec.flags.has(Flags::SCRIPT) {
             let (mut run, stopwatch) = (ScriptRun::new(None), CountingStopwatch::shared(1));
             let (interpreter, table) = (&mut self.interpreter, &self.table);
-            let mut env = Environment { interpreter, table, stopwatch: &*stopwatch, pause_at_us: 0 };
+            let mut env =
+                Environment { interpreter, table, mode: self.mode, stopwatch: &*stopwatch, pause_at_us: 0 };
             keys.begin_transaction();
             loop {
                 match run.advance(&mut env, &op, &mut keys, out) {
@@ -247,6 +250,9 @@ impl NodeInfo for TestNode {
     }
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
         self.others.iter().for_each(visit);
+    }
+    fn mode(&self) -> super::ServerMode {
+        self.mode
     }
     fn debug_allowed(&self) -> bool {
         self.debug

@@ -43,12 +43,12 @@ fn hello() {
         HELLO 3 AUTH a b => -WRONGPASS invalid username-password pair or user is disabled.
         HELLO 3 SETNAME 'a b' => -ERR Client names cannot contain spaces, newlines or special characters.
         GET none => $-1
-        HELLO 3 SETNAME me => %7 $6 server $5 redis $7 version $5 7.2.4 $5 proto :3 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
+        HELLO 3 SETNAME me => %7 $6 server $5 redis $7 version $5 8.4.0 $5 proto :3 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
         CLIENT GETNAME => $2 me
         GET none => _
         RANDOMKEY => _
         CONFIG GET save => %1 $4 save $0
-        HELLO 2 => *14 $6 server $5 redis $7 version $5 7.2.4 $5 proto :2 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
+        HELLO 2 => *14 $6 server $5 redis $7 version $5 8.4.0 $5 proto :2 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
         GET none => $-1
         ",
     );
@@ -275,7 +275,7 @@ fn info() {
     let all = text("INFO");
     for line in [
         "# Server",
-        "redis_version:7.2.4",
+        "redis_version:8.4.0",
         "role:master",
         "cluster_enabled:1",
         "db0:keys=3,expires=1,avg_ttl=0",

@@ -235,7 +235,7 @@ fn nothing_runs_if_a_watched_key_changed() {
         EXEC => *1 $1 3
         WATCH {t}none => +OK
         SET {t}none 1 => +OK
-        HELLO 3 => %7 $6 server $5 redis $7 version $5 7.2.4 $5 proto :3 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
+        HELLO 3 => %7 $6 server $5 redis $7 version $5 8.4.0 $5 proto :3 $2 id :7 $4 mode $7 cluster $4 role $6 master $7 modules *0
         MULTI => +OK
         EXEC => _
         WATCH {t}a => +OK

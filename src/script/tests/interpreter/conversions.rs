@@ -34,7 +34,7 @@ fn replies_become_lua_values() {
         return {redis.acl_check_cmd('echo'), redis.acl_check_cmd('null')} => *2|:1|_|
         redis.acl_check_cmd('nosuch') => -ERR Invalid command script: SHA, on @user_script:1.|
         error({err='A\r\n+b'}) => -A  +b script: SHA, on @user_script:1.|
-        return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM} => *2|$5|7.2.4|:459268|",
+        return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM} => *2|$5|8.4.0|:525312|",
     );
 }
 

@@ -20,7 +20,7 @@ pub enum Change {
 #[doc(hidden)]
 pub fn change_of(key: &str) -> Change {
     match key {
-        "partitions" | "together" | "survival" => Change::Never,
+        "partitions" | "together" | "standalone" | "survival" => Change::Never,
         "replicas" => Change::AtCluster("replicas"),
         "min_copies" => Change::AtCluster("min-copies"),
         "certs" | "resp_tls_cert" | "resp_tls_key" => Change::File,
@@ -28,6 +28,7 @@ pub fn change_of(key: &str) -> Change {
         "require_pass_file" => Change::File,
         "max_memory" => Change::AtNode("maxmemory"),
         "eviction" => Change::AtNode("maxmemory-policy"),
+        "announce_mode" => Change::AtNode("announce-mode"),
         "resp_redirect" => Change::AtNode("ringdove-redirect"),
         "split_transactions" => Change::AtNode("split-transactions"),
         "hold_level" => Change::AtNode("hold-level"),

@@ -27,7 +27,7 @@ pub use settings::Settings;
 pub use sources::Origin;
 pub use values::{
     Bounded, ByteSize, Eviction, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
-    PartitionCount, Switch,
+    PartitionCount, ServerMode, Switch,
 };
 
 #[cfg(any(test, feature = "clap"))]
@@ -95,6 +95,8 @@ pub struct NodeConfig {
     pub require_pass: Option<Password>,
     /// TLS on the RESP port.
     pub resp_tls: RespTls,
+    /// The kind of server that `INFO`, `HELLO` and `CLUSTER` describe.
+    pub announce_mode: ServerMode,
     /// Whether to answer RESP clients with `MOVED` instead of forwarding their commands.
     pub resp_redirect: bool,
     /// Whether to allow transactions that span several slots. Their commands run one after another, not atomically.
@@ -201,6 +203,7 @@ impl Default for NodeConfig {
             credentials: Credentials::Development,
             require_pass: None,
             resp_tls: RespTls::Off,
+            announce_mode: ServerMode::Cluster,
             resp_redirect: false,
             split_transactions: false,
             hold_level: false,
@@ -330,6 +333,10 @@ impl NodeConfig {
             quic: given.quic.map_or(default.quic, |address| address.0),
             admin: given.admin.map_or(default.admin, |address| address.0),
             advertise: given.advertise,
+            announce_mode: given.announce_mode.unwrap_or(match given.standalone {
+                Some(Switch(true)) => ServerMode::Standalone,
+                _ => default.announce_mode,
+            }),
             resp_redirect: given.resp_redirect.is_some_and(|on| on.0),
             split_transactions: given.split_transactions.is_some_and(|on| on.0),
             hold_level: given.hold_level.is_some_and(|on| on.0),
@@ -393,6 +400,12 @@ impl NodeConfig {
             return conflict(
                 "witness",
                 "a witness holds no partition, so it can't start a cluster: give it a --seed",
+            );
+        }
+        if self.resp_redirect && self.announce_mode == ServerMode::Standalone {
+            return conflict(
+                "resp_redirect",
+                "a node that announces standalone mode cannot reply with MOVED, which only cluster clients follow",
             );
         }
         if self.resp == self.admin && self.resp.port() != 0 {
@@ -557,15 +570,16 @@ fn password(path: &Path) -> Result<Password, Conflict> {
     Password::read(path).map_err(|reason| Conflict { key: "require_pass_file", reason })
 }
 
-/// The number of partitions for a new cluster, if `--partitions` or `--together` (which means one partition) determines
-/// it.
+/// The number of partitions for a new cluster, if a setting determines it. `--together` and `--standalone` mean one
+/// partition.
 fn partitions(given: &Settings) -> Result<Option<u16>, Conflict> {
     let count = given.partitions.map(|count| count.0);
-    match (given.together, count) {
+    let standalone = given.standalone.filter(|switch| switch.0).map(|_| "standalone");
+    match (given.together.map(|_| "together").or(standalone), count) {
         (None, _) => Ok(count),
         (Some(_), None | Some(1)) => Ok(Some(1)),
-        (Some(_), Some(count)) => conflict(
-            "together",
+        (Some(key), Some(count)) => conflict(
+            key,
             format!("keys that are kept together take one partition, not {count} (--partitions)"),
         ),
     }

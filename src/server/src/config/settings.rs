@@ -3,7 +3,7 @@
 
 use super::values::{
     Bounded, ByteSize, Eviction, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
-    PartitionCount, SpreadDatabase, Switch,
+    PartitionCount, ServerMode, SpreadDatabase, Switch,
 };
 use crate::journal::SyncPolicy;
 use ringdove_core::table::Survival;
@@ -134,10 +134,10 @@ pub fn path() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
 
 settings! {
     lists {
-        /// QUIC address of another node, or a DNS name that resolves to all nodes; may be repeated. Give all nodes the
-        /// same list: they form a cluster once a majority of them is reachable. Without seeds, the node starts a
-        /// cluster of its own
-        #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
+        /// QUIC address of another node, or a DNS name that resolves to all nodes; may be repeated, or be a list
+        /// separated by commas. Give all nodes the same list: they form a cluster once a majority of them is reachable.
+        /// Without seeds, the node starts a cluster of its own
+        #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', help_heading = "Cluster")]
         seed: HostPort,
     }
     scalars {
@@ -175,6 +175,10 @@ settings! {
         /// is 0, which forms a cluster with one partition and cannot be changed later
         #[arg(long, value_name = "DATABASE", help_heading = "Cluster")]
         together: SpreadDatabase,
+        /// Look like a single Redis server. This is short for `--together 0 --announce-mode standalone`
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Cluster")]
+        standalone: Switch,
         /// Which nodes may continue after members fail. `majority` requires a majority. `takeover` lets any survivors
         /// continue, so a network split creates two clusters. `auto` acts as `takeover` until the cluster has had three
         /// members, and as `majority` from then on [default: auto]
@@ -273,6 +277,11 @@ settings! {
         /// [default: 8s]
         #[arg(long, value_name = "TIME", help_heading = "Clients")]
         op_timeout: Millis,
+        /// The kind of server that INFO, HELLO and CLUSTER describe: `cluster` or `standalone`. Some clients refuse
+        /// SELECT and commands on several slots if they are told that they talk to a cluster [default: cluster, or
+        /// standalone with --standalone]
+        #[arg(long, value_name = "MODE", help_heading = "Clients")]
+        announce_mode: ServerMode,
         /// Reply with MOVED instead of forwarding commands, for cluster-aware Redis clients
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]

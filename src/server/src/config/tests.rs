@@ -65,6 +65,23 @@ fn keys_are_kept_together_in_one_partition() {
 }
 
 #[test]
+fn standalone_keeps_keys_together_and_announces_one_server() {
+    let outcome = |args: &[&str]| load(args, &[]).map(|it| (it.cluster.partitions, it.announce_mode));
+    assert_eq!(outcome(&["--standalone"]), Ok((1, ServerMode::Standalone)));
+    assert_eq!(outcome(&["--standalone=false"]), Ok((256, ServerMode::Cluster)));
+    assert_eq!(outcome(&["--announce-mode=Standalone"]), Ok((256, ServerMode::Standalone)));
+    assert_eq!(outcome(&["--standalone", "--announce-mode=cluster"]), Ok((1, ServerMode::Cluster)));
+    assert!(outcome(&["--standalone", "--partitions=8"]).unwrap_err().starts_with("--standalone: "));
+    assert!(outcome(&["--standalone", "--resp-redirect"]).unwrap_err().contains("MOVED"));
+}
+
+#[test]
+fn one_flag_may_list_several_seeds() {
+    let seeds = load(&["--seed", "a:1, [::1]:2", "--seed=c:3"], &[]).unwrap().seeds;
+    assert_eq!(seeds.iter().map(HostPort::to_string).collect::<Vec<_>>(), ["a:1", "[::1]:2", "c:3"]);
+}
+
+#[test]
 fn a_data_directory_can_come_from_every_source() {
     for config in [
         load(&["--data", "\"d\"", "--sync=ALWAYS"], &[]),
@@ -94,6 +111,8 @@ fn every_setting_can_come_from_every_source() {
         ("min-copies", "1"),
         ("partitions", "1"),
         ("together", "0"),
+        ("standalone", "true"),
+        ("announce-mode", "cluster"),
         ("survival", "majority"),
         ("weight", "50"),
         ("witness", "false"),

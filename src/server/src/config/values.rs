@@ -2,6 +2,7 @@
 //! and the configuration file.
 
 use crate::journal::SyncPolicy;
+pub use ringdove_commands::session::ServerMode;
 use ringdove_core::text::{Quoted, cleaned};
 pub use ringdove_store::Eviction;
 use std::fmt;

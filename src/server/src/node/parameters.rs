@@ -52,6 +52,10 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
                 .map_err(|_| invalid("argument must be one of: noeviction, allkeys-lru, volatile-ttl"))?;
         }
         "requirepass" => config.require_pass = password(value).map_err(invalid)?,
+        "announce-mode" => {
+            config.announce_mode =
+                value.parse().map_err(|_| invalid("argument must be one of: cluster, standalone"))?;
+        }
         "ringdove-redirect" => config.resp_redirect = is_on()?,
         "split-transactions" => config.split_transactions = is_on()?,
         "replicas" => {
@@ -103,7 +107,7 @@ mod tests {
 
     #[test]
     fn settings_documented_as_changeable_can_be_changed() {
-        let values = ["1", "yes", "512mb", "noeviction"];
+        let values = ["1", "yes", "512mb", "noeviction", "standalone"];
         for key in crate::config::Settings::KEYS {
             let (Change::AtNode(name) | Change::AtCluster(name)) = change_of(key) else { continue };
             let takes = |value: &str| change(&mut NodeConfig::default(), &[(name, value)]).is_ok();

@@ -225,6 +225,7 @@ async fn bind(what: &'static str, addr: SocketAddr) -> Result<TcpListener, Start
 fn engine_config(config: &NodeConfig) -> EngineConfig {
     EngineConfig {
         holds_level: config.hold_level,
+        mode: config.announce_mode,
         keeps_journal: config.data.is_some(),
         rebuild_after_us: config.rebuild_after.as_micros() as u64,
         limits: record::Limits {

@@ -9,7 +9,7 @@ use crate::command::spec::{CommandSpec, Flags, Gathering, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::run_part;
 use crate::command::transaction::size::WRITTEN_BYTES_MAX;
-use crate::session::write_static_info;
+use crate::session::{ServerMode, write_static_info};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, OwnedPublication};
@@ -31,6 +31,8 @@ pub(super) struct OperationState {
     pub slot: Option<Slot>,
     /// The error for commands that need memory, if memory was full when the operation began.
     pub out_of_memory: Option<String>,
+    /// The kind of server that INFO describes.
+    pub mode: ServerMode,
     /// Whether a command that needs memory has run.
     pub has_grown: bool,
     /// The messages to publish once the writes are committed.
@@ -117,6 +119,7 @@ impl ScriptHost<'_, '_> {
         if spec.flags.has_any(Flags::NOSCRIPT | Flags::FENCED) {
             return Err(not_allowed());
         }
+        self.operation.mode.check(spec).map_err(CallError::Reply)?;
         if spec.has_effects() && !self.script.may_write {
             return Err(reply_error("Write commands are not allowed from read-only scripts."));
         }
@@ -126,7 +129,7 @@ impl ScriptHost<'_, '_> {
             }
             Route::Session(SessionOp::Publish(kind)) => self.publish(kind, args, reply)?,
             Route::Session(SessionOp::Select) => self.select(args[1], reply)?,
-            Route::Session(SessionOp::Info) => write_static_info(&args[1..], reply),
+            Route::Session(SessionOp::Info) => write_static_info(&args[1..], self.operation.mode, reply),
             Route::Session(SessionOp::ClusterKeySlot) => reply.integer(Slot::of(args[2]).0.into()),
             Route::Session(op) if is_answered_anywhere(op) => {
                 run_part(self.keys, self.script.map, spec, args, reply)

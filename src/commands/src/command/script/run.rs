@@ -8,6 +8,7 @@ use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::{lookup, resolve};
 use crate::command::transaction::{self, next_command, run_part};
 use crate::op::Op;
+use crate::session::ServerMode;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::Level;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
@@ -24,6 +25,8 @@ pub struct Environment<'a> {
     pub interpreter: &'a mut Interpreter,
     /// The partition table, whose catalog holds the scripts and functions.
     pub table: &'a Table,
+    /// The kind of server that INFO describes.
+    pub mode: ServerMode,
     /// The interpreter's clock.
     pub stopwatch: &'a dyn Stopwatch,
     /// The reading of `stopwatch` at which the slice ends.
@@ -164,6 +167,7 @@ impl ScriptRun {
             ));
         }
         self.operation.slot = slot;
+        self.operation.mode = env.mode;
         let command = wrapped_command(op.args);
         let spec = lookup(command[0]).ok_or(CommandError::Syntax)?;
         if spec.route != Route::Session(SessionOp::Exec) {

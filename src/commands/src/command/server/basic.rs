@@ -104,6 +104,7 @@ const CLUSTER: &[CommandSpec] = &[
     CommandSpec::session(K, "cluster|keyslot", 3, STALE, Op::ClusterKeySlot, "3.0.0", "Returns the hash slot of the specified key"),
     CommandSpec::session(K, "cluster|links", 2, STALE, Op::ClusterLinks, "7.0.0", "Returns a list of all links to and from peer nodes in cluster"),
     CommandSpec::session(K, "cluster|myid", 2, STALE, Op::ClusterMyId, "3.0.0", "Return the node id"),
+    CommandSpec::session(K, "cluster|myshardid", 2, STALE, Op::ClusterMyId, "7.2.0", "Return the shard id, which is the node id, because every node is a shard of its own"),
     CommandSpec::session(K, "cluster|nodes", 2, STALE, Op::ClusterNodes, "3.0.0", "Get Cluster config for the node"),
     CommandSpec::session(K, "cluster|replicas", 3, STALE, Op::ClusterReplicas, "5.0.0", "List replica nodes of the specified master node: none, because every node is a master"),
     CommandSpec::session(K, "cluster|shards", 2, STALE, Op::ClusterShards, "7.0.0", "Get array of cluster slots to node mappings"),

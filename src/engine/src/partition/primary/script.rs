@@ -212,6 +212,7 @@ impl Primary {
         let mut env = Environment {
             interpreter: &mut interpreter,
             table: &script.table,
+            mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,
             pause_at_us: began_us + SLICE_US,
         };

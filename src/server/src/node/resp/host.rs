@@ -2,7 +2,7 @@
 //! configuration and statistics, and other connections.
 
 use super::{RespServer, RespSink};
-use crate::config::Password;
+use crate::config::{Password, ServerMode};
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
 use crate::process;
 use ringdove_client::error::Error;
@@ -172,7 +172,8 @@ impl NodeInfo for RespHost<'_> {
             visit("appendfsync", self.front.config.borrow().sync.as_str());
             visit("dir", &data.to_string_lossy());
         }
-        visit("cluster-enabled", "yes");
+        visit("cluster-enabled", yes_or_no(config.mode == ServerMode::Cluster));
+        visit("announce-mode", config.mode.as_str());
         visit("ringdove-redirect", yes_or_no(self.front.redirect.get()));
         visit("split-transactions", yes_or_no(self.splits_transactions()));
         let settings = self.cluster_settings();
@@ -221,6 +222,10 @@ impl NodeInfo for RespHost<'_> {
             let (keys, is_primary) = (replica.shard.len(), partition.is_primary());
             visit(&LocalReplica { partition: partition.id, is_primary, keys, maps: &maps });
         }
+    }
+
+    fn mode(&self) -> ServerMode {
+        self.sink.engine.config().mode
     }
 
     fn debug_allowed(&self) -> bool {
@@ -272,6 +277,7 @@ impl Host for RespHost<'_> {
         self.sink.engine.configure(|engine| {
             engine.bytes_max = config.memory_bytes_max;
             engine.eviction = config.eviction;
+            engine.mode = config.announce_mode;
             if let Some(len) = parameters::stream_block_len(parameters) {
                 engine.stream_block_len_max = len;
             }
