@@ -53,6 +53,7 @@ pub(super) const COMMANDS: &[Command] = &[
         command("keyslot", 3),
         command("links", 2),
         command("myid", 2),
+        command("myshardid", 2),
         command("nodes", 2),
         command("replicas", 3),
         command("shards", 2),
