@@ -194,6 +194,52 @@ fn replies_equal_those_of_a_redis_server() {
     }
 }
 
+#[test]
+fn recent_commands_reply_as_in_redis_8() {
+    let Some(program) = tools::find(&["redis-server-8"]) else { return };
+    let (redis, cluster) = (RedisServer::start(&program), Cluster::start(1));
+    for (proto, seed) in [("2", 300), ("3", 301)] {
+        let (mut both, mut commands) =
+            (Both::new(&redis, cluster.connect(0), proto, seed), CommandStream::new(seed));
+        for _ in 0..COMMANDS_PER_SEED {
+            both.say(&commands.next_recent());
+        }
+    }
+}
+
+#[test]
+fn conditional_writes_reply_as_in_valkey() {
+    let Some(program) = tools::find_optional(&["valkey-server"]) else { return };
+    let (valkey, cluster) = (RedisServer::start(&program), Cluster::start(1));
+    let mut both = Both::new(&valkey, cluster.connect(0), "2", 0);
+    let commands = "DELIFEQ k v, SET k v IFEQ v, SET k v, SET k w IFEQ v GET, SET k x IFEQ w XX, DELIFEQ k v, \
+                    DELIFEQ k w, RPUSH k v, DELIFEQ k v, SET k w IFEQ v, DELIFEQ k";
+    commands.split(", ").for_each(|command| both.say(&command.split(' ').collect::<Vec<_>>()));
+}
+
+/// The commands include some whose fields and values are named like options.
+#[test]
+fn recent_commands_send_the_events_of_redis_8() {
+    let Some(program) = tools::find(&["redis-server-8"]) else { return };
+    let (redis, cluster) = (RedisServer::start(&program), Cluster::start(1));
+    let commands = "INCREX k, INCREX k EX 100, INCREX k EX 100 ENX, INCREX k PERSIST, INCREX k BYFLOAT 1 EX 100, \
+                    INCREX k UBOUND 0, INCREX k EXAT 1, MSETEX 2 k EX {k}b 2 EX 100, MSETEX 1 k 1 NX, SET k GET IFEQ EX, \
+                    DELEX k IFEQ 1, DELEX k IFEQ GET, SET k v IFNE GET, DELEX k, DIGEST k, HSETEX k FIELDS 1 EX PX, \
+                    HGETEX k EX 100 FIELDS 2 EX PERSIST, HSETEX k FIELDS 1 a b EX 100, SET {k}end v";
+    let mut events = [Vec::new(), Vec::new()];
+    let connections =
+        [[(); 2].map(|()| Resp::connect(redis.1).unwrap()), [(); 2].map(|()| cluster.connect(0))];
+    for ([mut writer, mut subscriber], events) in connections.into_iter().zip(&mut events) {
+        writer.words("CONFIG SET notify-keyspace-events KAnm").unwrap();
+        subscriber.words("PSUBSCRIBE __keyspace*").unwrap();
+        commands.split(", ").for_each(|command| assert!(writer.words(command).unwrap().error().is_none()));
+        while events.last().is_none_or(|event: &String| !event.contains("{k}end")) {
+            events.push(subscriber.reply_bytes().unwrap().escape_ascii().to_string());
+        }
+    }
+    assert_eq!(events[1], events[0]);
+}
+
 /// Each server accepts the HyperLogLog values of the other server, in every encoding.
 #[test]
 fn hyperloglogs_are_moved_to_and_from_a_redis_server() {

@@ -419,6 +419,65 @@ impl CommandStream {
         args
     }
 
+    /// A command that needs Redis 8.8, or whose reply has changed since Redis 7.0.
+    pub fn next_recent(&mut self) -> Vec<&'static str> {
+        const DIGESTS: [&str; 3] = ["f7042be43fb80714", "F7042BE43FB80714", "0000000000000000"];
+        const SCORES: [&str; 8] =
+            ["1", "2.5", "1e17", "1700000000123456789", "9e18", "0.00005", "-1.25e-7", "inf"];
+        let [key, other, third] =
+            [0; 3].map(|_| self.pick(&["{t}a", "{t}b", "{t}c", "{t}a", "{t}b", "{t}z"]));
+        let value = self.pick(&["v", "v", "7", "-2", "1.5", "hello world", "9223372036854775800"]);
+        let condition = match self.one_in(2) {
+            true => [self.pick(&["IFEQ", "ifne"]), self.pick(&["v", "7", "EX", "GET"])],
+            false => [self.pick(&["IFDEQ", "IFDNE"]), self.pick(&DIGESTS)],
+        };
+        let [low, high] = [0; 2].map(|_| self.pick(&["-", "+", "[a", "(b", "[ab", "(", "[c"]));
+        let (mut args, options): (_, &[_]) = match self.below(20) {
+            0..3 => (vec!["SET", key, value, condition[0], condition[1]], &["GET", "KEEPTTL", "EX 1000"]),
+            3 => (vec!["DELEX", key, condition[0], condition[1]], &["x"]),
+            4 => (vec![self.pick(&["DELEX", "DIGEST", "GET", "PERSIST"]), key], &[]),
+            5..7 => (
+                vec!["MSETEX", self.pick(&["2", "2", "2", "1", "3", "0"]), key, value, other, "v"],
+                &["NX", "XX", "KEEPTTL", "EX 1000", "PXAT 4000000000000", "EX 0", "GET"],
+            ),
+            7..11 => (
+                vec!["INCREX", key],
+                &[
+                    "BYINT 9",
+                    "BYINT -20",
+                    "BYFLOAT 0.1",
+                    "BYFLOAT -1e3",
+                    "LBOUND -5",
+                    "LBOUND 0.5",
+                    "UBOUND 8",
+                    "SATURATE",
+                    "SATURATE",
+                    "EX 1000",
+                    "EXAT 1",
+                    "ENX",
+                    "PERSIST",
+                ],
+            ),
+            11..13 => {
+                let operation = self.pick(&["DIFF", "diff1", "ANDOR", "ONE", "AND"]);
+                (vec!["BITOP", operation, "{t}c", other], &["{t}a", "{t}b", "{t}c", "{t}none"])
+            }
+            13 => (vec!["MGET", key, other, third], &[]),
+            14..16 => (vec!["ZADD", "{t}y", self.pick(&SCORES), self.pick(&FIELDS)], &[]),
+            16 => {
+                let command = self.pick(&["ZUNION", "ZINTER"]);
+                (vec![command, "2", "{t}y", "{t}s", "WITHSCORES"], &["AGGREGATE COUNT", "WEIGHTS 2 0.5"])
+            }
+            17 => (vec![self.pick(&["ZRANGEBYLEX", "ZREVRANGEBYLEX", "ZLEXCOUNT"]), "{t}y", low, high], &[]),
+            18 => (vec![self.pick(&["SADD", "SADD", "SREM"]), "{t}s", self.pick(&["42", "-7", "3"])], &[]),
+            _ => (vec!["ZUNIONSTORE", "{t}z", "1", "{t}y"], &["AGGREGATE COUNT"]),
+        };
+        for _ in 0..if options.is_empty() { 0 } else { self.below(4) } {
+            args.extend(self.pick(options).split(' '));
+        }
+        args
+    }
+
     /// Appends an expiry option and its argument, which may be invalid.
     fn expiry(&mut self, args: &mut Vec<&'static str>) {
         let (option, amounts): (_, &[&'static str]) = match self.below(4) {

@@ -25,6 +25,8 @@ pub enum Movable {
     /// The argument at this index is the number of keys (`numkeys`), and the keys follow it, as in EVAL, ZUNIONSTORE
     /// and BLMPOP.
     Counted(u8),
+    /// Like `Counted`, but each key is followed by its value, as in MSETEX.
+    CountedPairs(u8),
     /// The keys are the first half of the arguments after the word STREAMS, as in XREAD.
     Streams,
     /// The key is the argument after the last STORE or STOREDIST option, as in SORT and GEORADIUS. The search for these
@@ -101,23 +103,25 @@ impl KeySpec {
         };
         let step = usize::from(self.step.max(1));
         let fixed = args.get(first..end).unwrap_or_default().iter().step_by(step);
-        fixed.chain(self.movable.of(args)).copied()
+        let movable_step = if matches!(self.movable, Movable::CountedPairs(_)) { 2 } else { 1 };
+        fixed.chain(self.movable.of(args).iter().step_by(movable_step)).copied()
     }
 }
 
 impl Movable {
-    /// The movable keys among `args`. If `numkeys` exceeds the number of remaining arguments, returns all remaining
-    /// arguments.
+    /// The arguments from the first to the last movable key. If `numkeys` exceeds the number of remaining arguments,
+    /// returns all remaining arguments.
     #[inline]
     fn of<'a>(self, args: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
         let behind = |at: usize| args.get(at + 1..).unwrap_or_default();
         match self {
             Movable::No => &[],
-            Movable::Counted(at) => {
+            Movable::Counted(at) | Movable::CountedPairs(at) => {
                 let (at, keys) = (usize::from(at), behind(usize::from(at)));
                 let count = args.get(at).and_then(|count| parse_integer(count));
                 let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or_default();
-                &keys[..count.min(keys.len())]
+                let each = if matches!(self, Movable::Counted(_)) { 1 } else { 2 };
+                &keys[..count.saturating_mul(each).min(keys.len())]
             }
             Movable::Streams => {
                 let word = stream_options(args).find(|&at| args[at].eq_ignore_ascii_case(b"STREAMS"));
@@ -211,6 +215,7 @@ mod tests {
         check(union, "ZUNIONSTORE c 2 a b WEIGHTS 1 2", &["c", "a", "b"]);
         check(union, "ZUNIONSTORE c", &["c"]);
         check(KeySpec::NONE.and(Movable::Counted(2)), "BLMPOP 0 1 a LEFT", &["a"]);
+        check(KeySpec::NONE.and(Movable::CountedPairs(1)), "MSETEX 2 a x b c NX", &["a", "b"]);
     }
 
     #[test]

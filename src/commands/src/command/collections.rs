@@ -3,6 +3,7 @@
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::Execution;
 use super::keys::scan::ScanArgs;
+use super::set::order::{ascending, is_small_integer_set};
 use super::spec::CollectionRead;
 use arrayvec::ArrayVec;
 use ringdove_core::glob::glob_matches;
@@ -264,11 +265,16 @@ pub(super) fn scan(
             return Err(CommandError::Syntax);
         };
         let mut writer = ReplyWriter::new(&mut found, e.reply.proto);
-        next = collection.scan(cursor, count, |element| {
+        let visit = |element: Element<'_>| {
             if pattern.is_none_or(|pattern| glob_matches(pattern, element.name)) {
                 replies += write(&mut writer, element);
             }
-        });
+        };
+        if kind == EntryKind::Set && cursor == 0 && is_small_integer_set(&collection) {
+            ascending(collection.iter()).for_each(visit);
+        } else {
+            next = collection.scan(cursor, count, visit);
+        }
     }
     e.reply.array(2);
     e.reply.bulk(next.to_string().as_bytes());
@@ -412,6 +418,8 @@ pub(super) fn random(
         for _ in 0..wanted {
             draw(&collection, &mut entropy).map_or(Ok(()), &mut write)?;
         }
+    } else if wanted >= len && kind == EntryKind::Set {
+        ascending(collection.iter()).try_for_each(write)?;
     } else if wanted >= len {
         collection.iter().try_for_each(write)?;
     } else {

@@ -77,7 +77,7 @@ impl Copies {
     pub fn new(spec: &CommandSpec, args: &[&[u8]], map: MapId) -> Copies {
         let first = match spec.keys.movable {
             Movable::Counted(at) => at + 1,
-            Movable::No | Movable::Streams | Movable::Stored(_) => spec.keys.first,
+            Movable::No | Movable::CountedPairs(_) | Movable::Streams | Movable::Stored(_) => spec.keys.first,
         };
         Copies {
             map,

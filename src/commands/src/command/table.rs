@@ -11,6 +11,8 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::string::bit_fields::SPECS,
     super::string::hyperloglog::SPECS,
     super::string::counters::SPECS,
+    super::string::comparison::SPECS,
+    super::string::increx::SPECS,
     super::string::lcs::SPECS,
     super::hash::basic::SPECS,
     super::hash::expiry::SPECS,

@@ -151,23 +151,19 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// Writes a floating-point number, in the shortest form that parses back to the same value. Uses an exponent in the
-    /// same cases as C's `%.17g`.
+    /// Writes a floating-point number in the notation of Redis 7.2 and later. Integers up to 2⁶² are written exactly.
+    /// Other numbers get the fewest digits that parse back to the same value.
     pub fn double(&mut self, value: f64) {
-        let text = if value.is_nan() {
-            "nan".to_owned()
-        } else if value.is_infinite() {
-            if value > 0.0 { "inf".to_owned() } else { "-inf".to_owned() }
-        } else if value == 0.0 || (1e-4..1e17).contains(&value.abs()) {
-            format!("{value}")
+        const INTEGER_MAX: f64 = (1u64 << 62) as f64;
+        if value.abs() <= INTEGER_MAX && value == value as i64 as f64 {
+            let is_minus_zero = value == 0.0 && value.is_sign_negative();
+            let mut digits = itoa::Buffer::new();
+            self.decimal(if is_minus_zero { "-0" } else { digits.format(value as i64) });
+        } else if value.is_nan() {
+            self.decimal("nan");
         } else {
-            let text = format!("{value:e}");
-            let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-            let (sign, exponent) =
-                exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
-            format!("{digits}e{sign}{exponent:0>2}")
-        };
-        self.decimal(&text);
+            self.decimal(&shortest(value));
+        }
     }
 
     /// Writes a floating-point number that is already formatted as `text`.
@@ -227,6 +223,20 @@ impl<'a> ReplyWriter<'a> {
     }
 }
 
+/// The shortest digits of a number, with an exponent if the plain notation would need many zeros or decimals.
+fn shortest(value: f64) -> String {
+    if (1e-3..1e19).contains(&value.abs()) && value.fract() != 0.0 {
+        return value.to_string();
+    }
+    let scientific = format!("{value:e}");
+    // The infinities have no exponent.
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
+    let exponent: i32 = exponent.parse().unwrap_or_default();
+    // The power of ten that the last digit stands for.
+    let last = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    if (-6..=7).contains(&last) { value.to_string() } else { format!("{mantissa}e{exponent:+}") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -236,6 +246,32 @@ mod tests {
             let mut out = Vec::new();
             write(&mut ReplyWriter::new(&mut out, proto));
             assert_eq!(out.escape_ascii().to_string(), expected.escape_default().to_string(), "{proto:?}");
+        }
+    }
+
+    #[test]
+    fn doubles_have_the_notation_of_redis() {
+        for (given, text) in [
+            ("0", "0"),
+            ("-0", "-0"),
+            ("-inf", "-inf"),
+            ("inf", "inf"),
+            ("nan", "nan"),
+            ("-1.5e17", "-150000000000000000"),
+            ("1700000000123456789", "1700000000123456768"),
+            ("4611686018427387904", "4611686018427387904"),
+            ("4611686018427388928", "4611686018427389000"),
+            ("9e18", "9e+18"),
+            ("1.2345678901234567e23", "123456789012345670000000"),
+            ("1.2345678901234568e24", "1.2345678901234568e+24"),
+            ("0.0012345678", "0.0012345678"),
+            ("0.00012345", "1.2345e-4"),
+            ("1e-6", "0.000001"),
+            ("-1.5e-7", "-1.5e-7"),
+            ("5e-324", "5e-324"),
+        ] {
+            let value: f64 = given.parse().expect("a number");
+            check(|w| w.double(value), &format!("${}\r\n{text}\r\n", text.len()), &format!(",{text}\r\n"));
         }
     }
 
@@ -250,8 +286,6 @@ mod tests {
         check(|w| w.push(3), "*3\r\n", ">3\r\n");
         check(|w| w.set(3), "*3\r\n", "~3\r\n");
         check(|w| w.double(1.5), "$3\r\n1.5\r\n", ",1.5\r\n");
-        check(|w| w.double(-1.5e17), "$8\r\n-1.5e+17\r\n", ",-1.5e+17\r\n");
-        check(|w| w.double(1e-5), "$5\r\n1e-05\r\n", ",1e-05\r\n");
         check(|w| w.double(1e300), "$6\r\n1e+300\r\n", ",1e+300\r\n");
         check(|w| w.boolean(true), ":1\r\n", "#t\r\n");
         check(|w| w.verbatim(b"x"), "$1\r\nx\r\n", "=5\r\ntxt:x\r\n");

@@ -5,6 +5,7 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
+use crate::command::set::order::{ascending, is_small_integer_set};
 use crate::command::size::arguments;
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -213,7 +214,9 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
         let Some(all) = &collection else { return Vec::new() };
         match kind {
             List => all.iter_from(range.start).take(range.len()).map(|item| item.value).collect(),
-            Set => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
+            Set if is_small_integer_set(all) => {
+                ascending(all.iter()).skip(range.start).take(range.len()).map(|member| member.name).collect()
+            }
             _ => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
         }
     };

@@ -2,6 +2,7 @@
 
 use super::algebra::{Combination, Source};
 use super::events;
+use super::order::{INTEGERS_MAX, ascending};
 use crate::command::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
     store as store_changes, store_shared,
@@ -14,7 +15,9 @@ use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Rout
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
 use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
 use ringdove_store::EntryKind::Set;
+use ringdove_store::Keyspace;
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use smallvec::SmallVec;
@@ -104,12 +107,24 @@ fn smismember(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn smembers(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, start) = (e.key(1), e.reply.out.len());
     let set = collection_at(e.keys, key, Set)?;
-    e.reply.set(set.as_ref().map_or(0, Collection::len));
-    for member in set.iter().flat_map(Collection::iter) {
-        e.reply.bulk(member.name);
-        check_reply_len(&mut e.reply, start)?;
+    let set = set.unwrap_or(Collection::EMPTY);
+    e.reply.set(set.len());
+    write_members(&mut e.reply, set.iter(), start).map(drop)
+}
+
+/// Writes distinct members to the reply that begins at `start`, and returns their number.
+fn write_members<'k>(
+    reply: &mut ReplyWriter<'_>,
+    members: impl Iterator<Item = Element<'k>>,
+    start: usize,
+) -> Result<usize, CommandError> {
+    let mut count = 0;
+    for member in ascending(members) {
+        count += 1;
+        reply.bulk(member.name);
+        check_reply_len(reply, start)?;
     }
-    Ok(())
+    Ok(count)
 }
 
 fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
@@ -134,7 +149,11 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     let mut members: SmallVec<[(usize, &[u8]); 1]> =
         taken.into_iter().filter_map(|position| Some((position, set.at(position)?.name))).collect();
-    members.iter().for_each(|(_, name)| e.reply.bulk(name));
+    if members.len() == len && len <= INTEGERS_MAX {
+        ascending(set.iter()).for_each(|member| e.reply.bulk(member.name));
+    } else {
+        members.iter().for_each(|(_, name)| e.reply.bulk(name));
+    }
     // Sort by position, so that adjacent members are removed together.
     members.sort_unstable();
     members.into_iter().for_each(|(_, name)| changes.remove(name));
@@ -160,14 +179,17 @@ fn smove(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             return Ok(());
         }
     };
-    collection_at(e.keys, to, Set)?;
+    let is_new = collection_at(e.keys, to, Set)?.is_none_or(|set| set.get(member).is_none());
     if is_member && from.key != to.key {
         let mut changes = Changes::default();
         changes.remove(member);
         changes.apply(e, from, Set)?;
-        let mut changes = Changes::default();
-        changes.put(e, Element::new(member, b""))?;
-        changes.apply(e, to, Set)?;
+        // Writing an existing member again would change the version of the destination, which WATCH would notice.
+        if is_new {
+            let mut changes = Changes::default();
+            changes.put_unchecked(Element::new(member, b""));
+            changes.apply(e, to, Set)?;
+        }
     }
     e.reply.integer(i64::from(is_member));
     Ok(())
@@ -180,21 +202,14 @@ fn sscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     })
 }
 
-/// Visits the members of the combined sets, each once, until `visit` returns false.
-fn each_combined(
-    e: &mut Execution<'_, '_>,
-    keys: &[KeyRef<'_>],
-    combination: Combination,
-    mut visit: impl FnMut(&[u8]) -> bool,
-) -> Result<(), CommandError> {
+/// The sets at these keys.
+fn sets_at<'k>(keyspace: &'k mut Keyspace<'_>, keys: &[KeyRef<'_>]) -> Result<Vec<Source<'k>>, CommandError> {
     // First check the types and delete expired sets, so that all sets can then be borrowed at the same time.
     for &key in keys {
-        collection_at(e.keys, key, Set)?;
+        collection_at(keyspace, key, Set)?;
     }
-    let set_of = |key: &KeyRef<'_>| e.keys.look(*key).and_then(|entry| entry.value.collection(Set));
-    let sets: Vec<Source<'_>> = keys.iter().map(set_of).collect();
-    combination.of(&sets).all(|member| visit(member.name));
-    Ok(())
+    let keyspace = &*keyspace;
+    Ok(keys.iter().map(|key| keyspace.look(*key).and_then(|entry| entry.value.collection(Set))).collect())
 }
 
 fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<'a>> {
@@ -203,16 +218,8 @@ fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<
 
 fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let keys = keys_from(e, 1, e.args.len());
-    let (mut members, mut count) = (Vec::new(), 0);
-    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut members, e.reply.proto);
-    let mut outcome = Ok(());
-    each_combined(e, &keys, combination, |member| {
-        count += 1;
-        writer.bulk(member);
-        outcome = check_reply_len(&mut writer, 0);
-        outcome.is_ok()
-    })?;
-    outcome?;
+    let (sets, mut members) = (sets_at(e.keys, &keys)?, Vec::new());
+    let count = write_members(&mut ReplyWriter::new(&mut members, e.reply.proto), combination.of(&sets), 0)?;
     e.reply.set(count);
     e.reply.out.extend_from_slice(&members);
     Ok(())
@@ -229,10 +236,8 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
         return Ok(());
     }
     let mut changes = Changes::default();
-    each_combined(e, &keys, combination, |member| {
-        changes.put_unchecked(Element::new(member, b""));
-        true
-    })?;
+    let sets = sets_at(e.keys, &keys)?;
+    combination.of(&sets).for_each(|member| changes.put_unchecked(Element::new(member.name, b"")));
     store_changes(e, to, Set, changes)
 }
 
@@ -276,11 +281,9 @@ fn sintercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             _ => return Err(CommandError::Syntax),
         }
     }
-    let (keys, mut count) = (keys_from(e, 2, 2 + key_count), 0);
-    each_combined(e, &keys, Combination::Inter, |_| {
-        count += 1;
-        count != limit
-    })?;
+    let keys = keys_from(e, 2, 2 + key_count);
+    let sets = sets_at(e.keys, &keys)?;
+    let count = Combination::Inter.of(&sets).take(if limit == 0 { usize::MAX } else { limit }).count();
     e.reply.count(count as u64);
     Ok(())
 }

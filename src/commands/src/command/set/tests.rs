@@ -93,3 +93,34 @@ fn random_members_are_taken() {
         ",
     );
 }
+
+#[test]
+fn small_sets_of_integers_ascend() {
+    script(
+        "
+        SADD {t}s 10 -3 2 => :3
+        SADD {t}t 7 => :1
+        SMEMBERS {t}s => *3 $2 -3 $1 2 $2 10
+        SSCAN {t}s 0 => *2 $1 0 *3 $2 -3 $1 2 $2 10
+        SUNION {t}s {t}t => *4 $2 -3 $1 2 $1 7 $2 10
+        SRANDMEMBER {t}s 9 => *3 $2 -3 $1 2 $2 10
+        SORT {t}s BY nosort LIMIT 1 1 => *1 $1 2
+        SPOP {t}s 9 => *3 $2 -3 $1 2 $2 10
+        ",
+    );
+}
+
+#[test]
+fn smove_of_a_member_that_the_destination_has_does_not_disturb_watch() {
+    script(
+        "
+        SADD {t}s a b => :2
+        SADD {t}d a => :1
+        WATCH {t}d => +OK
+        SMOVE {t}s {t}d a => :1
+        MULTI => +OK
+        SMEMBERS {t}s => +QUEUED
+        EXEC => *1 *1 $1 b
+        ",
+    );
+}

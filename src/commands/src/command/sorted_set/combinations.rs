@@ -45,19 +45,20 @@ const fn write(name: &'static str, exec: Exec, since: &'static str, summary: &'s
         .with_size(all_stored)
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Aggregate {
-    #[default]
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sets that contain the member. Scores are ignored.
+    Count,
 }
 
 impl Aggregate {
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
             // Opposite infinities add up to 0.
-            Aggregate::Sum => or_zero(one + other),
+            Aggregate::Sum | Aggregate::Count => or_zero(one + other),
             Aggregate::Min => one.min(other),
             Aggregate::Max => one.max(other),
         }
@@ -89,7 +90,8 @@ type Ranked<'k> = Vec<(Score, &'k [u8])>;
 /// An input set with its weight.
 struct Weighted<'k> {
     set: Source<'k>,
-    is_sorted: bool,
+    /// False if every member counts with a score of 1.
+    has_scores: bool,
     weight: f64,
 }
 
@@ -97,12 +99,12 @@ impl<'k> Weighted<'k> {
     fn at(keys: &'k Keyspace<'_>, key: KeyRef<'_>, weight: f64) -> Weighted<'k> {
         let value = keys.look(key).map(|entry| entry.value);
         let set = value.and_then(|value| value.collection(value.kind()));
-        Weighted { set, is_sorted: value.is_some_and(|value| value.kind() == SortedSet), weight }
+        Weighted { set, has_scores: value.is_some_and(|value| value.kind() == SortedSet), weight }
     }
 
     /// The weighted score of a member of this set; NaN for 0 times infinity.
     fn score(&self, member: &Element<'_>) -> f64 {
-        self.weight * if self.is_sorted { Score::of_member(member).number() } else { 1.0 }
+        self.weight * if self.has_scores { Score::of_member(member).number() } else { 1.0 }
     }
 }
 
@@ -141,6 +143,7 @@ fn options<'a>(
                     b"SUM" => Aggregate::Sum,
                     b"MIN" => Aggregate::Min,
                     b"MAX" => Aggregate::Max,
+                    b"COUNT" => Aggregate::Count,
                     _ => return Err(CommandError::Syntax),
                 };
                 rest = tail;
@@ -158,6 +161,9 @@ fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combi
     let weighted = options.keys.iter().zip(&options.weights);
     let mut parts: Vec<Weighted<'k>> =
         weighted.map(|(&key, &weight)| Weighted::at(keys, key, weight)).collect();
+    if options.aggregate == Aggregate::Count {
+        parts.iter_mut().for_each(|part| part.has_scores = false);
+    }
     if combination != Combination::Diff {
         // Redis adds the scores starting with the smallest set. Use the same order, because it affects the rounding.
         parts.sort_by_cached_key(|part| len_of(&part.set));
@@ -209,6 +215,7 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
     let options = options(e, 2, combination)?;
     check_unguarded(e.keys, to)?;
     if let (&[from], [1.0]) = (&options.keys[..], &options.weights[..])
+        && options.aggregate != Aggregate::Count
         && store_shared(e, (to, from), SortedSet, 0..usize::MAX)?
     {
         return Ok(());

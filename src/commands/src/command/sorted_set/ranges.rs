@@ -137,6 +137,15 @@ impl<'a> Bound<'a> {
         }
     }
 
+    /// Whether this bound of a range by name lies after the member `name`.
+    fn follows(self, name: &[u8], is_upper: bool) -> bool {
+        match self {
+            Bound::Name(bound, is_excluded) => name < bound || (name == bound && is_upper != is_excluded),
+            Bound::Last => true,
+            Bound::First | Bound::Rank(_) | Bound::Score(..) => false,
+        }
+    }
+
     /// Converts this bound to a rank: the first rank in the range or, if `is_upper`, the first rank after the range.
     fn rank(self, set: &Collection<'_>, is_upper: bool) -> usize {
         match self {
@@ -145,7 +154,7 @@ impl<'a> Bound<'a> {
             Bound::Score(score, is_excluded) if is_upper == is_excluded => set.rank_of(score, b""),
             Bound::Score(score, _) => set.rank_of(score.next(), b""),
             Bound::Name(name, is_excluded) => {
-                // Assume that all members have the same score. Otherwise, the result of a range by name is undefined.
+                // All members have the same score, because `span` handles the other case.
                 let score = set.at(0).map_or(Score::of(0.0), |member| Score::of_member(&member));
                 let next = [name, &[0]].concat();
                 set.rank_of(score, if is_upper == is_excluded { name } else { &next })
@@ -163,11 +172,57 @@ fn parse_bound(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
 }
 
+/// The most members of a sorted set that Redis searches one by one.
+const SEARCHED_LEN_MAX: usize = 128;
+
+fn has_unequal_scores(set: &Collection<'_>) -> bool {
+    let score = |rank: usize| set.at(rank).map(|member| Score::of_member(&member));
+    score(0) != score(set.len().saturating_sub(1))
+}
+
+/// The ranks between two bounds by name, in a set whose scores differ. Redis leaves this result unspecified, but
+/// programs rely on it where the names ascend with the scores. For any small set, the result equals that of Redis: it
+/// begins at the first member that is within the near bound, and ends before the next member beyond the far bound.
+#[cold]
+fn span_of_names(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>, is_reverse: bool) -> Range<usize> {
+    let (len, name) = (set.len(), |rank: usize| set.at(rank).map_or(&[][..], |member| member.name));
+    let is_below = |rank: usize| min.follows(name(rank), false);
+    let is_above = |rank: usize| !max.follows(name(rank), true);
+    if is_below(len - 1) || is_above(0) {
+        return 0..0;
+    }
+    if len > SEARCHED_LEN_MAX {
+        let start = partition_point(len, is_below);
+        return start..partition_point(len, |rank| !is_above(rank)).max(start);
+    }
+    let (start, end) = if is_reverse {
+        let end = (0..len).rfind(|&rank| !is_above(rank)).map_or(0, |rank| rank + 1);
+        ((0..end).rfind(|&rank| is_below(rank)).map_or(0, |rank| rank + 1), end)
+    } else {
+        let start = (0..len).find(|&rank| !is_below(rank)).unwrap_or(len);
+        (start, (start..len).find(|&rank| is_above(rank)).unwrap_or(len))
+    };
+    start..end
+}
+
+/// Finds the first rank below `len` for which `is_before` is false, by binary search.
+fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
+    let (mut low, mut high) = (0, len);
+    while low < high {
+        let middle = low.midpoint(high);
+        (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
+    }
+    low
+}
+
 /// The ranks between two bounds.
 #[inline(always)]
-fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
+fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>, is_reverse: bool) -> Range<usize> {
     if let (Bound::Rank(start), Bound::Rank(stop)) = (min, max) {
         return range_of(start, stop, set.len());
+    }
+    if !matches!(min, Bound::Score(..)) && has_unequal_scores(set) {
+        return span_of_names(set, min, max, is_reverse);
     }
     let (start, end) = (min.rank(set, false), max.rank(set, true));
     start..end.max(start)
@@ -176,7 +231,7 @@ fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
 /// The ranks that a command selects, after applying REV and LIMIT to the bounds.
 #[inline(always)]
 fn selected(set: &Collection<'_>, options: &Options, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
-    let mut range = span(set, min, max);
+    let mut range = span(set, min, max, options.is_reverse);
     if options.by == By::Rank && options.is_reverse {
         range = set.len() - range.end..set.len() - range.start;
     }
@@ -273,7 +328,7 @@ fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
     let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
     let key = e.key(1);
     let set = collection_at(e.keys, key, SortedSet)?;
-    let count = set.map_or(0, |set| span(&set, min, max).len());
+    let count = set.map_or(0, |set| span(&set, min, max, false).len());
     e.reply.count(count as u64);
     Ok(())
 }
@@ -281,7 +336,7 @@ fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
 fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
     let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
     let key = e.key(1);
-    let range = span(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), min, max);
+    let range = span(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), min, max, false);
     remove_range(e, key, SortedSet, range.clone())?;
     e.reply.count(range.len() as u64);
     Ok(())

@@ -38,7 +38,7 @@ fn members_have_scores_and_ranks() {
         ZADD z 1e999 a => -ERR value is not a valid float
         ZADD z 1e-999 a => -ERR value is not a valid float
         ZADD z 0e-999 a 1e20 e 1.5e-7 f => :2
-        ZMSCORE z a e f => *3 $1 0 $5 1e+20 $7 1.5e-07
+        ZMSCORE z a e f => *3 $1 0 $5 1e+20 $6 1.5e-7
         ZADD z inf i => :1
         ZADD z NX INCR -inf i => $-1
         ZINCRBY z -inf i => -ERR resulting score is not a number (NaN)
@@ -167,4 +167,21 @@ fn ranges_are_read_as_leniently_as_by_redis() {
         ZADD z 1e400 d => -ERR value is not a valid float
         ",
     );
+}
+
+#[test]
+fn ranges_by_name_work_with_unequal_scores() {
+    let large: String = (100..400).map(|number| format!(" {number} m{number}")).collect();
+    script(&format!(
+        "
+        ZADD z 1 a 2 b 3 c => :3
+        ZRANGEBYLEX z [b (c => *1 $1 b
+        ZREVRANGEBYLEX z + (a => *2 $1 c $1 b
+        ZLEXCOUNT z - [b => :2
+        ZREMRANGEBYLEX z (a + => :2
+        ZADD large{large} => :300
+        ZRANGEBYLEX large (m200 [m202 => *2 $4 m201 $4 m202
+        ZLEXCOUNT large [m390 + => :10
+        "
+    ));
 }

@@ -7,7 +7,8 @@ use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
 use crate::command::keys::events::expiry_change;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
-use ringdove_core::key_spec::KeySpec;
+use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::number::parse_integer;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const PLAIN_READ: Flags = READ.and(Flags::PLAIN_READ).and(Flags::RETURNS_VALUES);
@@ -46,6 +47,9 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "msetnx", -3, WRITE, msetnx, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
         .with_keys(KeySpec::PAIRS)
         .with_events(Events::Custom(events::mset)),
+    CommandSpec::key(S, "msetex", -4, WRITE, msetex, "8.4.0", "Set multiple keys to multiple values with a common expiration")
+        .with_keys(KeySpec::NONE.and(Movable::CountedPairs(1)))
+        .with_events(Events::Custom(events::msetex)),
 ];
 
 pub(super) fn get(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
@@ -71,6 +75,7 @@ fn set(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let options = SetOptions::parse(&e.args[3..], Grammar::Set)?;
     let expire_at_ms = options.expire_at(e.keys.now_ms(), "set")?;
     let exists = check_unguarded(e.keys, key)?;
+    let holds = options.comparison.map_or(Ok(true), |comparison| comparison.holds(e))?;
     let kept_ms = match (options.get || options.keep_ttl).then(|| e.keys.get(key)).flatten() {
         Some(view) => {
             if options.get {
@@ -85,7 +90,7 @@ fn set(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             None
         }
     };
-    if (options.nx && exists) || (options.xx && !exists) {
+    if !holds || (options.nx && exists) || (options.xx && !exists) {
         if !options.get {
             e.reply.null();
         }
@@ -217,6 +222,31 @@ fn msetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         put_pairs(e);
     }
     e.reply.integer(i64::from(!taken));
+    Ok(())
+}
+
+/// `MSETEX count key value [key value ...] [NX | XX] [expiry | KEEPTTL]`. Sets all keys or none.
+fn msetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let count = parse_integer(e.args[1]).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+    let end = 2 + 2 * count.ok_or_else(|| CommandError::err("invalid numkeys value"))? as usize;
+    let options = e.args.get(end..).ok_or_else(|| CommandError::err("wrong number of key-value pairs"))?;
+    let options = SetOptions::parse(options, Grammar::WriteOnly)?;
+    let given_ms = options.expire_at(e.keys.now_ms(), "msetex")?;
+    for index in (2..end).step_by(2) {
+        e.check_value_len(e.args[index + 1].len())?;
+        let key = e.key(index);
+        let exists = if options.nx { e.keys.peek(key).is_some() } else { check_unguarded(e.keys, key)? };
+        if (options.nx && exists) || (options.xx && !exists) {
+            e.reply.integer(0);
+            return Ok(());
+        }
+    }
+    for index in (2..end).step_by(2) {
+        let key = e.key(index);
+        let kept_ms = options.keep_ttl.then(|| e.keys.look(key)).flatten().map(|view| view.expire_at_ms);
+        e.put_string(key, e.value(index + 1), given_ms.or(kept_ms).unwrap_or_else(|| e.default_expiry()));
+    }
+    e.reply.integer(1);
     Ok(())
 }
 

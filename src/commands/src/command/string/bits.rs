@@ -209,29 +209,105 @@ fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn bitop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let operation: fn(u8, u8) -> u8 = match e.args[1].to_ascii_uppercase().as_slice() {
-        b"AND" => |a, b| a & b,
-        b"OR" => |a, b| a | b,
-        b"XOR" => |a, b| a ^ b,
-        b"NOT" if e.args.len() == 4 => |a, _| a,
-        b"NOT" => return Err(CommandError::err("BITOP NOT must be called with a single source key.")),
-        _ => return Err(CommandError::Syntax),
-    };
-    let (target, count) = (e.key(2), e.args.len());
-    let (mut result, first) = (Vec::new(), e.key(3));
-    result.extend_from_slice(bytes_at(e.keys, first)?);
-    if e.args[1].eq_ignore_ascii_case(b"NOT") {
-        result.iter_mut().for_each(|byte| *byte = !*byte);
+/// An operation of BITOP.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    And,
+    Or,
+    Xor,
+    Not,
+    /// The bits of the first source that are in none of the others.
+    Diff,
+    /// The bits of the other sources that are not in the first.
+    Diff1,
+    /// The bits of the first source that are in at least one of the others.
+    AndOr,
+    /// The bits that are in exactly one source.
+    One,
+}
+
+impl Operation {
+    /// Parses the name of an operation, and checks that the operation accepts this number of sources.
+    fn parse(name: &[u8], sources: usize) -> Result<Operation, CommandError> {
+        let name = name.to_ascii_uppercase();
+        let operation = match name.as_slice() {
+            b"AND" => Operation::And,
+            b"OR" => Operation::Or,
+            b"XOR" => Operation::Xor,
+            b"NOT" => Operation::Not,
+            b"DIFF" => Operation::Diff,
+            b"DIFF1" => Operation::Diff1,
+            b"ANDOR" => Operation::AndOr,
+            b"ONE" => Operation::One,
+            _ => return Err(CommandError::Syntax),
+        };
+        let needed = match operation {
+            Operation::Not if sources > 1 => "a single source key",
+            Operation::Diff | Operation::Diff1 | Operation::AndOr if sources < 2 => {
+                "at least two source keys"
+            }
+            _ => return Ok(operation),
+        };
+        Err(CommandError::err(format_args!("BITOP {} must be called with {needed}.", name.escape_ascii())))
     }
-    for at in 4..count {
-        let key = e.key(at);
-        let bytes = bytes_at(e.keys, key)?;
-        result.resize(result.len().max(bytes.len()), 0);
-        for (at, byte) in result.iter_mut().enumerate() {
-            *byte = operation(*byte, bytes.get(at).copied().unwrap_or(0));
+
+    /// Combines the sources into a string of `len` bytes, the length of the longest source. Shorter sources count as
+    /// padded with zeros. The time is proportional to the total length of the sources.
+    fn apply(self, sources: &[&[u8]], len: usize) -> Vec<u8> {
+        let (first, others, mut result) = (sources[0], &sources[1..], vec![0; len]);
+        match self {
+            Operation::And => {
+                let common = sources.iter().map(|source| source.len()).min().unwrap_or_default();
+                result[..common].fill(0xff);
+                merge(&mut result[..common], sources, |a, b| a & b);
+            }
+            Operation::Or => merge(&mut result, sources, |a, b| a | b),
+            Operation::Xor => merge(&mut result, sources, |a, b| a ^ b),
+            Operation::Not => merge(&mut result, sources, |_, b| !b),
+            Operation::Diff => {
+                result[..first.len()].copy_from_slice(first);
+                merge(&mut result, others, |a, b| a & !b);
+            }
+            Operation::Diff1 => {
+                merge(&mut result, others, |a, b| a | b);
+                merge(&mut result, &[first], |a, b| a & !b);
+            }
+            Operation::AndOr => {
+                merge(&mut result[..first.len()], others, |a, b| a | b);
+                merge(&mut result, &[first], |a, b| a & b);
+            }
+            Operation::One => {
+                let mut seen = vec![0; len];
+                for source in sources {
+                    for ((once, seen), byte) in result.iter_mut().zip(&mut seen).zip(*source) {
+                        *once = *once & !byte | byte & !*seen;
+                        *seen |= byte;
+                    }
+                }
+            }
         }
+        result
     }
+}
+
+/// Combines each byte of `result` with the byte at the same position of each source that is long enough.
+fn merge(result: &mut [u8], sources: &[&[u8]], combine: impl Fn(u8, u8) -> u8) {
+    for source in sources {
+        result.iter_mut().zip(*source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+    }
+}
+
+fn bitop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (operation, target) = (Operation::parse(e.args[1], e.args.len() - 3)?, e.key(2));
+    let keys: Vec<KeyRef<'_>> = (3..e.args.len()).map(|at| e.key(at)).collect();
+    // First check the types and delete expired strings, so that all strings can then be borrowed at the same time.
+    for &key in &keys {
+        string_at(e.keys, key)?;
+    }
+    let string = |key: &KeyRef<'_>| Some(e.keys.look(*key)?.value.as_string()?.bytes);
+    let sources: Vec<&[u8]> = keys.iter().map(|key| string(key).unwrap_or_default()).collect();
+    let len = sources.iter().map(|source| source.len()).max().unwrap_or_default();
+    let result = operation.apply(&sources, len);
     check_unguarded(e.keys, target)?;
     if result.is_empty() {
         e.keys.delete(target);

@@ -26,7 +26,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::ALL)
         .with_misses(Misses::Never),
     CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Get the value of a key without relying on clocks: all replicas confirm the primary first"),
-    CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "Set the value of a key and return its version; options as SET, without GET")
+    CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "Set the value of a key and return its version; options as SET, without GET and comparisons")
         .with_events(Events::Changed("set")),
     CommandSpec::key(R, "rd.cas", -4, WRITE, cas, "0.1.0", "Set the value of a key if its version is as expected (0: absent) and return the new version")
         .with_events(Events::Changed("set")),
@@ -109,8 +109,7 @@ fn getsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 /// The options from argument `from` on. Also checks the length of the value.
 fn options<'a>(e: &Execution<'a, '_>, from: usize, value: &[u8]) -> Result<SetOptions<'a>, CommandError> {
     e.check_value_len(value.len())?;
-    let options = SetOptions::parse(&e.args[from..], Grammar::Set)?;
-    if options.get { Err(CommandError::Syntax) } else { Ok(options) }
+    SetOptions::parse(&e.args[from..], Grammar::WriteOnly)
 }
 
 /// The expiry that the options ask for. Refuses an expiry in the past, because the write would leave no entry whose

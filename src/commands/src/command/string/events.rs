@@ -1,12 +1,12 @@
 //! Keyspace events of the string commands that need more than an event name in the command table.
 
-use super::options::unit_of;
+use super::options::{Grammar, SetOptions};
 use crate::command::events::Notifier;
 use ringdove_core::notifications::Classes;
 
 /// Sends the events of SET, which sets an expiry only if it has an option such as EX.
 pub(super) fn set(n: &mut Notifier<'_, '_>) {
-    send_set(n, n.args[3..].iter().any(|arg| unit_of(arg).is_some()));
+    send_set(n, options_of_set(n.args).expiry.is_some());
 }
 
 /// Sends the events of SETEX and PSETEX.
@@ -35,7 +35,30 @@ fn send_set(n: &mut Notifier<'_, '_>, sets_expiry: bool) {
 
 /// Whether SET has the option GET, with which it reads the old value.
 pub(super) fn has_get_option(args: &[&[u8]]) -> bool {
-    args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"GET"))
+    options_of_set(args).get
+}
+
+/// The options of SET. They must be parsed, because the operand of an option may itself look like an option.
+fn options_of_set<'a>(args: &[&'a [u8]]) -> SetOptions<'a> {
+    SetOptions::parse(args.get(3..).unwrap_or_default(), Grammar::Set).unwrap_or_default()
+}
+
+/// MSETEX sends `expire` before `set`, unlike SET. An expiry in the past deletes the keys at once.
+pub(super) fn msetex(n: &mut Notifier<'_, '_>) {
+    if n.reply != b":1\r\n" {
+        return;
+    }
+    let options = SetOptions::parse(&n.args[2 + 2 * n.keys.len()..], Grammar::WriteOnly).unwrap_or_default();
+    for string in n.keys {
+        n.send_if_created(string);
+        if options.expiry.is_some() {
+            n.send_as(Classes::GENERIC, "expire", string.key);
+        }
+        n.send("set", string.key);
+        if string.after.is_none() {
+            n.send_as(Classes::EXPIRED, "expired", string.key);
+        }
+    }
 }
 
 /// MSET and MSETNX send one event per pair, even if a key occurs twice.

@@ -6,7 +6,7 @@ use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 
-const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[

@@ -18,7 +18,7 @@ const BINARY_EXPONENT_MAX: i64 = 16_384;
 const BINARY_EXPONENT_MIN: i64 = -16_445;
 
 /// `±mantissa × 2^exponent`, or infinite. The highest bit of the mantissa is set unless it is zero.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(in crate::command) struct Extended {
     negative: bool,
     infinite: bool,
@@ -28,6 +28,9 @@ pub(in crate::command) struct Extended {
 
 impl Extended {
     pub const ZERO: Extended = Extended { negative: false, infinite: false, mantissa: 0, exponent: 0 };
+    /// The largest finite number.
+    pub const MAX: Extended =
+        Extended { mantissa: u64::MAX, exponent: BINARY_EXPONENT_MAX as i32 - 64, ..Extended::ZERO };
 
     /// Parses the texts that C's `strtold` accepts completely: decimal or `0x` hexadecimal digits with a point and an
     /// exponent, or `inf`. Returns `None` for anything else, for NaN, and if the number overflows or underflows.
@@ -52,6 +55,11 @@ impl Extended {
 
     pub fn is_infinite(self) -> bool {
         self.infinite
+    }
+
+    /// The number with the opposite sign.
+    pub const fn negated(self) -> Extended {
+        Extended { negative: !self.negative, ..self }
     }
 
     /// The sum, rounded once; `None` if it is infinite or not a number.
@@ -101,6 +109,27 @@ impl Extended {
             text.insert(0, '-');
         }
         Some(text)
+    }
+}
+
+impl PartialOrd for Extended {
+    fn partial_cmp(&self, other: &Extended) -> Option<Ordering> {
+        // A key that sorts like the number, and is the same for both signs of zero.
+        let key = |number: &Extended| {
+            let magnitude = match number.mantissa {
+                _ if number.infinite => i128::MAX,
+                0 => 0,
+                mantissa => (i128::from(number.exponent) - i128::from(i32::MIN)) << 64 | i128::from(mantissa),
+            };
+            if number.negative { -magnitude } else { magnitude }
+        };
+        Some(key(self).cmp(&key(other)))
+    }
+}
+
+impl PartialEq for Extended {
+    fn eq(&self, other: &Extended) -> bool {
+        self.partial_cmp(other) == Some(Ordering::Equal)
     }
 }
 

@@ -1,5 +1,6 @@
-//! The options of SET and GETEX, and expiry arguments in general.
+//! The options of SET, MSETEX and GETEX, and expiry arguments in general.
 
+use super::comparison::{Comparison, Operator};
 use crate::command::error::CommandError;
 use ringdove_core::number::parse_integer;
 
@@ -19,8 +20,10 @@ pub(in crate::command) enum ExpiryUnit {
 /// Selects the set of options that a command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Grammar {
-    /// SET: NX, XX, GET, KEEPTTL and expiries.
+    /// SET: NX, XX, GET, KEEPTTL, expiries and comparisons.
     Set,
+    /// MSETEX and ringdove's variants of SET: NX, XX, KEEPTTL and expiries.
+    WriteOnly,
     /// GETEX: PERSIST and expiries.
     GetEx,
 }
@@ -34,12 +37,13 @@ pub(super) struct SetOptions<'a> {
     pub keep_ttl: bool,
     pub persist: bool,
     pub expiry: Option<(ExpiryUnit, &'a [u8])>,
+    pub comparison: Option<Comparison<'a>>,
 }
 
 impl<'a> SetOptions<'a> {
     /// Parses the options, which follow the key and, for SET, the value.
     pub fn parse(options: &[&'a [u8]], grammar: Grammar) -> Result<SetOptions<'a>, CommandError> {
-        let set = grammar == Grammar::Set;
+        let (set, reads) = (grammar != Grammar::GetEx, grammar == Grammar::Set);
         let mut parsed = SetOptions::default();
         let mut rest = options.iter();
         while let Some(option) = rest.next() {
@@ -48,20 +52,28 @@ impl<'a> SetOptions<'a> {
                 parsed.nx = true;
             } else if set && is("XX") && !parsed.nx {
                 parsed.xx = true;
-            } else if set && is("GET") {
+            } else if reads && is("GET") {
                 parsed.get = true;
             } else if set && is("KEEPTTL") && parsed.expiry.is_none() {
                 parsed.keep_ttl = true;
             } else if !set && is("PERSIST") && parsed.expiry.is_none() {
                 parsed.persist = true;
-            } else {
-                let unit = unit_of(option).ok_or(CommandError::Syntax)?;
+            } else if let Some(unit) = unit_of(option) {
                 let other_unit = parsed.expiry.is_some_and(|(earlier, _)| earlier != unit);
                 if other_unit || parsed.keep_ttl || parsed.persist {
                     return Err(CommandError::Syntax);
                 }
                 parsed.expiry = Some((unit, rest.next().ok_or(CommandError::Syntax)?));
+            } else {
+                let operator = Operator::parse(option).filter(|_| reads).ok_or(CommandError::Syntax)?;
+                let comparison = Comparison { operator, operand: rest.next().ok_or(CommandError::Syntax)? };
+                if parsed.comparison.replace(comparison).is_some_and(|earlier| earlier.operator != operator) {
+                    return Err(CommandError::Syntax);
+                }
             }
+        }
+        if parsed.comparison.is_some() && (parsed.nx || parsed.xx) {
+            return Err(CommandError::Syntax);
         }
         Ok(parsed)
     }

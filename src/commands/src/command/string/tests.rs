@@ -217,3 +217,62 @@ fn common_subsequences() {
         ",
     );
 }
+
+#[test]
+fn writes_that_compare_the_value() {
+    script(
+        "
+        SET k v IFEQ v => $-1
+        SET k v IFNE v => +OK
+        DIGEST k => $16 f7042be43fb80714
+        SET k w IFEQ x GET => $1 v
+        SET k w IFDNE F7042BE43FB80714 => $-1
+        SET k w IFDEQ f7042be43fb80714 PX 500 => +OK
+        PTTL k => :500
+        SET k w IFDEQ f704 GET => -ERR must be exactly 16 hexadecimal characters
+        SET k w IFEQ w NX => -ERR syntax error
+        RD.SETV k w IFEQ w => -ERR syntax error
+        DELEX k IFEQ v => :0
+        DELIFEQ k v => :0
+        DELIFEQ k w => :1
+        DELEX k IFNE v => :0
+        RPUSH l a => :1
+        DELIFEQ l a => -WRONGTYPE Operation against a key holding the wrong kind of value
+        DELEX l IFEQ a => -ERR Key should be of string type if conditions are specified
+        DELEX l => :1
+        ",
+    );
+}
+
+#[test]
+fn msetex_sets_all_keys_or_none() {
+    script(
+        "
+        MSETEX 2 {t}a 1 {t}b 2 NX PX 500 => :1
+        MSETEX 2 {t}c 3 {t}b 4 NX => :0
+        MSETEX 2 {t}b 4 {t}c 3 XX => :0
+        MGET {t}a {t}b {t}c => *3 $1 1 $1 2 $-1
+        MSETEX 2 {t}a 5 {t}c 6 KEEPTTL => :1
+        PTTL {t}a => :500
+        PTTL {t}c => :-1
+        MSETEX 2 {t}a 1 {t}b => -ERR wrong number of key-value pairs
+        MSETEX 2 a 1 b 2 => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        ",
+    );
+}
+
+#[test]
+fn increx_limits_a_rate() {
+    script(
+        "
+        INCREX n UBOUND 2 PX 500 ENX => *2 :1 :1
+        @100
+        INCREX n UBOUND 2 PX 500 ENX => *2 :2 :1
+        INCREX n UBOUND 2 PX 500 ENX => *2 :2 :0
+        PTTL n => :400
+        INCREX n BYFLOAT 9 UBOUND 7.4 SATURATE PERSIST => *2 $3 7.4 $3 5.4
+        PTTL n => :-1
+        INCREX n => -ERR value is not an integer or out of range
+        ",
+    );
+}

@@ -19,6 +19,9 @@ use ringdove_store::{Keyspace, ReplyLen};
 /// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
 /// of an error.
 const OVERHEAD_BYTES: usize = 128;
+/// Commands such as HEXPIRE and BITFIELD reply with numbers, which exceed their arguments by at most this many bytes per
+/// argument.
+const ARGUMENT_REPLY_BYTES: usize = 8;
 /// A command that stores a value may write its key twice: once to delete an expired entry, and once in the new entry.
 /// [`OVERHEAD_BYTES`] already covers this many bytes of the second occurrence.
 const KEY_OVERHEAD_BYTES: usize = 64;
@@ -57,7 +60,7 @@ pub(super) fn check<'a>(
         let Part { spec, args } = part;
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let key_count = spec.keys.of(args).count();
-        size.replied += bytes + (1 + key_count) * OVERHEAD_BYTES;
+        size.replied += bytes + args.len() * ARGUMENT_REPLY_BYTES + (1 + key_count) * OVERHEAD_BYTES;
         if !needs_lengths {
             size.written += written(spec, args, 0);
             continue;
@@ -153,10 +156,8 @@ impl Part<'_> {
 
     /// Whether the reply is measured when the command has run, and replaced by an error if it is too long.
     pub(super) fn is_measured(&self) -> bool {
-        let flags = self.spec.flags;
-        let reads_elements =
-            self.spec.group.element.is_some() && flags.has(Flags::RETURNS_VALUES) && !self.spec.is_write();
-        flags.has(Flags::UNBOUNDED) || reads_elements
+        let reads_elements = self.spec.group.element.is_some() && !self.spec.is_write();
+        self.spec.flags.has(Flags::UNBOUNDED) || reads_elements
     }
 
     /// True if the command's records may exceed the estimate. A command that removes, moves or combines elements names
