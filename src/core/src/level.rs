@@ -25,6 +25,8 @@ impl Level {
     /// received, or asks for its snapshot at once. Stand-ins (learners that receive new writes in place of an absent
     /// member) rely on this.
     pub const STAND_INS: Level = Level(4);
+    /// From this level on, primaries tell each other how cold the entries are that they could evict.
+    pub const EVICTION_OFFERS: Level = Level(4);
     /// From this level on, streams exist.
     pub const STREAMS: Level = Level(4);
     /// From this level on, primaries run Lua scripts.

@@ -4,7 +4,7 @@ use crate::journal::buffer::FRAME_BYTES_MAX;
 use crate::peers::PeerConfig;
 use ringdove_commands::session::ServerMode;
 use ringdove_core::mutants::Mutation;
-use ringdove_store::Eviction;
+use ringdove_store::EvictionPolicy;
 use ringdove_store::record::{self, Limits};
 
 /// Limits and timeouts of one engine.
@@ -19,7 +19,7 @@ pub struct EngineConfig {
     /// Maximum memory for entries in bytes, including the replicas that this node is not the primary of; 0 is no limit.
     pub bytes_max: u64,
     /// Which entries are evicted when the limit is reached.
-    pub eviction: Eviction,
+    pub eviction: EvictionPolicy,
     /// The kind of server that this node announces to Redis clients and to the scripts that it runs.
     pub mode: ServerMode,
     /// How long an operation waits for a primary, for enough replicas or for the end of a handover.
@@ -92,7 +92,7 @@ impl Default for EngineConfig {
             limits: Limits::default(),
             stream_block_len_max: ringdove_store::value::stream::BLOCK_LEN_DEFAULT,
             bytes_max: 0,
-            eviction: Eviction::NoEviction,
+            eviction: EvictionPolicy::NoEviction,
             mode: ServerMode::Cluster,
             op_timeout_us: 8_000_000,
             minority_timeout_us: 500_000,

@@ -5,7 +5,7 @@
 //! one topic per file.
 //!
 //! Work that involves both the node and the lanes keeps its state in the engine's other parts: `TableInstaller`,
-//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages` and `Databases`. Each part has private fields, and
+//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers` and `Databases`. Each part has private fields, and
 //! receives the lanes or the node's state as arguments.
 //!
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
@@ -19,6 +19,7 @@ mod compaction;
 mod database_limits;
 mod databases;
 mod discarded_data;
+mod eviction;
 mod follow_up;
 mod frames;
 mod installer;
@@ -46,6 +47,7 @@ use crate::partition::primary::{Executed, ReplyTo};
 use bytes::Bytes;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;
+use eviction::Offers;
 use installer::TableInstaller;
 use journal_state::JournalState;
 use outages::Outages;
@@ -122,6 +124,7 @@ pub struct Engine {
     seals: PendingSeals,
     /// The partitions that this node cannot serve, and for how long.
     outages: Outages,
+    offers: Offers,
     /// The sizes of the databases that this node is the primary of.
     databases: Databases,
     /// A reusable buffer for the replies of forwarded and parked operations.
@@ -143,6 +146,7 @@ impl Engine {
             journal_state: JournalState::default(),
             seals: PendingSeals::default(),
             outages: Outages::default(),
+            offers: Offers::default(),
             databases: Databases::default(),
             scratch: Vec::new(),
         }

@@ -333,6 +333,13 @@ pub enum Message<'a> {
     },
     /// A partition table without the catalog entries that the receiver already has. From protocol level 4 on.
     TableDelta(Box<TableDelta>),
+    /// The sender's offers to evict entries, one for each node that is nearly full.
+    Offers {
+        /// The sender's [`EvictionPolicy`](ringdove_store::EvictionPolicy), as a number.
+        policy: u8,
+        /// The offers.
+        offers: Vec<Offer>,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -362,6 +369,7 @@ impl Message<'_> {
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Store(_) | Message::DiskFull(_) => Level(4),
             Message::KillScripts { .. } => Level::SCRIPTS,
+            Message::Offers { .. } => Level::EVICTION_OFFERS,
             Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
@@ -372,6 +380,18 @@ impl Message<'_> {
 
 /// `Message` values are moved in memory for every write, so the type must stay small.
 const _: () = assert!(size_of::<Message<'_>>() <= 88);
+
+/// Says what a primary could evict to free memory on a node that is nearly full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// The node that is nearly full.
+    pub node: NodeId,
+    /// The size of the primary's partitions that have a replica on `node`.
+    pub bytes: u64,
+    /// The fields of the [`Coldness`](ringdove_store::Coldness) of the primary's next victims; `None` if the primary
+    /// can evict nothing.
+    pub coldness: Option<(u8, u64)>,
+}
 
 /// The changes from one partition table to a later one of the same incarnation (generation) of the cluster, when only
 /// assignments change.

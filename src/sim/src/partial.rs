@@ -9,7 +9,7 @@ use ringdove_core::ids::{NodeId, Slot};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_store::Eviction;
+use ringdove_store::EvictionPolicy;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -107,7 +107,7 @@ pub fn links_are_cut(
 pub fn a_full_node_dies(
     seed: u64,
     count: usize,
-    eviction: Eviction,
+    eviction: EvictionPolicy,
     mutation: Mutation,
 ) -> Result<f64, String> {
     let config = EngineConfig { bytes_max: BYTES_MAX, eviction, mutation, ..EngineConfig::default() };
@@ -189,7 +189,9 @@ mod tests {
     #[test]
     fn the_death_of_a_full_node_leaves_the_others_within_their_bounds() {
         for (seed, count) in [(1, 3), (2, 3), (3, 4), (4, 5)] {
-            for eviction in [Eviction::NoEviction, Eviction::AllKeysLru, Eviction::VolatileTtl] {
+            for eviction in
+                [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru, EvictionPolicy::VolatileTtl]
+            {
                 let most = a_full_node_dies(seed, count, eviction, Mutation::default());
                 let most = most.unwrap_or_else(|it| panic!("{count} nodes, {eviction}: {it}"));
                 println!("{count} nodes, {eviction}: {most:.2}");
@@ -205,7 +207,7 @@ mod tests {
         assert!(relays.is_err(), "every key was served without a relay");
         let timers = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::IdleReplicasStay));
         assert!(timers.is_err(), "every key was served though copies without a link were not replaced");
-        let reserve = a_full_node_dies(1, 3, Eviction::NoEviction, Mutation::of(Mutant::NoReserve));
+        let reserve = a_full_node_dies(1, 3, EvictionPolicy::NoEviction, Mutation::of(Mutant::NoReserve));
         assert!(reserve.is_err(), "{reserve:?} times the bound without a reserve");
         println!("{relays:?}\n{timers:?}\n{reserve:?}");
     }

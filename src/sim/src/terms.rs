@@ -8,7 +8,18 @@ use crate::random::Random;
 use crate::workload::WorkloadConfig;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_store::Eviction;
+use ringdove_store::EvictionPolicy;
+
+/// The policies that may evict any key.
+const ANY_KEY: [EvictionPolicy; 3] =
+    [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysRandom];
+/// The policies that evict only keys with an expiry.
+const VOLATILE: [EvictionPolicy; 4] = [
+    EvictionPolicy::VolatileTtl,
+    EvictionPolicy::VolatileLru,
+    EvictionPolicy::VolatileLfu,
+    EvictionPolicy::VolatileRandom,
+];
 
 /// How far the machines' clocks are off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,10 +153,12 @@ impl Terms {
         // In some runs memory is scarce: keys with a time to live are evicted first, or writes are
         // refused.
         let scarce = random.per_million(200_000);
+        // The policy is chosen without advancing `random`, so that recorded seeds keep their faults.
+        let variant = random.clone().below(12) as usize;
         let eviction = match (scarce, random.below(5)) {
-            (true, 0) => Eviction::AllKeysLru,
-            (true, 1 | 2) => Eviction::VolatileTtl,
-            _ => Eviction::NoEviction,
+            (true, 0) => ANY_KEY[variant % ANY_KEY.len()],
+            (true, 1 | 2) => VOLATILE[variant % VOLATILE.len()],
+            _ => EvictionPolicy::NoEviction,
         };
         // In `Losses` runs, snapshots may be throttled so that nodes die before replicas are rebuilt.
         let lossy = fault_mode == FaultMode::Losses;
@@ -169,8 +182,8 @@ impl Terms {
             think_us_max: [20_000, 60_000, 100_000][random.below(3) as usize],
             value_bytes: if scarce || lossy { 200 } else { 0 },
             clock_spread_ms: clocks.spread_ms(),
-            evicts: eviction != Eviction::NoEviction,
-            evicts_all: eviction == Eviction::AllKeysLru,
+            evicts: eviction != EvictionPolicy::NoEviction,
+            evicts_all: eviction.evicts_any_key(),
             splits: fault_mode == FaultMode::Pair,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));

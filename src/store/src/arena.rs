@@ -14,7 +14,7 @@
 use crate::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
 use crate::elements::{Changed, Elements};
 use crate::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
-use crate::shard::now_s;
+use crate::usage::Usage;
 use crate::value::Value;
 use arrayvec::ArrayVec;
 use ringdove_core::ids::{MapId, Version};
@@ -245,8 +245,8 @@ pub struct Arena {
     /// Free bytes at the last search for blocks to drain.
     free_bytes_at_plan: u64,
     maps: BTreeMap<MapId, u64>,
-    /// The wall time, in seconds, at which idle timeouts were last restarted. Earlier time doesn't count as idle time.
-    used_since_s: u32,
+    /// The wall time, in milliseconds, at which idle timeouts were last restarted. Earlier time doesn't count as idle time.
+    used_since_ms: u64,
 }
 
 impl Default for Arena {
@@ -288,7 +288,7 @@ impl Arena {
             draining_count: 0,
             free_bytes_at_plan: 0,
             maps: BTreeMap::new(),
-            used_since_s: 0,
+            used_since_ms: 0,
         };
         // Block 0 is never used: slot 0 of page 0 would be the id zero, which means "no entry".
         arena.allocate_block_number();
@@ -302,12 +302,12 @@ impl Arena {
 
     /// Restarts the idle timeouts: every entry counts as having been used at `now` or later.
     pub fn reset_idle_times(&mut self, now: Now) {
-        self.used_since_s = now_s(now);
+        self.used_since_ms = now.wall_ms;
     }
 
     #[inline]
-    pub(crate) fn used_since_s(&self) -> u32 {
-        self.used_since_s
+    pub(crate) fn used_since_ms(&self) -> u64 {
+        self.used_since_ms
     }
 
     /// The number of bytes that the stored entries take: their slots or allocations including slack, the page
@@ -624,8 +624,8 @@ impl Arena {
     }
 
     /// Sets the entry's last access time and access frequency.
-    pub(crate) fn set_used(&mut self, id: EntryId, accessed_s: u32, frequency: u8) {
-        entry::set_used(self.bytes_mut(id), accessed_s, frequency);
+    pub(crate) fn set_used(&mut self, id: EntryId, usage: Usage) {
+        entry::set_used(self.bytes_mut(id), usage);
     }
 
     /// Sets the expiry and the version of an entry. Returns its id, which is new if the entry had to move.
@@ -849,8 +849,7 @@ mod tests {
             value: Value::string(value),
             expire_at_ms: 0,
             version: Version(1),
-            accessed_s: 0,
-            frequency: 0,
+            usage: Usage::default(),
         };
         let id = arena.insert(&view(b""), 0);
         assert!(arena.overwrite(id, &view(b""), 0) && arena.overwrite(id, &view(b"12"), 0));

@@ -8,7 +8,8 @@ use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::record::Effect;
-use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
+use crate::shard::{ScanLimit, Shard};
+use crate::usage::Usage;
 use crate::value::{EntryKind, Value, ValueBuf};
 use ringdove_core::key::KeyRef;
 
@@ -152,13 +153,13 @@ impl Keyspace<'_> {
         changes: &[u8],
         expire_at_ms: u64,
     ) -> Option<Changed> {
-        let (found, expire_at_ms) = match self.live(&key) {
+        let (found, expire_at_ms, old) = match self.live(&key) {
             Some(found) if found.kind != kind => return None,
-            Some(found) => (Some((found.position, found.id)), found.expire_at_ms),
-            None => (None, expire_at_ms),
+            Some(found) => (Some((found.position, found.id)), found.expire_at_ms, Some(found.usage)),
+            None => (None, expire_at_ms, None),
         };
         let renewed = found.map_or(0, |found| self.count_renewed(found, changes));
-        let used = (now_s(self.context.now), FREQUENCY_NEW);
+        let used = self.usage_after_write(old, key.hash);
         let done = self.change_at(found, key, kind, changes, expire_at_ms, used);
         Some(Changed { added: done.added + renewed, ..done })
     }
@@ -173,7 +174,7 @@ impl Keyspace<'_> {
         kind: EntryKind,
         changes: &[u8],
         expire_at_ms: u64,
-        used: (u32, u8),
+        used: Usage,
     ) -> Changed {
         let head = self.changed_head(key, kind, expire_at_ms, used);
         let EntryView { map, version, .. } = head;
@@ -198,10 +199,10 @@ impl Keyspace<'_> {
         KeyRef { map, key, .. }: KeyRef<'k>,
         kind: EntryKind,
         expire_at_ms: u64,
-        (accessed_s, frequency): (u32, u8),
+        usage: Usage,
     ) -> EntryView<'k> {
         let (value, version) = (Value::new(kind, &[]), self.hlc.tick(self.now_ms()));
-        EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency }
+        EntryView { map, key, value, expire_at_ms, version, usage }
     }
 
     /// Like [`Shard::change`], but records how to undo the change.

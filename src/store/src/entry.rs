@@ -2,7 +2,7 @@
 //!
 //! An entry is one contiguous sequence of bytes, with numbers in little-endian order:
 //!
-//! 1. `version u64, accessed_s u32, frequency u8, flags u8`.
+//! 1. `version u64, last_use u32, frequency u8, flags u8`.
 //! 2. The lengths: `key_len u8, value_len u8`. Both are `u16` if the entry is flagged as wide. A large entry has only
 //!    `key_len u32`.
 //! 3. Optional fields, each present if its flag is set: `expire_at_ms u64`, `value_hash u64`, `map u16`.
@@ -12,6 +12,7 @@
 
 use crate::digest::entry_hash;
 use crate::record::Effect;
+use crate::usage::Usage;
 use crate::value::{EntryKind, Value};
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
@@ -53,10 +54,8 @@ pub struct EntryView<'a> {
     pub expire_at_ms: u64,
     /// The version of the value.
     pub version: Version,
-    /// The time of the last access, in wall seconds. Local to this replica.
-    pub accessed_s: u32,
-    /// The recent access frequency, on a logarithmic scale. Local to this replica.
-    pub frequency: u8,
+    /// The last use and the frequency of uses. Local to this replica.
+    pub usage: Usage,
 }
 
 /// The size of an entry that isn't stored yet.
@@ -85,10 +84,10 @@ impl<'a> EntryView<'a> {
 
     /// The new entry that an effect creates; `None` if it creates none.
     #[inline]
-    pub(crate) fn from_effect(effect: &Effect<'a>, accessed_s: u32, frequency: u8) -> Option<EntryView<'a>> {
+    pub(crate) fn from_effect(effect: &Effect<'a>, usage: Usage) -> Option<EntryView<'a>> {
         let Effect::Put { map, key, value, kind, expire_at_ms, version } = *effect else { return None };
         let value = Value::new(kind, value);
-        Some(EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency })
+        Some(EntryView { map, key, value, expire_at_ms, version, usage })
     }
 }
 
@@ -128,8 +127,8 @@ impl EntryView<'_> {
     fn header(&self, value_hash: u64, flags: u8) -> ([u8; HEADER_BYTES_MAX], usize) {
         let mut header = [0; HEADER_BYTES_MAX];
         header[0..8].copy_from_slice(&self.version.0.to_le_bytes());
-        header[8..12].copy_from_slice(&self.accessed_s.to_le_bytes());
-        header[12] = self.frequency;
+        header[8..12].copy_from_slice(&self.usage.tick.to_le_bytes());
+        header[12] = self.usage.frequency;
         header[13] = flags;
         if flags & FLAG_LARGE != 0 {
             header[14..18].copy_from_slice(&(self.key.len() as u32).to_le_bytes());
@@ -284,8 +283,7 @@ pub(crate) fn read(bytes: &[u8]) -> EntryView<'_> {
         value: Value::new(kind(bytes), &bytes[value_at..end]),
         expire_at_ms: expire_at_ms(bytes),
         version: version(bytes),
-        accessed_s: accessed_s(bytes),
-        frequency: frequency(bytes),
+        usage: usage(bytes),
     }
 }
 
@@ -332,13 +330,8 @@ pub(crate) fn version(bytes: &[u8]) -> Version {
 }
 
 #[inline]
-pub(crate) fn accessed_s(bytes: &[u8]) -> u32 {
-    u32_at(fixed(bytes), 8)
-}
-
-#[inline]
-pub(crate) fn frequency(bytes: &[u8]) -> u8 {
-    fixed(bytes)[12]
+pub(crate) fn usage(bytes: &[u8]) -> Usage {
+    Usage { tick: u32_at(fixed(bytes), 8), frequency: fixed(bytes)[12] }
 }
 
 /// Absolute expiry; 0 means never.
@@ -375,16 +368,17 @@ pub(crate) fn digest_with(bytes: &[u8], key_hash: u64, value_hash: u64) -> u64 {
 /// Updates the header of a large collection after a change: version, last use, expiry and value hash.
 pub(crate) fn set_changed(bytes: &mut [u8], view: &EntryView<'_>, value_hash: u64) {
     bytes[0..8].copy_from_slice(&view.version.0.to_le_bytes());
-    set_used(bytes, view.accessed_s, view.frequency);
+    set_used(bytes, view.usage);
     let at = expiry_at(bytes[13]);
     bytes[at..at + 8].copy_from_slice(&view.expire_at_ms.to_le_bytes());
     bytes[at + 8..at + 16].copy_from_slice(&value_hash.to_le_bytes());
 }
 
 /// Sets the entry's last access time and access frequency.
-pub(crate) fn set_used(bytes: &mut [u8], accessed_s: u32, frequency: u8) {
-    bytes[8..12].copy_from_slice(&accessed_s.to_le_bytes());
-    bytes[12] = frequency;
+#[inline(always)]
+pub(crate) fn set_used(bytes: &mut [u8], usage: Usage) {
+    bytes[8..12].copy_from_slice(&usage.tick.to_le_bytes());
+    bytes[12] = usage.frequency;
 }
 
 /// Overwrites a small entry in place with another value of the same key. Returns false, and changes nothing, if the
@@ -441,8 +435,7 @@ mod tests {
                 value: Value::new(EntryKind::Lock, &value),
                 expire_at_ms,
                 version: Version(5),
-                accessed_s: 3,
-                frequency: 2,
+                usage: Usage { tick: 3, frequency: 2 },
             };
             let shape = view.shape();
             let hash = xxh3_64(&value);
@@ -481,8 +474,7 @@ mod tests {
             value: Value::string(&value),
             expire_at_ms: 0,
             version: Version(5),
-            accessed_s: 3,
-            frequency: 2,
+            usage: Usage { tick: 3, frequency: 2 },
         };
         assert_eq!(view.shape().bytes, 96);
         assert_eq!(EntryView { expire_at_ms: 1, ..view }.shape().bytes, 104);

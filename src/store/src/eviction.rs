@@ -1,96 +1,99 @@
 //! Eviction: deleting entries when the node or a named map exceeds its memory limit.
+//!
+//! A shard only offers random [candidates](Candidate). The engine compares the candidates of all partitions, and has
+//! the coldest ones evicted.
 
+mod policy;
+
+pub use policy::{Coldness, EvictionPolicy};
+
+use crate::arena::{Arena, EntryId};
+use crate::entry;
 use crate::index::IndexPosition;
 use crate::keyspace::{Keyspace, mix};
+use crate::shard::Shard;
 use ringdove_core::ids::MapId;
 use ringdove_core::notifications::Classes;
-use ringdove_core::text::{Quoted, cleaned};
-use std::fmt;
-use std::str::FromStr;
+use std::cmp::Reverse;
 
-/// The number of entries that are sampled to choose one entry to evict.
-const SAMPLES: u64 = 16;
-
-/// The eviction policy: how a node reacts when the memory limit is reached. The names are Redis's.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Eviction {
-    /// Writes that need memory are refused with `OOM`.
-    #[default]
-    NoEviction,
-    /// The least recently used entry of a sample is evicted, whether it has an expiry or not.
-    AllKeysLru,
-    /// The keys nearest to their expiry are evicted. If no key has an expiry, writes are refused as with `NoEviction`.
-    VolatileTtl,
+/// An entry that may be evicted. Of two candidates, the greater one should be evicted first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Candidate {
+    /// How readily the policy evicts the entry.
+    pub coldness: Coldness,
+    /// Decides between entries that were last used in the same tick of the access clock.
+    frequency: Reverse<u8>,
+    /// The hash prefix and the id find the entry again after other entries have been removed. The prefix is scrambled,
+    /// so that ties do not always fall on the same end of the index.
+    scrambled_prefix: u32,
+    salt: u32,
+    id: u32,
 }
 
-impl Eviction {
-    /// All policies.
-    pub const ALL: [Eviction; 3] = [Eviction::NoEviction, Eviction::AllKeysLru, Eviction::VolatileTtl];
-
-    /// The value of the setting, which is also Redis's name for the policy.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Eviction::NoEviction => "noeviction",
-            Eviction::AllKeysLru => "allkeys-lru",
-            Eviction::VolatileTtl => "volatile-ttl",
+impl Shard {
+    /// The weight of this shard when candidates are drawn from several shards; 0 if the policy can evict nothing here.
+    ///
+    /// A random policy gives every key the same chance. The other policies search for cold memory, so they weigh the
+    /// shards by size, and find a few large values even beside many small ones.
+    pub fn eviction_weight(&self, policy: EvictionPolicy) -> u64 {
+        let count = match policy {
+            EvictionPolicy::NoEviction => 0,
+            _ if policy.evicts_any_key() => self.len() as u64,
+            _ => self.expiring() as u64,
+        };
+        if count == 0 || policy.is_random() {
+            count
+        } else {
+            count * (self.bytes() / self.len() as u64).max(1)
         }
     }
-}
 
-impl FromStr for Eviction {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Eviction, String> {
-        let text = cleaned(text);
-        let shown = Quoted(text);
-        Eviction::ALL
-            .into_iter()
-            .find(|policy| policy.as_str().eq_ignore_ascii_case(text))
-            .ok_or_else(|| format!("{shown} is not one of noeviction, allkeys-lru, volatile-ttl"))
-    }
-}
-
-impl fmt::Display for Eviction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+    /// Draws a random entry that the policy may evict at the wall time `now_ms`.
+    pub fn eviction_candidate(
+        &self,
+        arena: &Arena,
+        policy: EvictionPolicy,
+        now_ms: u64,
+        entropy: u64,
+    ) -> Option<Candidate> {
+        self.assert_not_paused();
+        let position = match policy {
+            EvictionPolicy::NoEviction => None,
+            _ if policy.evicts_any_key() => self.index().random(entropy),
+            _ => self.index().random_expiring(entropy),
+        };
+        let (prefix, id) = self.index().get(position?)?;
+        let bytes = arena.bytes(id);
+        let usage = entry::usage(bytes).assumed(now_ms, self.usage_known_since_ms());
+        let salt = mix(entropy, 0) as u32;
+        Some(Candidate {
+            coldness: policy.coldness(usage, entry::expire_at_ms(bytes), now_ms),
+            frequency: Reverse(usage.frequency),
+            scrambled_prefix: prefix ^ salt,
+            salt,
+            id: id.0,
+        })
     }
 }
 
 impl Keyspace<'_> {
-    /// Evicts entries until [`Arena::bytes_used`](crate::Arena::bytes_used) has fallen by `bytes_goal`, or until the
-    /// policy finds no more candidates in this partition. Returns the number of bytes freed. Each evicted entry gets a
-    /// delete record.
-    ///
-    /// One call evicts at most a sixteenth of the entries, or 16 if that is more. This spreads eviction over the node's
-    /// partitions instead of emptying the first one.
-    ///
-    /// Named maps that exceed their own memory limit are trimmed first, under any policy. With a goal of zero, only
-    /// this trimming happens.
-    pub fn evict(&mut self, policy: Eviction, bytes_goal: u64) -> u64 {
-        if self.shard.is_paused() {
-            return 0;
-        }
+    /// Evicts a candidate of this partition and logs the delete. Returns false if the entry is already gone.
+    pub fn evict(&mut self, candidate: &Candidate) -> bool {
         debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
-        let before = self.arena.bytes_used();
-        self.trim_maps();
-        let rounds_max = (self.shard.len() / 16).max(16) as u64;
-        let mut round = 0;
-        while round < rounds_max && before.saturating_sub(self.arena.bytes_used()) < bytes_goal {
-            round += 1;
-            let victim = match policy {
-                Eviction::NoEviction => None,
-                Eviction::AllKeysLru => self.least_recent(mix(self.context.entropy, round), None),
-                Eviction::VolatileTtl => self.shard.index_mut().nearest_due(),
-            };
-            let Some(victim) = victim else { break };
-            self.remove_victim(victim);
-        }
-        before.saturating_sub(self.arena.bytes_used())
+        self.shard.assert_not_paused();
+        let prefix = candidate.scrambled_prefix ^ candidate.salt;
+        let position = self.shard.index().position_of(prefix, EntryId(candidate.id));
+        position.map(|position| self.remove_victim(position)).is_some()
     }
 
-    /// Evicts from named maps that exceed their memory limit on this node, a bounded number of entries at a time.
-    fn trim_maps(&mut self) {
+    /// Evicts from named maps that exceed their memory limit on this node, a bounded number of entries at a time. The
+    /// least recently used entries go first, whatever the node's policy is.
+    pub fn trim_maps(&mut self) {
         const VICTIMS_MAX: u64 = 256;
+        if self.shard.is_paused() {
+            return;
+        }
+        debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
         let maps: Vec<MapId> = self.shard.named_maps().filter(|&map| self.is_over_budget(map)).collect();
         if !maps.is_empty() {
             // Free cleared entries first, because they count against their map's memory limit until then.
@@ -102,7 +105,7 @@ impl Keyspace<'_> {
                     break;
                 }
                 let entropy = mix(self.context.entropy ^ u64::from(map.0), round);
-                let Some(victim) = self.least_recent(entropy, Some(map)) else { break };
+                let Some(victim) = self.least_recent(entropy, map) else { break };
                 self.remove_victim(victim);
             }
         }
@@ -115,32 +118,19 @@ impl Keyspace<'_> {
         bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.lazy_free_bytes()) > bytes_max
     }
 
-    /// The least recently used entry of a random sample. If `map` is given, only entries of that map are sampled.
-    fn least_recent(&self, entropy: u64, map: Option<MapId>) -> Option<IndexPosition> {
-        // A map may be a small part of the shard, so allow more draws to find its entries.
-        let draws = if map.is_some() { SAMPLES * 16 } else { SAMPLES };
-        let mut sampled = 0;
-        let mut best = None;
-        for draw in 0..draws {
-            let position = self.shard.index().random(mix(entropy, draw))?;
-            let view = self.arena.view(self.shard.id(position));
-            if map.is_some_and(|map| map != view.map) {
-                continue;
-            }
-            let rank = if self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s) {
-                (0, 0)
-            } else {
-                (view.accessed_s.max(1), view.frequency)
-            };
-            if best.is_none_or(|(best_rank, _)| rank < best_rank) {
-                best = Some((rank, position));
-            }
-            sampled += 1;
-            if sampled == SAMPLES {
-                break;
-            }
-        }
-        best.map(|(_, position)| position)
+    /// The least recently used entry in a random sample of a map's entries.
+    fn least_recent(&self, entropy: u64, map: MapId) -> Option<IndexPosition> {
+        const SAMPLES: usize = 16;
+        /// A map may be a small part of the shard, so many draws may be needed to find its entries.
+        const DRAWS_MAX: u64 = 256;
+        let positions = (0..DRAWS_MAX).map_while(|draw| self.shard.index().random(mix(entropy, draw)));
+        let entries = positions.map(|position| (position, self.arena.view(self.shard.id(position))));
+        let sample = entries.filter(|(_, view)| view.map == map).take(SAMPLES);
+        let coldest = sample.max_by_key(|(_, view)| {
+            let is_dead = self.is_expired_or_idle(map, view.expire_at_ms, view.usage);
+            (is_dead, view.usage.idle_ms(self.now_ms()), Reverse(view.usage.frequency))
+        });
+        coldest.map(|(position, _)| position)
     }
 
     fn remove_victim(&mut self, position: IndexPosition) {

@@ -1,6 +1,10 @@
 //! Expiry of individual elements (hash fields), which the primary decides. Commands don't see expired elements. A
 //! periodic sweep removes them, unless a write replaces them first.
 
+mod timely;
+
+pub use timely::TimelySweep;
+
 use crate::arena::EntryId;
 use crate::due::Expiring;
 use crate::elements::{Change, packed};
@@ -61,9 +65,12 @@ impl Keyspace<'_> {
             return Swept { elements, work: 1 };
         }
         let elements = view.value.remove_expired(now_ms, count_max, &mut changes);
+        if elements == 0 {
+            return Swept { elements, work: 1 };
+        }
         let (kind, expire_at_ms) = (view.value.kind, view.expire_at_ms);
         // This does not count as a use of the collection.
-        let used = (view.accessed_s, view.frequency);
+        let used = view.usage;
         self.change_at(Some((position, id)), key, kind, &changes, expire_at_ms, used);
         self.notify(Classes::HASH, "hexpired", &key);
         Swept { elements, work: 1 + elements / ELEMENTS_PER_ENTRY }

@@ -345,24 +345,42 @@ impl Index {
         now_s: u32,
     ) -> impl Iterator<Item = EntryId> + '_ {
         let segment = self.segments.get(from.segment as usize);
-        segment.into_iter().flat_map(move |segment| segment.due_from(what, from.slot as usize, now_s))
+        segment
+            .into_iter()
+            .flat_map(move |segment| segment.due_from(what, from.slot as usize, now_s))
+            .map(|(_, id)| id)
     }
 
-    /// The entry that expires next, to the second.
-    pub(crate) fn nearest_due(&mut self) -> Option<IndexPosition> {
-        loop {
-            let at =
-                (0..self.segments.len()).min_by_key(|&at| self.segments[at].next_due_s(Expiring::Entry))?;
-            let bound = self.segments[at].next_due_s(Expiring::Entry);
-            if bound == NEVER_S {
-                return None;
-            }
-            // `bound` may be the expiry of an entry that has been deleted. The search then finds nothing, and
-            // recomputes the segment's bound.
-            if let Some(slot) = self.change(at, |segment| segment.next_due(Expiring::Entry, 0, bound)) {
-                return Some(IndexPosition::of(at, slot));
-            }
+    /// A lower bound on the next expiry of either kind, in wall seconds.
+    pub(crate) fn next_due_s(&self) -> u32 {
+        self.next_due_s[0].min(self.next_due_s[1])
+    }
+
+    /// The segments, in no particular order.
+    pub(crate) fn segments(&self) -> &[Segment] {
+        &self.segments
+    }
+
+    /// The hash prefix and the id of the entry at a position.
+    pub(crate) fn get(&self, position: IndexPosition) -> Option<(u32, EntryId)> {
+        self.segments.get(position.segment as usize)?.get(position.slot as usize)
+    }
+
+    /// The position of the entry with this hash prefix and id, if it is still in the index.
+    pub(crate) fn position_of(&self, prefix: u32, id: EntryId) -> Option<IndexPosition> {
+        let at = self.segment_of(prefix);
+        let slot = self.segments.get(at)?.find(prefix, |found| found == id)?;
+        Some(IndexPosition::of(at, slot))
+    }
+
+    /// Like [`random`](Index::random), among the entries that have an expiry.
+    pub(crate) fn random_expiring(&self, entropy: u64) -> Option<IndexPosition> {
+        if self.expiring(Expiring::Entry) == 0 {
+            return None;
         }
+        self.first_from_random_slot(entropy, |segment, start| {
+            segment.due_from(Expiring::Entry, start, NEVER_S - 1).next().map(|(slot, _)| slot)
+        })
     }
 
     /// Picks a random entry: `entropy` selects a slot, and the first entry at or after that slot is returned.
@@ -370,15 +388,25 @@ impl Index {
         if self.len == 0 {
             return None;
         }
+        self.first_from_random_slot(entropy, |segment, start| {
+            (start..segment.slot_count()).find(|&slot| segment.get(slot).is_some())
+        })
+    }
+
+    /// Searches the segments from a random slot on, wrapping around at the end. `find` returns the first suitable slot
+    /// of a segment at or after a given slot. The index must not be empty.
+    fn first_from_random_slot(
+        &self,
+        entropy: u64,
+        find: impl Fn(&Segment, usize) -> Option<usize>,
+    ) -> Option<IndexPosition> {
         let first = self.segment_of((entropy >> 32) as u32);
         let count = self.segments.len();
         let segments = (first..count).chain(0..first).chain([first]);
         let slot_count = self.segments[first].slot_count() as u64;
         let mut start = (((entropy & u64::from(u32::MAX)) * slot_count) >> 32) as usize;
         for at in segments {
-            let segment = &self.segments[at];
-            let found = (start..segment.slot_count()).find(|&slot| segment.get(slot).is_some());
-            if let Some(slot) = found {
+            if let Some(slot) = find(&self.segments[at], start) {
                 return Some(IndexPosition::of(at, slot));
             }
             start = 0;
@@ -526,6 +554,6 @@ mod tests {
         }
         index.check();
         assert_eq!(due, 50_000);
-        assert_eq!(index.nearest_due().map(|position| index.id(position)), Some(EntryId(50_001)));
+        assert_eq!(index.next_due_s(), 50_000);
     }
 }

@@ -3,10 +3,12 @@
 use crate::arena::{Arena, EntryId};
 use crate::due::Expiring;
 use crate::entry::{self, EntryView};
+use crate::eviction::EvictionPolicy;
 use crate::index::IndexPosition;
 use crate::record::{Effect, Limits, RecordLog};
-use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
+use crate::shard::{ScanLimit, Shard, now_s};
 use crate::undo_log::UndoLog;
+use crate::usage::Usage;
 use crate::value::collection::Collection;
 use crate::value::stream::BLOCK_LEN_DEFAULT;
 use crate::value::{EntryKind, Value, ValueBuf};
@@ -69,8 +71,7 @@ pub(crate) struct Found {
     pub id: EntryId,
     pub kind: EntryKind,
     pub expire_at_ms: u64,
-    accessed_s: u32,
-    frequency: u8,
+    pub usage: Usage,
 }
 
 /// One partition's entries as commands read and write them. Every change is also appended to the
@@ -88,6 +89,14 @@ pub struct Keyspace<'a> {
     lookups: u64,
     /// The number of lookups that found a live entry.
     hits: u64,
+    /// The number of lookups that found an expired entry, and deleted it.
+    expired: u64,
+    /// The hash of the key whose use was counted last.
+    last_used_hash: u64,
+    /// Whether reads count as uses of their keys. They don't for a client that has sent `CLIENT NO-TOUCH ON`.
+    pub counts_uses: bool,
+    /// The node's eviction policy.
+    pub eviction: EvictionPolicy,
     /// The wall time set by [`Keyspace::wait`]; 0 if the command does not want to block.
     retry_at_ms: u64,
     /// Receives keyspace notifications; `None` if they are disabled.
@@ -116,6 +125,10 @@ impl<'a> Keyspace<'a> {
             undo_log: None,
             lookups: 0,
             hits: 0,
+            expired: 0,
+            last_used_hash: 0,
+            counts_uses: true,
+            eviction: EvictionPolicy::NoEviction,
             retry_at_ms: 0,
             notifications: None,
             mutation: Mutation::default(),
@@ -126,6 +139,12 @@ impl<'a> Keyspace<'a> {
     /// The number of lookups by commands, and how many of them found a live entry.
     pub fn lookups_and_hits(&self) -> (u64, u64) {
         (self.lookups, self.hits)
+    }
+
+    /// The number of expired entries that lookups have deleted.
+    #[inline]
+    pub fn expired_by_lookups(&self) -> u64 {
+        self.expired
     }
 
     /// Resets the counters to an earlier result of [`lookups_and_hits`](Keyspace::lookups_and_hits).
@@ -250,7 +269,7 @@ impl<'a> Keyspace<'a> {
     /// caller can borrow several entries at once.
     pub fn look(&self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let view = self.shard.get(self.arena, key)?;
-        (!self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s)).then_some(view)
+        (!self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage)).then_some(view)
     }
 
     /// Stores a value with an absolute expiry (0 means never), replacing any existing entry.
@@ -302,15 +321,8 @@ impl<'a> Keyspace<'a> {
         debug_assert!(key.key.len() <= self.context.limits.key_bytes_max as usize);
         debug_assert!(value.bytes.len() <= self.context.limits.value_bytes_max as usize);
         let version = self.hlc.tick(self.now_ms());
-        let view = EntryView {
-            map: key.map,
-            key: key.key,
-            value,
-            expire_at_ms,
-            version,
-            accessed_s: now_s(self.context.now),
-            frequency: FREQUENCY_NEW,
-        };
+        let usage = self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
+        let view = EntryView { map: key.map, key: key.key, value, expire_at_ms, version, usage };
         let found = if self.undo_log.is_some() {
             self.supersede_last_record(&key, &value);
             self.put_with_undo(found, &key)
@@ -325,12 +337,14 @@ impl<'a> Keyspace<'a> {
         version
     }
 
-    /// Sets the absolute expiry of a live entry (0 means never). Returns false if there is none.
+    /// Sets the absolute expiry of a live entry (0 means never), which counts as a use. Returns false if there is none.
     pub fn set_expiry(&mut self, key: KeyRef<'_>, expire_at_ms: u64) -> bool {
-        let Some(Found { position, id, .. }) = self.live(&key) else { return false };
+        let Some(Found { position, id, usage, .. }) = self.live(&key) else { return false };
         if self.undo_log.is_some() {
             self.change_with_undo(id, &key);
         }
+        let usage = self.usage_after_write(Some(usage), key.hash);
+        self.arena.set_used(id, usage);
         let version = self.hlc.tick(self.now_ms());
         self.shard.set_expiry(self.arena, position, key.hash, expire_at_ms, version);
         let effect = Effect::Expire { map: key.map, key: key.key, expire_at_ms, version };
@@ -338,13 +352,19 @@ impl<'a> Keyspace<'a> {
         true
     }
 
-    /// Sets the idle time of a live entry, and its access frequency if one is given. The change is not replicated.
+    /// Sets the idle time of an entry, and its access frequency. Without a `frequency`, the entry gets that of a new
+    /// entry. The change is not replicated.
     pub fn set_used(&mut self, key: KeyRef<'_>, idle_s: u32, frequency: Option<u8>) {
-        let Some(Found { id, frequency: old, .. }) = self.live(&key) else { return };
+        let Some((_, id)) = self.shard.find(self.arena, &key) else { return };
         if self.undo_log.is_some() {
             self.change_with_undo(id, &key);
         }
-        self.arena.set_used(id, now_s(self.context.now).saturating_sub(idle_s), frequency.unwrap_or(old));
+        self.arena.set_used(id, Usage::restored(self.now_ms(), u64::from(idle_s) * 1_000, frequency));
+    }
+
+    /// The access frequency by which eviction judges an entry with this usage.
+    pub fn frequency(&self, usage: Usage) -> u8 {
+        usage.assumed(self.now_ms(), self.shard.usage_known_since_ms()).frequency(self.now_ms())
     }
 
     /// Deletes a key. Returns false if there was no live entry (an expired one is deleted all the same).
@@ -489,7 +509,7 @@ impl<'a> Keyspace<'a> {
             let mut keys = Vec::new();
             for (_, id) in positions {
                 let view = self.arena.view(id);
-                if self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s) {
+                if self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage) {
                     keys.push((view.map, view.key.to_vec()));
                 }
             }
@@ -513,10 +533,10 @@ impl<'a> Keyspace<'a> {
         self.shard.assert_not_paused();
         self.lookups += 1;
         let (position, id, bytes) = self.shard.index().find(self.arena, key)?;
-        let (kind, accessed_s, frequency) =
-            (entry::kind(bytes), entry::accessed_s(bytes), entry::frequency(bytes));
+        let (kind, usage) = (entry::kind(bytes), entry::usage(bytes));
         let expire_at_ms = entry::expire_at_ms(bytes);
-        if self.is_expired_or_idle(key.map, expire_at_ms, accessed_s) {
+        if self.is_expired_or_idle(key.map, expire_at_ms, usage) {
+            self.expired += 1;
             self.remove(position, key.hash);
             self.notify(Classes::EXPIRED, "expired", key);
             return None;
@@ -526,13 +546,14 @@ impl<'a> Keyspace<'a> {
             return None;
         }
         self.hits += 1;
-        Some(Found { position, id, kind, expire_at_ms, accessed_s, frequency })
+        Some(Found { position, id, kind, expire_at_ms, usage })
     }
 
-    /// Whether an entry is expired, or idle for too long. Last uses are stored in whole seconds: an
-    /// entry may outlive its idle time by up to two seconds, but is never deleted early.
+    /// Whether an entry is expired, or idle for too long. An entry may outlive its idle timeout by a second, but is
+    /// never deleted early.
     #[inline]
-    pub(crate) fn is_expired_or_idle(&self, map: MapId, expire_at_ms: u64, accessed_s: u32) -> bool {
+    pub(crate) fn is_expired_or_idle(&self, map: MapId, expire_at_ms: u64, usage: Usage) -> bool {
+        const GRACE_MS: u64 = 1_000;
         if expire_at_ms != 0 && expire_at_ms <= self.now_ms() {
             return true;
         }
@@ -540,8 +561,8 @@ impl<'a> Keyspace<'a> {
             return false;
         }
         let idle_ms = self.context.map_defaults(map).idle_ms;
-        let idle_s = now_s(self.context.now).saturating_sub(accessed_s.max(self.arena.used_since_s()));
-        idle_ms > 0 && u64::from(idle_s.saturating_sub(1)) * 1_000 >= idle_ms
+        let restarted_ms = self.now_ms().saturating_sub(self.arena.used_since_ms());
+        idle_ms > 0 && usage.idle_ms(self.now_ms()).min(restarted_ms).saturating_sub(GRACE_MS) >= idle_ms
     }
 
     /// Whether all elements of a collection have expired.
@@ -550,7 +571,7 @@ impl<'a> Keyspace<'a> {
     }
 
     fn is_live(&self, view: &EntryView<'_>) -> bool {
-        !self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s)
+        !self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage)
             && !view.value.has_expired(self.now_ms())
     }
 
@@ -578,45 +599,56 @@ impl<'a> Keyspace<'a> {
         }
     }
 
+    /// Counts a read of an entry as a use.
     #[inline(always)]
     fn record_access(&mut self, found: &Found, key: &KeyRef<'_>) {
-        let now_s = now_s(self.context.now);
-        let since_s = now_s.saturating_sub(found.accessed_s);
-        if key.map != MapId(0) {
-            self.replicate_access(found, key, since_s);
+        if !self.counts_uses {
+            return;
         }
-        let used = frequency_after_use(found.frequency, since_s, mix(self.context.entropy, key.hash));
-        if now_s != found.accessed_s || used != found.frequency {
+        if key.map != MapId(0) {
+            self.replicate_access(found, key);
+        }
+        let usage = self.count_use(found.usage, key.hash);
+        if usage != found.usage {
             if self.undo_log.is_some() {
                 self.change_with_undo(found.id, key);
             }
-            self.arena.set_used(found.id, now_s, used);
+            self.arena.set_used(found.id, usage);
+        }
+    }
+
+    #[inline(always)]
+    fn count_use(&mut self, usage: Usage, hash: u64) -> Usage {
+        self.last_used_hash = hash;
+        // `lookups` makes the draws independent when a transaction or a script uses one key many times.
+        let entropy = (self.context.entropy ^ self.lookups).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        usage.after_use(self.now_ms(), self.shard.usage_known_since_ms(), entropy)
+    }
+
+    /// The usage of an entry after a write. `old` is the usage of the live entry that the write changes or replaces. A
+    /// command that reads an entry and then writes it, such as INCR, counts as one use.
+    #[inline(always)]
+    pub(crate) fn usage_after_write(&mut self, old: Option<Usage>, hash: u64) -> Usage {
+        match old {
+            Some(old) if self.last_used_hash == hash => old,
+            Some(old) => self.count_use(old, hash),
+            None => {
+                self.last_used_hash = hash;
+                Usage::new(self.now_ms())
+            }
         }
     }
 
     /// Logs a record of the access if the other replicas need it to track the entry's idle time.
     #[inline(never)]
-    fn replicate_access(&mut self, found: &Found, key: &KeyRef<'_>, since_s: u32) {
+    fn replicate_access(&mut self, found: &Found, key: &KeyRef<'_>) {
         let idle_ms = self.context.map_defaults(key.map).idle_ms;
-        if idle_ms > 0 && u64::from(since_s) * 1_000 > idle_ms / 4 {
+        if idle_ms > 0 && found.usage.idle_ms(self.now_ms()) > idle_ms / 4 {
             let EntryView { map, key: bytes, expire_at_ms, version, .. } = self.arena.view(found.id);
             let effect = Effect::Expire { map, key: bytes, expire_at_ms, version };
             self.log.push_hashed(&effect, Some(key.hash));
         }
     }
-}
-
-/// A logarithmic counter like that of Redis's LFU: it drops by one per minute, and a use increments
-/// it with a probability that falls as it grows.
-#[inline]
-pub(crate) fn frequency_after_use(frequency: u8, since_s: u32, entropy: u64) -> u8 {
-    const LOG_FACTOR: u64 = 10;
-    let decayed = frequency.saturating_sub((since_s / 60).min(255) as u8);
-    let odds = u64::from(decayed.saturating_sub(FREQUENCY_NEW)) * LOG_FACTOR + 1;
-    // This is true with a probability of 1 / `odds`, because it tests whether a random 32-bit number is below 2^32 /
-    // `odds`.
-    let is_counted = (entropy >> 32) * odds < 1 << 32;
-    decayed.saturating_add(u8::from(is_counted))
 }
 
 /// Derives a different random number from `entropy` for each `step` (the finalizer of SplitMix64).

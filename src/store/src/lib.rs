@@ -40,17 +40,19 @@ mod shard;
 #[cfg(test)]
 mod tests;
 mod undo_log;
+mod usage;
 pub mod value;
 
 pub use arena::{ARENA_BYTES_MAX, Arena, PREFETCHED_MAX};
 pub use block::PreparedBlock;
 pub use entry::{EntryView, prefetch as prefetch_entry};
-pub use eviction::Eviction;
-pub use expiry::Swept;
+pub use eviction::{Candidate, Coldness, EvictionPolicy};
+pub use expiry::{Swept, TimelySweep};
 pub use keyspace::{Keyspace, KeyspaceContext, ReplyLen};
 pub use ringdove_core::key::KeyRef;
 pub use ringdove_core::large::{LargeInput, LargeValue};
 pub use ringdove_core::token::FencingToken;
 pub use shard::{ScanLimit, Shard};
 pub use undo_log::UndoLog;
+pub use usage::Usage;
 pub use value::{EntryKind, Value, ValueBuf};

@@ -7,7 +7,7 @@ use crate::entry::EntryView;
 use crate::index::IndexPosition;
 use crate::keyspace::{Found, Keyspace};
 use crate::record::Effect;
-use crate::shard::{FREQUENCY_NEW, Shard, now_s};
+use crate::shard::Shard;
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use std::collections::BTreeSet;
@@ -106,7 +106,8 @@ impl Keyspace<'_> {
         };
         // Appending a zero byte gives the smallest sort key after the last element, which is the exclusive end.
         until.push(0);
-        let head = self.changed_head(key, kind, expire_at_ms, (now_s(self.context.now), FREQUENCY_NEW));
+        let usage = self.usage_after_write(Some(found.usage), key.hash);
+        let head = self.changed_head(key, kind, expire_at_ms, usage);
         let (KeyRef { map, key, hash }, version) = (key, head.version);
         let effect =
             Effect::RangeDelete { map, key, from: &from, until: &until, kind, expire_at_ms, version };

@@ -290,17 +290,17 @@ impl Segment {
         found
     }
 
-    /// The entries at or after position `from` whose expiry has been reached at `now_s`.
+    /// The positions and ids of the entries at or after position `from` whose expiry has been reached at `now_s`.
     pub(crate) fn due_from(
         &self,
         what: Expiring,
         from: usize,
         now_s: u32,
-    ) -> impl Iterator<Item = EntryId> + '_ {
+    ) -> impl Iterator<Item = (usize, EntryId)> + '_ {
         let slots = self.slots.get(from..).unwrap_or_default().iter();
         let due_s = self.due(what).and_then(|due| due.all().get(from..)).unwrap_or_default();
-        let is_due = move |(slot, due_s): &(&u64, &u32)| **slot != 0 && **due_s <= now_s;
-        slots.zip(due_s).filter(is_due).map(|(&slot, _)| id_of(slot))
+        let is_due = move |(_, (slot, due_s)): &(usize, (&u64, &u32))| **due_s <= now_s && **slot != 0;
+        slots.zip(due_s).enumerate().filter(is_due).map(move |(at, (&slot, _))| (from + at, id_of(slot)))
     }
 
     /// When the entry at a position, or its earliest element, expires, rounded up to wall seconds.

@@ -7,10 +7,10 @@ use crate::due::{Expiring, NEVER_S, due_s};
 use crate::elements::Elements;
 use crate::entry::{self, EntryView};
 use crate::index::{Index, IndexPosition};
-use crate::keyspace::frequency_after_use;
 use crate::range_delete::LazyFreeKeys;
 use crate::record::Effect;
 use crate::segment::Segment;
+use crate::usage::Usage;
 use crate::value::EntryKind;
 use crate::value::collection::Collection;
 use arrayvec::ArrayVec;
@@ -25,9 +25,6 @@ mod transaction;
 
 pub(crate) use transaction::TakenOut;
 
-/// The access frequency of a new entry. It is above zero, so that the entry isn't the first to be evicted (Redis's
-/// `LFU_INIT_VAL`).
-pub(crate) const FREQUENCY_NEW: u8 = 5;
 /// The exclusive upper bound of scan cursors, which are 32-bit hash prefixes.
 const PREFIX_END: u64 = 1 << 32;
 /// The number of cleared entries to free each time a record is applied.
@@ -56,6 +53,8 @@ pub struct ScanLimit {
 pub struct Shard {
     digest: Digest,
     index: Index,
+    /// The wall time before which this replica may have missed reads, because another replica was the primary.
+    usage_known_since_ms: u64,
     /// The size in bytes of the entries in the arena, those in `trash` included.
     entry_bytes: u64,
     /// The number of entries in each named map. All other entries belong to the unnamed map.
@@ -82,13 +81,6 @@ struct Trash {
     segments: Vec<Segment>,
     /// The size in bytes of the entries.
     bytes: u64,
-}
-
-/// Updates the entry's last access time and access frequency for a read.
-#[inline(always)]
-fn record_access(bytes: &mut [u8], now: Now, entropy: u64) {
-    let since_s = now_s(now).saturating_sub(entry::accessed_s(bytes));
-    entry::set_used(bytes, now_s(now), frequency_after_use(entry::frequency(bytes), since_s, entropy));
 }
 
 impl Shard {
@@ -168,7 +160,7 @@ impl Shard {
         let (_, id, bytes) = self.index.find(arena, key)?;
         let value = entry::plain_value(bytes, now.wall_ms)?;
         let bytes = arena.bytes_mut(id);
-        record_access(bytes, now, entropy);
+        self.record_access(bytes, now, entropy);
         bytes.get(value)
     }
 
@@ -190,11 +182,42 @@ impl Shard {
         if entry::kind(bytes) != kind || has_expired || may_have_expired_fields {
             return None;
         }
-        record_access(arena.bytes_mut(id), now, entropy);
+        self.record_access(arena.bytes_mut(id), now, entropy);
         match arena.elements(id) {
             Some(elements) => Some(Collection::of(elements)),
             None => arena.view(id).value.collection(kind),
         }
+    }
+
+    /// Updates an entry's last access time and access frequency for a read.
+    #[inline(always)]
+    fn record_access(&self, bytes: &mut [u8], now: Now, entropy: u64) {
+        entry::set_used(
+            bytes,
+            entry::usage(bytes).after_use(now.wall_ms, self.usage_known_since_ms, entropy),
+        );
+    }
+
+    /// Notes that this replica becomes the primary at `now`.
+    ///
+    /// A backup sees writes but no reads, so the entries that are read most may look unused. Eviction therefore treats
+    /// all entries as if they had been created shortly before `now`. They rank behind the keys that the node's other
+    /// partitions have served in the last few seconds, and ahead of all older ones.
+    pub fn begin_serving_reads(&mut self, now: Now) {
+        const ASSUMED_IDLE_MS: u64 = 5_000;
+        if !self.is_empty() {
+            self.usage_known_since_ms = now.wall_ms.saturating_sub(ASSUMED_IDLE_MS);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn usage_known_since_ms(&self) -> u64 {
+        self.usage_known_since_ms
+    }
+
+    /// A lower bound on the next expiry of an entry or an element, rounded up to wall seconds.
+    pub fn next_due_s(&self) -> u32 {
+        self.index.next_due_s()
     }
 
     /// The entry, expired or not. Doesn't count as a use.
@@ -358,8 +381,8 @@ impl Shard {
                 let Some(value) = value else {
                     return self.apply(arena, &Effect::Delete { map, key, version }, now);
                 };
-                let (value, accessed_s, frequency) = ((&value).into(), now_s(now), FREQUENCY_NEW);
-                let view = EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency };
+                let (value, usage) = ((&value).into(), Usage::new(now.wall_ms));
+                let view = EntryView { map, key, value, expire_at_ms, version, usage };
                 self.put(arena, &view, KeyRef::new(map, key).hash);
             }
             Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version } => {
@@ -382,7 +405,7 @@ impl Shard {
                 if let Some((position, _)) = self.find(arena, &key) {
                     self.set_expiry(arena, position, key.hash, expire_at_ms, version);
                     let id = self.id(position);
-                    arena.set_used(id, now_s(now), arena.view(id).frequency);
+                    self.record_access(arena.bytes_mut(id), now, u64::MAX);
                 }
             }
         }
@@ -568,7 +591,7 @@ impl Shard {
         self.trash.is_some() && !self.is_paused
     }
 
-    /// Stores an entry, replacing any existing one. The version and the frequency are taken from `view`.
+    /// Stores an entry, replacing any existing one. The version and the usage are taken from `view`.
     pub(crate) fn put(&mut self, arena: &mut Arena, view: &EntryView<'_>, hash: u64) {
         let found = self.find(arena, &KeyRef { map: view.map, key: view.key, hash });
         self.put_at(arena, found, view, hash);
@@ -837,10 +860,10 @@ impl Shard {
 
 /// The entry that an effect creates; `None` if it creates none.
 fn from_effect<'a>(effect: &Effect<'a>, now: Now) -> Option<EntryView<'a>> {
-    EntryView::from_effect(effect, now_s(now), FREQUENCY_NEW)
+    EntryView::from_effect(effect, Usage::new(now.wall_ms))
 }
 
-/// The wall clock in seconds, the unit of an entry's last use.
+/// The wall clock in seconds, the unit of the expiry times in the index.
 pub(crate) fn now_s(now: Now) -> u32 {
     u32::try_from(now.wall_ms / 1_000).unwrap_or(u32::MAX)
 }

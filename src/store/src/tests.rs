@@ -397,60 +397,29 @@ fn idle_entries_go_unless_they_are_used() {
     primary.replicate(&mut backup, &mut backup_arena);
     assert_same((&primary.shard, &primary.arena), (&backup, &backup_arena));
     // The access was replicated, so the backup would not treat the entry as idle if it became the primary.
-    let used_s = backup.get(&backup_arena, KeyRef::new(SESSIONS, b"used")).map(|view| view.accessed_s);
-    assert_eq!(used_s, Some((primary.now.wall_ms / 1_000) as u32));
+    let usage = backup.get(&backup_arena, KeyRef::new(SESSIONS, b"used")).map(|view| view.usage);
+    assert!(usage.is_some_and(|usage| usage.idle_ms(primary.now.wall_ms) < 100));
     primary.advance_ms(12_000);
     assert!(primary.keyspace().get(KeyRef::new(SESSIONS, b"used")).is_none());
 }
 
 #[test]
-fn lru_eviction_keeps_what_is_used() {
+fn volatile_policies_offer_only_entries_with_an_expiry() {
     let mut primary = Primary::new();
-    for i in 0..4_000 {
-        primary.put(format!("key:{i}").as_bytes(), &[0; 64]);
+    for i in 0..20_000u64 {
+        let expire_at_ms = if i % 2_000 == 0 { START_MS + 1_000_000 } else { 0 };
+        primary.keyspace().put(KeyRef::new(UNNAMED, &i.to_le_bytes()), Value::string(b"v"), expire_at_ms);
     }
-    primary.advance_ms(10_000);
-    for i in 0..1_000 {
-        assert!(primary.keyspace().get(KeyRef::new(UNNAMED, format!("key:{i}").as_bytes())).is_some());
+    assert_eq!(primary.shard.eviction_weight(EvictionPolicy::NoEviction), 0);
+    assert_eq!(primary.shard.eviction_weight(EvictionPolicy::VolatileRandom), 10);
+    let mut random = Random(1);
+    while let Some(candidate) =
+        primary.shard.eviction_candidate(&primary.arena, EvictionPolicy::VolatileLru, START_MS, random.next())
+    {
+        assert!(primary.keyspace().evict(&candidate));
+        assert!(!primary.keyspace().evict(&candidate), "a candidate that was drawn twice is evicted once");
     }
-    primary.log.clear();
-    let goal = primary.arena.bytes_used() / 2;
-    let mut freed = primary.keyspace().evict(Eviction::AllKeysLru, goal);
-    assert!(primary.shard.len() >= 3_750, "one call never empties a partition");
-    while freed < goal {
-        freed += primary.keyspace().evict(Eviction::AllKeysLru, goal - freed);
-    }
-    assert_eq!(primary.log.count(), 4_000 - primary.shard.len());
-    let kept = (0..1_000)
-        .filter(|i| {
-            primary.shard.get(&primary.arena, KeyRef::new(UNNAMED, format!("key:{i}").as_bytes())).is_some()
-        })
-        .count();
-    assert!(kept > 970, "{kept} of 1,000 used ones kept");
-    assert_eq!(primary.keyspace().evict(Eviction::NoEviction, 1_000), 0);
-    // No entry has an expiry, so this policy evicts nothing.
-    assert_eq!(primary.keyspace().evict(Eviction::VolatileTtl, 1_000), 0);
-}
-
-#[test]
-fn ttl_eviction_takes_the_nearest_first() {
-    let mut primary = Primary::new();
-    for i in 0..1_000u64 {
-        let name = format!("key:{i}");
-        let expire_at_ms = if i < 500 { START_MS + 1_000_000 - i * 1_000 } else { 0 };
-        let key = KeyRef::new(UNNAMED, name.as_bytes());
-        primary.keyspace().put(key, Value::string(&[0; 64]), expire_at_ms);
-    }
-    for _ in 0..5 {
-        assert!(primary.keyspace().evict(Eviction::VolatileTtl, 4_000) >= 4_000);
-    }
-    let gone = 1_000 - primary.shard.len();
-    assert!(gone > 100 && gone < 500);
-    let held = contents(&primary.shard, &primary.arena);
-    for i in 0..1_000 {
-        let is_held = held.contains_key(&(UNNAMED, format!("key:{i}").into_bytes()));
-        assert_eq!(is_held, i < 500 - gone || i >= 500);
-    }
+    assert_eq!((primary.shard.len(), primary.shard.expiring()), (19_990, 0));
 }
 
 #[test]
@@ -460,7 +429,7 @@ fn maps_over_their_budget_are_trimmed() {
         let name = format!("key:{i}");
         primary.keyspace().put(KeyRef::new(BOUNDED, name.as_bytes()), Value::string(&[0; 64]), 0);
         primary.put(name.as_bytes(), b"other");
-        primary.keyspace().evict(Eviction::NoEviction, 0);
+        primary.keyspace().trim_maps();
     }
     let bytes = primary.arena.map_bytes(BOUNDED);
     assert!(bytes <= 50_000 && bytes > 49_000, "{bytes}");
@@ -681,7 +650,10 @@ fn evicting_a_long_value_gives_its_bytes() {
     let value = StringValue { bytes: large.bytes(), large: Some(&large) };
     primary.keyspace().put(KeyRef::new(UNNAMED, b"key"), value, 0);
     drop(large);
-    let freed = primary.keyspace().evict(Eviction::AllKeysLru, 1);
+    let before = primary.arena.bytes_used();
+    let candidate = primary.shard.eviction_candidate(&primary.arena, EvictionPolicy::AllKeysLru, START_MS, 1);
+    assert!(primary.keyspace().evict(&candidate.expect("the only entry")));
+    let freed = before - primary.arena.bytes_used();
     assert!((5 << 20..6 << 20).contains(&freed), "{freed}");
     assert!(primary.arena.bytes_used() < 1 << 20);
 }

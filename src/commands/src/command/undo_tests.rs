@@ -297,7 +297,7 @@ struct Seen {
     bytes: usize,
     expire_at_ms: u64,
     version: Version,
-    used: (u32, u8),
+    used: ringdove_store::Usage,
 }
 
 fn large_value(bytes: usize) -> LargeValue {
@@ -413,7 +413,7 @@ impl Primary {
                 }),
                 expire_at_ms: view.expire_at_ms,
                 version: view.version,
-                used: (view.accessed_s, view.frequency),
+                used: view.usage,
             });
         });
         // Entries whose hashes begin with the same bits have no order.

@@ -9,7 +9,6 @@ use crate::message::{DatabaseLoad, Load, Message};
 use crate::node::SharedView;
 use crate::peers::Peers;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
-use ringdove_store::Eviction;
 use smallvec::SmallVec;
 
 /// A database of which this node is the primary, or one of the primaries.
@@ -106,7 +105,7 @@ fn size_limits(
 ) -> (Option<u64>, Option<u64>) {
     let table = &view.table;
     let Some(assignment) = table.assignment(partition) else { return (None, None) };
-    if view.config.eviction == Eviction::AllKeysLru {
+    if view.config.eviction.evicts_any_key() {
         return (None, None);
     }
     let load_of = |node: NodeId| match peers.get(node) {

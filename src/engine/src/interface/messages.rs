@@ -126,6 +126,7 @@ impl Engine {
                 self.node.recovery.record_consent(&self.node.view, from, asked_us, incarnation);
             }
             Message::Store(news) => self.handle_directory_message(from, news),
+            Message::Offers { policy, offers } => self.offers_received(from, policy, offers),
             Message::DiskFull(is_full) => self.handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {

@@ -2,12 +2,8 @@
 
 use super::Engine;
 use crate::lane::Survey;
-use crate::message::Load;
 use crate::node::Output;
-use crate::partition::Partition;
-use ringdove_core::ids::NodeId;
 use ringdove_core::time::Now;
-use ringdove_store::Eviction;
 
 impl Engine {
     pub(super) fn tick_slow(&mut self, now: Now) {
@@ -33,8 +29,9 @@ impl Engine {
         self.survey_partitions();
         self.measure_databases();
         self.update_outages();
-        let Load { bytes, bytes_max, .. } = *self.node.load();
-        self.evict_share(self.node.view.me, bytes, bytes_max);
+        self.node.view.update_full_peers(&self.node.peers);
+        self.tick_full_disks();
+        self.tick_eviction();
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_digests());
         self.node.tick_forwarded(now);
         self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
@@ -100,36 +97,5 @@ impl Engine {
         self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());
         let stats = self.stats();
         self.node.update_load(&all, used, &stats);
-    }
-
-    /// Evicts entries to free memory on `node` if it is nearly full. `node` uses `bytes` of `bytes_max`, and may be the
-    /// local node.
-    ///
-    /// The full node has to free some fraction of its memory. The local node evicts the same fraction of the data in
-    /// the partitions that it is the primary of and that have a replica on `node`. The other primaries receive the same
-    /// figures and do the same. If only the full node evicted entries, it would evict its own keys in favour of its
-    /// replicas of other primaries' keys, until none of its own were left.
-    pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
-        let me = self.node.view.me;
-        if node == me {
-            self.node.view.update_full_peers(&self.node.peers);
-            self.tick_full_disks();
-        }
-        let goal = self.node.view.bytes_writable(bytes_max) - bytes_max / 32;
-        if bytes_max == 0 || bytes <= goal || self.node.view.config.eviction == Eviction::NoEviction {
-            return;
-        }
-        let is_concerned =
-            |partition: &Partition| partition.is_primary() && (node == me || partition.is_followed_by(node));
-        if node == me {
-            self.node.peers.send_heartbeats_now();
-        } else if !self.node.peers.may_evict_for(node, self.node.view.now.mono_us) {
-            return;
-        }
-        for lane in self.lanes().lanes_mut() {
-            let led_bytes = lane.led_bytes(is_concerned);
-            let share = u128::from(bytes - goal) * u128::from(led_bytes) / u128::from(bytes);
-            lane.evict_from(share as u64, is_concerned);
-        }
     }
 }

@@ -4,6 +4,7 @@
 
 use super::Lane;
 use crate::partition::Partition;
+use ringdove_store::Coldness;
 
 /// The number of entries that are freed or deleted between two checks of the available memory.
 const FREED_AT_A_TIME: usize = 256;
@@ -80,21 +81,10 @@ impl Lane {
         self.nothing_due_at_s = now_s;
     }
 
-    /// Evicts from the partitions in turn until `bytes` more fit, or nothing more can be evicted.
+    /// Evicts the coldest entries until `bytes` more fit, or nothing more can be evicted.
     fn evict_for(&mut self, bytes: usize) {
-        if !self.can_fit_after_eviction(bytes) {
-            return;
-        }
-        let count = self.partitions.len();
-        let mut misses = 0;
-        while misses < count && !self.state.fits_in_memory(bytes) {
-            let goal = self.state.eviction_goal(bytes);
-            if goal == 0 {
-                break;
-            }
-            let turn = self.next_turn();
-            let freed = self.partitions[turn].evict(&mut self.state, goal);
-            misses = if freed > 0 { 0 } else { misses + 1 };
+        if !self.state.fits_in_memory(bytes) && self.can_fit_after_eviction(bytes) {
+            self.evict_from(self.state.eviction_goal(bytes), Coldness::default(), Partition::is_primary);
         }
     }
 
@@ -115,17 +105,5 @@ impl Lane {
         let led = self.partitions.iter().filter(|partition| which(partition));
         let shards = led.filter_map(|partition| partition.replica.as_ref()).map(|replica| &replica.shard);
         shards.map(|shard| shard.bytes() - shard.lazy_free_bytes(&self.state.memory.arena)).sum()
-    }
-
-    /// Evicts up to `bytes` from the partitions that `which` selects.
-    pub fn evict_from(&mut self, bytes: u64, which: impl Fn(&Partition) -> bool) {
-        let (mut left, mut misses) = (bytes, 0);
-        while misses < self.partitions.len() && left > 0 {
-            let turn = self.next_turn();
-            let partition = &mut self.partitions[turn];
-            let freed = if which(partition) { partition.evict(&mut self.state, left) } else { 0 };
-            left = left.saturating_sub(freed);
-            misses = if freed > 0 { 0 } else { misses + 1 };
-        }
     }
 }

@@ -10,13 +10,16 @@ pub struct Memory {
     /// The bytes that the entries of the other lanes used when they were last measured. They count because the
     /// memory limit applies to the whole node.
     pub elsewhere_bytes: u64,
+    /// How far writes may exceed the memory limit. This is 0 unless other primaries are about to free memory on this
+    /// node by evicting entries that are colder than the node's own.
+    pub overdraft_bytes: u64,
     /// Discarded shards, which are freed in bounded steps.
     to_free: VecDeque<Shard>,
 }
 
 impl Memory {
     pub(super) fn new() -> Memory {
-        Memory { arena: Arena::new(), elsewhere_bytes: 0, to_free: VecDeque::new() }
+        Memory { arena: Arena::new(), elsewhere_bytes: 0, overdraft_bytes: 0, to_free: VecDeque::new() }
     }
 
     /// Bytes that the node's entries take.

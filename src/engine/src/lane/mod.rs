@@ -6,7 +6,8 @@
 //! the controller.
 //!
 //! - [`state`](LaneState): state that the partitions of a lane share.
-//! - `eviction.rs`: eviction, and freeing cleared entries.
+//! - `eviction.rs`: freeing memory for writes.
+//! - `victims.rs`: choosing the entries to evict.
 //! - `timers.rs`: housekeeping, in bounded steps.
 //! - `scripts.rs`: the Lua interpreter, and the turns of scripts.
 //! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
@@ -20,6 +21,7 @@ mod scripts;
 mod snapshots;
 mod state;
 mod timers;
+mod victims;
 
 pub use memory::Memory;
 pub use node_view::NodeView;
@@ -46,12 +48,16 @@ pub struct Lane {
     partitions: Vec<Partition>,
     /// The state that the partitions share.
     pub state: LaneState,
-    /// Round-robin index of the partition to visit for expiry, eviction or freeing.
+    /// Round-robin index of the partition to visit for expiry or freeing.
     cursor: usize,
     /// The wall-clock second in which a search last found no expired entries left.
     nothing_due_at_s: u64,
     /// The index of the partition in which the memory of a range delete was last freed.
     lazy_free_cursor: usize,
+    /// A lower bound on the wall-clock second of the next expiry, as of the last survey.
+    next_due_s: u32,
+    /// The partition and the index segment at which the timely sweep continues.
+    timely_cursor: (usize, usize),
     digest_cursor: usize,
     digest_owed_us: u64,
 }
@@ -64,6 +70,8 @@ impl Lane {
             cursor: 0,
             nothing_due_at_s: 0,
             lazy_free_cursor: 0,
+            next_due_s: u32::MAX,
+            timely_cursor: (0, 0),
             digest_cursor: 0,
             digest_owed_us: 0,
         }

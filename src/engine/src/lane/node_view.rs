@@ -10,7 +10,6 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
-use ringdove_store::Eviction;
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -195,7 +194,7 @@ impl NodeView {
     /// eviction can free memory when it is needed.
     #[inline]
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
-        if self.config.eviction == Eviction::AllKeysLru || self.config.mutation.is(Mutant::NoReserve) {
+        if self.config.eviction.evicts_any_key() || self.config.mutation.is(Mutant::NoReserve) {
             return bytes_max;
         }
         bytes_max - bytes_max / self.reserved_part

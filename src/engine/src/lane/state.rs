@@ -12,7 +12,7 @@ use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::notifications::Notifications;
 use ringdove_core::random::next_random;
 use ringdove_store::record::RecordLog;
-use ringdove_store::{Eviction, Shard};
+use ringdove_store::{EvictionPolicy, Shard};
 use std::collections::VecDeque;
 
 /// The controller is expected to assign partitions to a restarted node within this time.
@@ -202,7 +202,9 @@ impl LaneState {
     #[inline]
     pub fn fits_in_memory(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
-        (bytes_max == 0 || self.memory.bytes_used() + bytes <= self.view.bytes_writable(bytes_max))
+        (bytes_max == 0
+            || self.memory.bytes_used() + bytes
+                <= self.view.bytes_writable(bytes_max) + self.memory.overdraft_bytes)
             && self.memory.arena.bytes_left() > bytes
     }
 
@@ -218,8 +220,8 @@ impl LaneState {
     /// eviction is off, or if `bytes` could never fit.
     pub fn eviction_goal(&self, bytes: usize) -> u64 {
         let bytes_max = self.view.config.bytes_max;
-        let target = self.view.bytes_writable(bytes_max) - bytes_max / 64;
-        if bytes as u64 >= target || self.view.config.eviction == Eviction::NoEviction {
+        let target = self.view.bytes_writable(bytes_max) + self.memory.overdraft_bytes - bytes_max / 64;
+        if bytes as u64 >= target || self.view.config.eviction == EvictionPolicy::NoEviction {
             return 0;
         }
         (self.memory.bytes_used() + bytes as u64).saturating_sub(target)

@@ -5,12 +5,16 @@ use super::Lane;
 use crate::partition::{Partition, Role};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
+use ringdove_store::TimelySweep;
 
 /// The maximum number of idle clients per partition whose exactly-once replies are dropped in one step.
 const FORGET_AT_A_TIME: usize = 64;
 
 /// The number of steps of freeing memory per tick. The engine's caller runs more steps between requests.
 const FREED_STEPS: usize = 4;
+
+/// The timely sweep may do this fraction (1/16) of the work of the regular sweep.
+const TIMELY_PART: usize = 16;
 
 /// If there was no tick for this long, the process is assumed to have been paused.
 const PAUSE_US: u64 = 1_000_000;
@@ -123,7 +127,7 @@ impl Lane {
                 // Later partitions may use the part of the work limit that earlier ones leave unused.
                 left = left.saturating_sub(partition.sweep(state, left / (slice - turn)));
                 if maps_bounded {
-                    partition.evict(state, 0);
+                    partition.trim_maps(state);
                 }
             } else if state.view.config.mutation.is(Mutant::BackupsExpire) {
                 partition.expire_by_own_clock(state, share);
@@ -131,6 +135,35 @@ impl Lane {
                 replica.shard.tidy(&mut state.memory.arena, share);
             }
         }
+        self.sweep_timely(budget / TIMELY_PART);
+    }
+
+    /// Deletes the entries that have expired within the current second, doing at most the work of `budget` deletes.
+    /// This costs nothing while no expiry is near.
+    fn sweep_timely(&mut self, budget: usize) {
+        let Lane { partitions, state, timely_cursor: (at, segment), next_due_s, .. } = self;
+        let soon_s = state.view.now.wall_ms / 1_000 + 1;
+        if u64::from(*next_due_s) > soon_s {
+            return;
+        }
+        let (count, mut sweep) = (partitions.len(), TimelySweep { budget, segment: *segment });
+        for _ in 0..count {
+            if sweep.budget == 0 {
+                break;
+            }
+            let partition = &mut partitions[*at % count];
+            let is_due = partition
+                .replica
+                .as_ref()
+                .is_some_and(|replica| u64::from(replica.shard.next_due_s()) <= soon_s);
+            if !(is_due && partition.sweep_timely(state, &mut sweep)) {
+                sweep.segment = 0;
+            }
+            if sweep.segment == 0 {
+                *at = (*at + 1) % count;
+            }
+        }
+        *segment = sweep.segment;
     }
 
     /// Sends the digests of the partitions that are due to be compared.
@@ -153,8 +186,9 @@ impl Lane {
 
     /// Computes all totals in a single pass, because visiting each partition costs cache misses.
     pub fn survey(&mut self) -> Survey {
-        let Lane { partitions, state, .. } = self;
+        let Lane { partitions, state, next_due_s, .. } = self;
         let mut survey = Survey::default();
+        *next_due_s = u32::MAX;
         for partition in partitions.iter() {
             let Some(replica) = &partition.replica else { continue };
             let expiring = replica.shard.expiring() + replica.shard.with_expiring_elements();
@@ -164,6 +198,7 @@ impl Lane {
             if partition.wants_tick() {
                 state.needs_tick.insert(partition.id);
             }
+            *next_due_s = replica.shard.next_due_s().min(*next_due_s);
             survey.keys += replica.shard.len() as u64;
             for sending in primary.followers.iter().filter_map(|follower| follower.sending()) {
                 survey.migrations += 1;

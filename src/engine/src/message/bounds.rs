@@ -9,6 +9,7 @@ use crate::node::directories::PROCESSES_MAX;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
+use ringdove_core::table::MEMBER_COUNT_MAX;
 
 /// The upper limit for each figure in a node's load. It keeps sums over all members from overflowing.
 const LOAD_MAX: u64 = 1 << 48;
@@ -49,6 +50,9 @@ impl Message<'_> {
                 u16::from(number) < DATABASES
                     && [keys, bytes, room.unwrap_or(0)].into_iter().all(|figure| figure <= LOAD_MAX)
             }),
+            Message::Offers { offers, .. } => {
+                offers.len() <= MEMBER_COUNT_MAX && offers.iter().all(|offer| offer.bytes <= LOAD_MAX)
+            }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {

@@ -7,7 +7,6 @@ use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{MemberStatus, Table};
 use ringdove_core::time::Now;
-use ringdove_store::Eviction;
 use smallvec::SmallVec;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -119,9 +118,9 @@ impl SharedView {
             bytes_max > 0 && bytes > view.bytes_writable(bytes_max) + bytes_max / 32
         };
         let full = peers.iter().filter(|(_, peer)| is_full(peer.load.bytes, peer.load.bytes_max));
-        let full: SmallVec<[NodeId; 4]> = match view.config.eviction {
-            Eviction::AllKeysLru => SmallVec::new(),
-            Eviction::NoEviction | Eviction::VolatileTtl => full.map(|(node, _)| node).collect(),
+        let full: SmallVec<[NodeId; 4]> = match view.config.eviction.evicts_any_key() {
+            true => SmallVec::new(),
+            false => full.map(|(node, _)| node).collect(),
         };
         if full != view.full {
             view.full = full;

@@ -5,11 +5,13 @@
 //! - `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `blocked.rs`: operations that wait for a key.
+//! - `eviction.rs`: deleting the entries that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
 mod blocked;
+mod eviction;
 mod follower;
 mod pending;
 mod promotion;
@@ -41,7 +43,7 @@ use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
-use ringdove_store::{Keyspace, KeyspaceContext};
+use ringdove_store::{Keyspace, KeyspaceContext, TimelySweep};
 use script::{Script, SnapshotShare};
 use smallvec::SmallVec;
 
@@ -220,16 +222,15 @@ impl Partition {
         entries + elements.work
     }
 
-    /// Evicts `goal` bytes, or as many as one step can free in this partition, and trims maps that exceed their own
-    /// limits. Returns the number of bytes freed.
-    pub fn evict(&mut self, lane: &mut LaneState, goal: u64) -> u64 {
-        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
-        let policy = cx.lane.view.config.eviction;
-        let (logged, freed) = primary.with_keyspace(&mut cx, |keys| keys.evict(policy, goal));
-        cx.lane.stats.evicted += logged as u64;
+    /// Continues the timely sweep in this partition. Returns false if this node may not expire its entries now.
+    pub fn sweep_timely(&mut self, lane: &mut LaneState, sweep: &mut TimelySweep) -> bool {
+        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return false };
+        let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| keys.sweep_timely(sweep));
+        cx.lane.stats.expired += entries as u64;
+        cx.lane.stats.fields_expired += elements as u64;
         primary.account(&mut cx, logged);
         primary.serve(&mut cx);
-        freed
+        true
     }
 
     /// The primary and its context, if it may expire or evict entries now.
@@ -669,6 +670,7 @@ impl Primary {
         let mut keys =
             Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, log, context);
         keys.mutation = lane.view.config.mutation;
+        keys.eviction = lane.view.config.eviction;
         keys.stream_block_len_max = lane.view.config.stream_block_len_max;
         if let Some(notifications) = &mut lane.notifications
             && notifications.classes.is_on()
@@ -677,6 +679,7 @@ impl Primary {
             keys.notifications = Some(notifications);
         }
         let result = run(&mut keys);
+        lane.stats.expired += keys.expired_by_lookups();
         (log.count() - before, result)
     }
 

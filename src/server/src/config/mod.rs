@@ -14,6 +14,7 @@
 
 mod changes;
 mod credentials;
+mod eviction;
 mod file;
 pub(crate) mod log_filter;
 mod names;
@@ -23,10 +24,11 @@ mod values;
 mod variables;
 
 pub use credentials::{Credentials, CredentialsError, Password};
+pub use eviction::{Eviction, EvictionPolicy};
 pub use settings::Settings;
 pub use sources::Origin;
 pub use values::{
-    Bounded, ByteSize, Eviction, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
+    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
     PartitionCount, ServerMode, Switch,
 };
 
@@ -108,8 +110,11 @@ pub struct NodeConfig {
     pub enable_debug_command: bool,
     /// Memory limit for entries, in bytes; 0 means no limit.
     pub memory_bytes_max: u64,
-    /// The eviction policy for when that memory is full.
+    /// The eviction policy for when that memory is full, unless `eviction_override` is set.
     pub eviction: Eviction,
+    /// An eviction policy that [`Eviction`] can't represent. [`set_eviction_policy`](NodeConfig::set_eviction_policy)
+    /// sets both fields.
+    pub eviction_override: Option<EvictionPolicy>,
     /// The data directory, from which the node recovers after a restart. With `None`, data is kept in memory only.
     pub data: Option<PathBuf>,
     /// Declares that the data directory was deliberately moved or restored here, and that no other node uses the
@@ -210,6 +215,7 @@ impl Default for NodeConfig {
             enable_debug_command: false,
             memory_bytes_max: 0,
             eviction: Eviction::NoEviction,
+            eviction_override: None,
             data: None,
             data_moved: false,
             data_damaged: false,
@@ -343,6 +349,7 @@ impl NodeConfig {
             enable_debug_command: given.enable_debug_command.is_some_and(|on| on.0),
             memory_bytes_max: given.max_memory.map_or(default.memory_bytes_max, |size| size.0),
             eviction: given.eviction.unwrap_or(default.eviction),
+            eviction_override: given.eviction_policy.and_then(eviction::override_for),
             data: given.data,
             data_moved: given.data_moved.map_or(default.data_moved, |switch| switch.0),
             data_damaged: given.data_damaged.map_or(default.data_damaged, |switch| switch.0),
@@ -516,9 +523,9 @@ impl NodeConfig {
                  operating system may kill the node before it reaches the limit"
             ));
         }
-        if self.eviction != Eviction::NoEviction && self.memory_bytes_max == 0 {
+        if self.eviction_policy() != EvictionPolicy::NoEviction && self.memory_bytes_max == 0 {
             warnings
-                .push(format!("--eviction {} has no effect without --max-memory", self.eviction.as_str()));
+                .push(format!("--eviction {} has no effect without --max-memory", self.eviction_policy()));
         }
         for word in log_filter::unknown_words(&self.log_filter) {
             warnings.push(format!(

@@ -1,8 +1,9 @@
 //! `Settings` holds the values that one source provides: the flags, the environment or the configuration file. Every
 //! field is optional, so that the sources can be merged as layers.
 
+use super::eviction::{Eviction, EvictionPolicy};
 use super::values::{
-    Bounded, ByteSize, Eviction, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
+    Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
     PartitionCount, ServerMode, SpreadDatabase, Switch,
 };
 use crate::journal::SyncPolicy;
@@ -38,6 +39,10 @@ macro_rules! settings {
             /// `log_lines` is `None`.
             #[cfg_attr(any(test, feature = "clap"), arg(skip))]
             pub log_format: Option<LogFormat>,
+            /// The predecessor of `eviction_policy`, kept for programs written for version 0.1. It is used only if
+            /// `eviction_policy` is `None`.
+            #[cfg_attr(any(test, feature = "clap"), arg(skip))]
+            pub eviction: Option<Eviction>,
         }
 
         impl Settings {
@@ -49,13 +54,14 @@ macro_rules! settings {
 
             /// Merges two layers. Values from `self` take precedence, and `lower` supplies the rest.
             pub fn or(self, lower: Settings) -> Settings {
-                let (upper, lower) = (self.with_log_lines(), lower.with_log_lines());
+                let (upper, lower) = (self.with_older_fields(), lower.with_older_fields());
                 let merged = Settings {
                     $($list: upper.$list.or(lower.$list),)*
                     $($field: upper.$field.or(lower.$field),)*
                     log_format: None,
+                    eviction: None,
                 };
-                merged.with_log_lines()
+                merged.with_older_fields()
             }
 
             /// Parses `words`, and stores the result in the field for `key`.
@@ -111,9 +117,11 @@ macro_rules! key {
 }
 
 impl Settings {
-    /// Makes `log_lines` and the older `log_format` field agree. For JSON, which `LogFormat` can't represent,
-    /// `log_format` becomes `None`.
-    fn with_log_lines(mut self) -> Settings {
+    /// Makes `log_lines` and `eviction_policy` agree with their predecessors. An older field becomes `None` if its type
+    /// can't represent the value.
+    fn with_older_fields(mut self) -> Settings {
+        self.eviction_policy = self.eviction_policy.or(self.eviction.map(EvictionPolicy::from));
+        self.eviction = self.eviction_policy.and_then(Eviction::of);
         self.log_lines = self.log_lines.or(self.log_format.map(LineFormat::from));
         self.log_format = match self.log_lines {
             Some(LineFormat::Text) => Some(LogFormat::Text),
@@ -232,12 +240,13 @@ settings! {
 
         /// Memory limit for entries, such as 512mb or 2GiB, up to 127GiB; 0 means no limit. If a cluster has more nodes
         /// than replicas, each of its n nodes accepts new writes up to (n-1)/n of the limit, and reserves the rest for
-        /// the replicas of a failed node. With `allkeys-lru`, writes may use the whole limit [default: 0]
+        /// the replicas of a failed node. With an `allkeys` policy, writes may use the whole limit [default: 0]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_memory: ByteSize,
-        /// Eviction policy for when memory is full: `noeviction`, `allkeys-lru` or `volatile-ttl` [default: noeviction]
-        #[arg(long, value_name = "POLICY", help_heading = "Memory")]
-        eviction: Eviction,
+        /// Eviction policy for when memory is full: `noeviction`, `allkeys-lru`, `allkeys-lfu`, `allkeys-random`,
+        /// `volatile-lru`, `volatile-lfu`, `volatile-random` or `volatile-ttl` [default: noeviction]
+        #[arg(long = "eviction", value_name = "POLICY", help_heading = "Memory")]
+        "eviction" => eviction_policy: EvictionPolicy,
         /// Maximum size of a key, up to 64kb [default: 64kb]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_key_size: ByteSize,

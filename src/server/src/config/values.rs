@@ -4,7 +4,6 @@
 use crate::journal::SyncPolicy;
 pub use ringdove_commands::session::ServerMode;
 use ringdove_core::text::{Quoted, cleaned};
-pub use ringdove_store::Eviction;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -470,9 +469,9 @@ mod tests {
         assert!("two words".parse::<Label>().is_err());
         assert!("".parse::<Label>().is_err());
         assert_eq!("off".parse(), Ok(Switch(false)));
-        assert_eq!("allkeys-lru".parse(), Ok(Eviction::AllKeysLru));
+        assert_eq!("allkeys-lru".parse(), Ok(crate::config::Eviction::AllKeysLru));
         assert_eq!("takeover".parse(), Ok(Survival::Takeover));
-        assert_eq!("ALLKEYS-LRU".parse(), Ok(Eviction::AllKeysLru));
+        assert_eq!("ALLKEYS-LRU".parse(), Ok(crate::config::Eviction::AllKeysLru));
         assert_eq!("Majority".parse(), Ok(Survival::Majority));
         assert_eq!(["PLAIN", "Json"].map(str::parse), [Ok(LineFormat::Plain), Ok(LineFormat::Json)]);
         assert!("ringdove=loud".parse::<LogFilter>().is_err());

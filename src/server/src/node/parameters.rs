@@ -47,9 +47,9 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
             config.memory_bytes_max = bytes;
         }
         "maxmemory-policy" => {
-            config.eviction = value
-                .parse()
-                .map_err(|_| invalid("argument must be one of: noeviction, allkeys-lru, volatile-ttl"))?;
+            let unknown =
+                |_| invalid(&format!("argument must be one of: {}", ringdove_store::EvictionPolicy::names()));
+            config.set_eviction_policy(value.parse().map_err(unknown)?);
         }
         "requirepass" => config.require_pass = password(value).map_err(invalid)?,
         "announce-mode" => {

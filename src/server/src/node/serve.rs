@@ -233,7 +233,7 @@ fn engine_config(config: &NodeConfig) -> EngineConfig {
             value_bytes_max: config.limits.value_bytes_max,
         },
         bytes_max: config.memory_bytes_max,
-        eviction: config.eviction,
+        eviction: config.eviction_policy(),
         snapshot_bytes_per_s: config.copy_bytes_per_s,
         op_timeout_us: u64::from(config.limits.op_timeout_ms) * 1_000,
         ..EngineConfig::default()

@@ -9,12 +9,12 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit};
-use ringdove_store::Eviction;
+use ringdove_store::EvictionPolicy;
 
 /// A cluster with one node per replica, 8 MiB of memory each, after `keys` SETs of 1,000 bytes.
 fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
     let config =
-        EngineConfig { bytes_max: 8 << 20, eviction: Eviction::AllKeysLru, ..EngineConfig::default() };
+        EngineConfig { bytes_max: 8 << 20, eviction: EvictionPolicy::AllKeysLru, ..EngineConfig::default() };
     let settings = ClusterSettings {
         partitions: 16,
         replicas: held_replicas,
@@ -102,7 +102,7 @@ fn a_partial_write_needs_memory_only_for_its_own_bytes() {
         number += 2;
     }
     let before = cluster.engine(node).stats().evicted;
-    for policy in [Eviction::AllKeysLru, Eviction::NoEviction] {
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::NoEviction] {
         cluster.input(node, |engine, _| engine.configure(|config| config.eviction = policy));
         let patched = call(&mut cluster, node, number, &[b"SETRANGE", b"long", b"3000000", b"x"]);
         assert_eq!(patched, b":3145728\r\n", "{}", patched.escape_ascii());

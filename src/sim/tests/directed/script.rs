@@ -313,7 +313,7 @@ fn a_full_node_runs_scripts_that_need_no_memory() {
     let node = stage.primary();
     stage.cluster.input(node, |engine, _| {
         engine.configure(|config| {
-            (config.bytes_max, config.eviction) = (1, ringdove_store::Eviction::NoEviction)
+            (config.bytes_max, config.eviction) = (1, ringdove_store::EvictionPolicy::NoEviction)
         });
     });
     let mut eval = |script: &str| stage.call(node, &["EVAL", script, "1", "{t}a"]);

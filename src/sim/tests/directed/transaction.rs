@@ -174,12 +174,12 @@ fn transactions_read_unexpired_keys_without_enough_replicas() {
     settle(&mut cluster);
     let asked = primary(&cluster);
     assert_eq!(call(&mut cluster, asked, 1, &[b"SET", b"{t}a", b"v"]), b"+OK\r\n");
-    assert_eq!(call(&mut cluster, asked, 2, &[b"SET", b"{t}b", b"v", b"PX", b"3000"]), b"+OK\r\n");
+    assert_eq!(call(&mut cluster, asked, 2, &[b"SET", b"{t}b", b"v", b"PX", b"8000"]), b"+OK\r\n");
     let dies = cluster.live().into_iter().find(|&node| node != asked).expect("three live");
     cluster.crash(dies);
     let is_out = |cluster: &Cluster| cluster.agreed().is_some_and(|table| table.partitions[0].isr.len() == 2);
     assert!(cluster.run_until(30 * SECOND_US, is_out));
-    cluster.run(5 * SECOND_US);
+    cluster.run(8 * SECOND_US);
     let mut ask = |number, mode: &[u8], args: &[&[u8]]| {
         let reply = transact(&mut cluster, asked, number, mode, &[args]);
         let reply = reply.or_else(|| arrived(&mut cluster, number)).expect("an answer");

@@ -158,7 +158,9 @@ fn a_paused_shard_is_left_alone_while_another_shard_defragments_the_arena() {
     );
     primary.arena.set_needs_lazy_free(false);
     let mut keys = primary.keyspace();
-    assert_eq!((keys.sweep_expired(100), keys.evict(Eviction::AllKeysLru, 1_000)), (0, 0));
+    let logged = keys.logged();
+    keys.trim_maps();
+    assert_eq!((keys.sweep_expired(100), keys.logged()), (0, logged));
     keys.resume_transaction(undo_log);
     keys.roll_back();
     assert!(!primary.shard.is_paused() && primary.arena.needs_lazy_free());

@@ -6,6 +6,7 @@ use crate::elements::Elements;
 use crate::entry::EntryView;
 use crate::keyspace::Keyspace;
 use crate::record::{self, Effect, RecordLog};
+use crate::usage::Usage;
 use crate::value::{EntryKind, Value};
 use ringdove_core::key::KeyRef;
 
@@ -34,7 +35,7 @@ impl Copies {
                 && let Some((kind, elements)) = copies.next()
             {
                 let value = Value { elements: Some(elements), ..Value::new(*kind, &[]) };
-                let view = EntryView { map, key, value, expire_at_ms, version, accessed_s: 0, frequency: 0 };
+                let view = EntryView { map, key, value, expire_at_ms, version, usage: Usage::default() };
                 view.each_effect(|effect| log.push(effect));
             } else {
                 log.push(&effect);

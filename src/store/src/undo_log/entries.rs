@@ -12,6 +12,7 @@ use crate::elements::{Change, Changed, Elements, packed};
 use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
+use crate::usage::Usage;
 use crate::value::{EntryKind, Value};
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
@@ -22,15 +23,14 @@ impl Head {
         Head {
             expire_at_ms: entry::expire_at_ms(bytes),
             version: entry::version(bytes),
-            accessed_s: entry::accessed_s(bytes),
-            frequency: entry::frequency(bytes),
+            usage: entry::usage(bytes),
         }
     }
 
     /// An entry with this metadata and an empty value.
     fn view<'k>(self, &KeyRef { map, key, .. }: &KeyRef<'k>, kind: EntryKind) -> EntryView<'k> {
-        let Head { expire_at_ms, version, accessed_s, frequency } = self;
-        EntryView { map, key, value: Value::new(kind, &[]), expire_at_ms, version, accessed_s, frequency }
+        let Head { expire_at_ms, version, usage } = self;
+        EntryView { map, key, value: Value::new(kind, &[]), expire_at_ms, version, usage }
     }
 }
 
@@ -175,7 +175,7 @@ impl Keyspace<'_> {
             match action {
                 Action::Remove => _ = self.shard.remove(self.arena, self.changed_entry(&key).0, key.hash),
                 Action::InsertEmpty => {
-                    let head = Head { expire_at_ms: 0, version: Version(0), accessed_s: 0, frequency: 0 };
+                    let head = Head { expire_at_ms: 0, version: Version(0), usage: Usage::default() };
                     self.shard.put_at(self.arena, None, &head.view(&key, EntryKind::String), key.hash);
                 }
                 Action::PutBack(id) => self.shard.put_back(self.arena, id, key.hash),
@@ -203,7 +203,7 @@ impl Keyspace<'_> {
         if entry::version(self.arena.bytes(id)) != head.version {
             self.shard.set_expiry(self.arena, position, key.hash, head.expire_at_ms, head.version);
         }
-        self.arena.set_used(self.shard.id(position), head.accessed_s, head.frequency);
+        self.arena.set_used(self.shard.id(position), head.usage);
     }
 
     /// The bug [`Mutant::UndoForgetsElement`]: removes the second element of a restored collection.

@@ -4,6 +4,7 @@ use super::elements::SavedElements;
 use crate::arena::EntryId;
 use crate::index::IndexShape;
 use crate::shard::TakenOut;
+use crate::usage::Usage;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use smallvec::SmallVec;
@@ -34,8 +35,7 @@ pub(super) enum Action {
 pub(super) struct Head {
     pub expire_at_ms: u64,
     pub version: Version,
-    pub accessed_s: u32,
-    pub frequency: u8,
+    pub usage: Usage,
 }
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes, KeySpec};
 use ringdove_core::number::parse_integer;
-use ringdove_store::{EntryView, ValueBuf};
+use ringdove_store::{EntryView, EvictionPolicy, ValueBuf};
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const G: Group = Group::GENERIC;
@@ -98,7 +98,10 @@ fn exists(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn touch(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    // TOUCH counts as a use even after CLIENT NO-TOUCH ON.
+    let counts_uses = std::mem::replace(&mut e.keys.counts_uses, true);
     let found = (1..e.args.len()).filter(|&index| e.keys.get(e.key(index)).is_some()).count();
+    e.keys.counts_uses = counts_uses;
     e.reply.integer(found as i64);
     Ok(())
 }
@@ -115,8 +118,7 @@ fn rename(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
     check_unguarded(e.keys, to)?;
     if from.key != to.key {
-        e.keys.put_copy(to, from, &value, expire_at_ms);
-        e.keys.delete(from);
+        relocate(e, from, to, &value, expire_at_ms);
     }
     e.reply.ok();
     Ok(())
@@ -127,8 +129,7 @@ fn renamenx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
     let free = e.keys.peek(to).is_none();
     if free {
-        e.keys.put_copy(to, from, &value, expire_at_ms);
-        e.keys.delete(from);
+        relocate(e, from, to, &value, expire_at_ms);
     }
     e.reply.integer(i64::from(free));
     Ok(())
@@ -170,8 +171,7 @@ fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     let moved = match movable(e, from)? {
         Some((value, expire_at_ms)) if e.keys.peek(to).is_none() => {
-            e.keys.put_copy(to, from, &value, expire_at_ms);
-            e.keys.delete(from);
+            relocate(e, from, to, &value, expire_at_ms);
             true
         }
         _ => false,
@@ -204,6 +204,20 @@ fn movable(e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<Option<(ValueBu
     Ok(e.keys.peek(key).map(|view| (view.value.to_buf(), view.expire_at_ms)))
 }
 
+/// Moves `value` from the key `from` to the key `to`. The value keeps its access frequency.
+fn relocate(
+    e: &mut Execution<'_, '_>,
+    from: KeyRef<'_>,
+    to: KeyRef<'_>,
+    value: &ValueBuf,
+    expire_at_ms: u64,
+) {
+    let frequency = e.keys.look(from).map(|view| e.keys.frequency(view.usage));
+    e.keys.put_copy(to, from, value, expire_at_ms);
+    e.keys.set_used(to, 0, frequency);
+    e.keys.delete(from);
+}
+
 /// Replies with the result of `describe` for the entry, or null.
 fn inspect(e: &mut Execution<'_, '_>, describe: impl Fn(&EntryView<'_>) -> i64) -> Result<(), CommandError> {
     let key = e.key(2);
@@ -223,13 +237,33 @@ fn encoding(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Redis refuses OBJECT FREQ unless the policy is LFU. The policies that version 0.1 had keep answering, as released.
 fn freq(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    inspect(e, |view| i64::from(view.frequency))
+    let key = e.key(2);
+    let Some(usage) = e.keys.peek(key).map(|view| view.usage) else {
+        e.reply.null();
+        return Ok(());
+    };
+    if e.keys.eviction.is_random() || e.keys.eviction == EvictionPolicy::VolatileLru {
+        return Err(CommandError::Text(
+            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Select allkeys-lfu or \
+             volatile-lfu"
+                .to_owned(),
+        ));
+    }
+    e.reply.integer(i64::from(e.keys.frequency(usage)));
+    Ok(())
 }
 
 fn idletime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let now_s = (e.keys.now_ms() / 1_000) as i64;
-    inspect(e, |view| (now_s - i64::from(view.accessed_s)).max(0))
+    let (key, now_ms) = (e.key(2), e.keys.now_ms());
+    if e.keys.eviction.is_lfu() && e.keys.look(key).is_some() {
+        return Err(CommandError::Text(
+            "ERR An LFU maxmemory policy is selected, idle time not tracked. Use OBJECT FREQ instead"
+                .to_owned(),
+        ));
+    }
+    inspect(e, |view| (view.usage.idle_ms(now_ms) / 1_000) as i64)
 }
 
 fn refcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -16,6 +16,7 @@ impl Partition {
     pub(in crate::partition) fn promote(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let Some(replica) = &mut self.replica else { return };
         replica.lead_from_here();
+        replica.shard.begin_serving_reads(lane.view.now);
         let mut primary = Primary::default();
         if let Role::Follower { primary: before, .. } = self.role
             && !assignment.isr.contains(&before)

@@ -276,7 +276,7 @@ impl Host for RespHost<'_> {
         }
         self.sink.engine.configure(|engine| {
             engine.bytes_max = config.memory_bytes_max;
-            engine.eviction = config.eviction;
+            engine.eviction = config.eviction_policy();
             engine.mode = config.announce_mode;
             if let Some(len) = parameters::stream_block_len(parameters) {
                 engine.stream_block_len_max = len;

@@ -1,0 +1,199 @@
+//! Frees memory on nodes that are nearly full.
+//!
+//! A node's memory also holds backups, whose entries only their primaries may evict. Every primary with a replica on
+//! the full node therefore takes part. By default, each of them evicts the same fraction of the data that it has there.
+//! If only the full node evicted entries, it would evict its own keys until none were left.
+//!
+//! Equal fractions are wrong when one primary has a cold cache and another has only hot keys. So the primaries send each
+//! other an [`Offer`] for each node that is nearly full, which says how cold their next victims are. A primary spares
+//! entries that are clearly warmer than another primary's offer, and takes over the shares of the primaries whose offers
+//! are clearly warmer than its own. Offers are only advice: a primary without offers, such as one of an earlier build,
+//! evicts its own share.
+
+use super::Engine;
+use crate::message::{Load, Message, Offer};
+use crate::partition::Partition;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_store::{Coldness, EvictionPolicy};
+use std::collections::BTreeMap;
+
+/// How long an offer counts after it has arrived. Offers are repeated with every slow tick.
+const OFFER_VALID_US: u64 = 1_000_000;
+/// How long a primary waits for the offers of others after it has learned that a node is nearly full.
+const FIRST_OFFERS_US: u64 = 250_000;
+/// A node may exceed its memory limit by this fraction (1/16) while other primaries evict colder entries for it.
+const OVERDRAFT_PART: u64 = 16;
+/// Offers are ignored for a node that has exceeded even its overdraft for this long.
+const PATIENCE_US: u64 = 2_000_000;
+
+/// What this node knows about the victims of all primaries.
+#[derive(Default)]
+pub(super) struct Offers {
+    /// The nodes that are nearly full, and that have replicas of partitions of which this node is the primary.
+    needs: BTreeMap<NodeId, Need>,
+    /// The latest offers of each other primary, with the time at which they expire.
+    received: BTreeMap<NodeId, (u64, Vec<Offer>)>,
+}
+
+/// A node that is nearly full.
+#[derive(Clone, Copy)]
+struct Need {
+    since_us: u64,
+    /// Since when the node has exceeded its overdraft.
+    overdrawn_since_us: Option<u64>,
+    /// The coldness of the local node's next victims.
+    coldness: Option<Coldness>,
+    /// Whether the local node evicted nothing when it last tried to.
+    is_deferred: bool,
+}
+
+/// How the offers of other primaries change what the local node evicts for a full node.
+#[derive(Clone, Copy, Default)]
+struct Division {
+    /// Warmer entries are spared.
+    coldness_min: Coldness,
+    /// The bytes on the full node that belong to primaries with clearly warmer victims.
+    spared_bytes: u64,
+    /// Whether another primary has clearly colder victims.
+    has_colder: bool,
+}
+
+impl Offers {
+    fn division(&self, node: NodeId, policy: EvictionPolicy, now_us: u64) -> Division {
+        let is_patient = |need: &&Need| need.overdrawn_since_us.is_none_or(|us| now_us < us + PATIENCE_US);
+        let Some(need) = self.needs.get(&node).filter(is_patient) else { return Division::default() };
+        let similar = |coldness: Option<Coldness>| coldness.map(|coldness| policy.similar_to(coldness));
+        let valid = self.received.values().filter(|(until_us, _)| now_us < *until_us);
+        let mut division = Division::default();
+        for offer in valid.filter_map(|(_, offers)| offers.iter().find(|offer| offer.node == node)) {
+            let theirs = offer.coldness.map(|(rarity, age_ms)| Coldness { rarity, age_ms });
+            division.coldness_min = division.coldness_min.max(similar(theirs).unwrap_or_default());
+            division.has_colder |= need.coldness < similar(theirs);
+            if theirs < similar(need.coldness) {
+                division.spared_bytes += offer.bytes;
+            }
+        }
+        division
+    }
+
+    /// Whether the local node should try again to evict for `node`, although the load of `node` has not changed.
+    pub(super) fn is_deferred(&self, node: NodeId) -> bool {
+        self.needs.get(&node).is_some_and(|need| need.is_deferred)
+    }
+}
+
+/// Selects the partitions of which `me` is the primary, and which have a replica on `node`.
+fn held_by(node: NodeId, me: NodeId) -> impl Fn(&Partition) -> bool + Copy {
+    move |partition| partition.is_primary() && (node == me || partition.is_followed_by(node))
+}
+
+impl Engine {
+    /// Exchanges offers, and evicts entries if the local node is nearly full.
+    pub(super) fn tick_eviction(&mut self) {
+        self.send_offers();
+        let Load { bytes, bytes_max, .. } = *self.node.load();
+        let view = &self.node.view;
+        let division = self.offers.division(view.me, view.config.eviction, view.now.mono_us);
+        let overdraft_bytes = if division.has_colder { bytes_max / OVERDRAFT_PART } else { 0 };
+        for lane in self.lanes.lanes_mut() {
+            lane.state.memory.overdraft_bytes = overdraft_bytes;
+        }
+        self.evict_share(self.node.view.me, bytes, bytes_max);
+    }
+
+    /// Whether this node and other primaries may send each other offers.
+    fn exchanges_offers(&self) -> bool {
+        let view = &self.node.view;
+        view.config.eviction != EvictionPolicy::NoEviction
+            && view.table.level >= Level::EVICTION_OFFERS
+            && view.table.members.len() > 1
+            && view.table.settings.replicas > 1
+    }
+
+    /// Tells all members how cold this node's next victims are for each node that is nearly full.
+    fn send_offers(&mut self) {
+        let (me, now_us) = (self.node.view.me, self.node.view.now.mono_us);
+        self.offers.received.retain(|_, (until_us, _)| now_us < *until_us);
+        let before = std::mem::take(&mut self.offers.needs);
+        if !self.exchanges_offers() {
+            return;
+        }
+        let table = self.node.view.table.clone();
+        let mut offers = Vec::new();
+        for node in table.live_members().map(|member| member.node) {
+            let peer_load = || self.node.peers.get(node).map(|peer| peer.load).unwrap_or_default();
+            let Load { bytes, bytes_max, .. } = if node == me { *self.node.load() } else { peer_load() };
+            let limit = self.node.view.bytes_writable(bytes_max);
+            // Offers begin well below the limit, so that they have usually arrived when eviction begins.
+            if bytes_max == 0 || bytes < limit - limit / 4 {
+                continue;
+            }
+            let (mut led_bytes, mut coldness) = (0, None);
+            for lane in self.lanes().lanes_mut() {
+                led_bytes += lane.led_bytes(held_by(node, me));
+                coldness = coldness.max(lane.coldness_of_victims(held_by(node, me)));
+            }
+            let old = before.get(&node);
+            let is_overdrawn = bytes > limit + bytes_max / OVERDRAFT_PART;
+            let need = Need {
+                since_us: old.map_or(now_us, |old| old.since_us),
+                overdrawn_since_us: is_overdrawn
+                    .then(|| old.and_then(|old| old.overdrawn_since_us).unwrap_or(now_us)),
+                coldness,
+                is_deferred: old.is_none_or(|old| old.is_deferred),
+            };
+            self.offers.needs.insert(node, need);
+            if led_bytes > 0 {
+                let coldness = coldness.map(|Coldness { rarity, age_ms }| (rarity, age_ms));
+                offers.push(Offer { node, bytes: led_bytes, coldness });
+            }
+        }
+        if !offers.is_empty() {
+            let message = Message::Offers { policy: self.node.view.config.eviction as u8, offers };
+            for member in table.live_members().filter(|member| member.node != me) {
+                self.node.peers.send_control(member.node, &message);
+            }
+        }
+    }
+
+    /// Stores another primary's offers. Offers that were made under another policy can't be compared, and are dropped.
+    pub(super) fn offers_received(&mut self, from: NodeId, policy: u8, offers: Vec<Offer>) {
+        let view = &self.node.view;
+        if policy == view.config.eviction as u8 && view.table.members.contains_key(&from) {
+            self.offers.received.insert(from, (view.now.mono_us + OFFER_VALID_US, offers));
+        }
+    }
+
+    /// Evicts the local node's share of entries if `node` is nearly full. `node` uses `bytes` of `bytes_max`, and may be
+    /// the local node.
+    pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
+        let view = &self.node.view;
+        let (me, now_us, policy) = (view.me, view.now.mono_us, view.config.eviction);
+        let goal = view.bytes_writable(bytes_max) - bytes_max / 32;
+        if bytes_max == 0 || bytes <= goal || policy == EvictionPolicy::NoEviction {
+            return;
+        }
+        if node == me {
+            self.node.peers.send_heartbeats_now();
+        }
+        let has_waited = |need: &Need| now_us >= need.since_us + FIRST_OFFERS_US;
+        if self.exchanges_offers() && !self.offers.needs.get(&node).is_some_and(has_waited) {
+            return;
+        }
+        if node != me && !self.node.peers.may_evict_for(node, now_us) {
+            return;
+        }
+        let Division { coldness_min, spared_bytes, .. } = self.offers.division(node, policy, now_us);
+        let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, me)));
+        let shared_bytes = bytes.saturating_sub(spared_bytes).max(led_bytes).max(1);
+        let mut freed = 0;
+        for lane in self.lanes().lanes_mut() {
+            let lane_bytes = lane.led_bytes(held_by(node, me));
+            let share = u128::from(bytes - goal) * u128::from(lane_bytes) / u128::from(shared_bytes);
+            freed += lane.evict_from(share as u64, coldness_min, held_by(node, me));
+        }
+        if let Some(need) = self.offers.needs.get_mut(&node) {
+            need.is_deferred = freed == 0;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Tests which keys are evicted: the coldest of the whole node or cluster, wherever they are stored.
+
+use ringdove_commands::command;
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::NodeId;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, whole};
+use ringdove_store::EvictionPolicy;
+
+const BYTES_MAX: u64 = 2 << 20;
+const SESSIONS: u64 = 100;
+
+/// A cluster with little memory, and a client of its first node.
+struct Cache {
+    cluster: Cluster,
+    nodes: Vec<NodeId>,
+    requests: u64,
+}
+
+impl Cache {
+    fn new(eviction: EvictionPolicy, nodes: usize) -> Cache {
+        let config = EngineConfig { bytes_max: BYTES_MAX, eviction, ..EngineConfig::default() };
+        let replicas = nodes.min(2) as u8;
+        let settings =
+            ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
+        let (cluster, nodes) = formed_with(70, config, settings, nodes);
+        Cache { cluster, nodes, requests: 0 }
+    }
+
+    fn call(&mut self, database: u16, command: &str) -> String {
+        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        self.requests += 1;
+        let (request_id, mut out) = (RequestId { sink: 1, number: self.requests }, Vec::new());
+        let submitted = self.cluster.input(self.nodes[0], |engine, now| {
+            let (spec, table) = (command::resolve(&args).expect("a command"), engine.table());
+            let spread = Spread { map: table.places.map_of(database), partitions: table.settings.partitions };
+            let partition = spread.partition(spec.keys.of(&args).next().expect("a key"));
+            Some(engine.submit(
+                now,
+                request_id,
+                &Op::new(spec, partition, spread.map, Proto::Resp2, &args),
+                &mut out,
+            ))
+        });
+        if submitted.and_then(Submitted::outcome).is_none() {
+            out = arrived(&mut self.cluster, request_id.number).expect("an answer");
+        }
+        String::from_utf8_lossy(&out).trim_end().to_owned()
+    }
+
+    fn write(&mut self, database: u16, key: &str, bytes: usize, options: &str) {
+        assert_eq!(self.call(database, &format!("SET {key} {}{options}", "v".repeat(bytes))), "+OK", "{key}");
+    }
+
+    fn write_sessions(&mut self, options: &str) {
+        (0..SESSIONS).for_each(|number| self.write(0, &format!("session{number}"), 200, options));
+    }
+
+    /// Reads all sessions in database 0, and returns how many are missing.
+    fn use_sessions(&mut self) -> usize {
+        (0..SESSIONS).filter(|number| self.call(0, &format!("STRLEN session{number}")) == ":0").count()
+    }
+
+    /// Writes three times as much as a node can hold, while the sessions are in use. Returns how many sessions are lost.
+    fn churn(&mut self, database: u16, prefix: &str) -> usize {
+        for turn in 0..50 {
+            (0..30).for_each(|number| {
+                self.write(database, &format!("{prefix}{turn}_{number}"), 4_000, " EX 600")
+            });
+            self.use_sessions();
+            self.cluster.run(SECOND_US / 10);
+            for node in self.cluster.live() {
+                assert!(self.cluster.engine(node).bytes_used() < BYTES_MAX + BYTES_MAX / 8);
+            }
+        }
+        self.use_sessions()
+    }
+}
+
+/// Regression: each partition gave up the same number of bytes, so a cache in one partition displaced all other keys.
+#[test]
+fn hot_keys_outlive_a_cache_in_another_database_or_under_one_tag() {
+    use EvictionPolicy::{AllKeysLfu, AllKeysLru, VolatileLfu, VolatileLru, VolatileTtl};
+    for policy in [AllKeysLru, AllKeysLfu, VolatileLru, VolatileLfu, VolatileTtl] {
+        for (database, prefix) in [(1, ""), (0, "{cache}")] {
+            let mut cache = Cache::new(policy, 1);
+            cache.write_sessions(" EX 86400");
+            assert_eq!(cache.churn(database, prefix), 0, "{policy}, database {database}");
+        }
+    }
+}
+
+/// Regression: the node with the backup of the cache was full as well, and evicted the hot keys that it served.
+#[test]
+fn hot_keys_outlive_a_cache_whose_primary_is_another_node() {
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl] {
+        let mut cache = Cache::new(policy, 3);
+        cache.write_sessions(" EX 86400");
+        assert_eq!(cache.churn(1, ""), 0, "{policy}");
+    }
+}
+
+#[test]
+fn volatile_policies_spare_keys_without_an_expiry() {
+    use EvictionPolicy::{VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl};
+    for policy in [VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl] {
+        let mut cache = Cache::new(policy, 1);
+        cache.write_sessions("");
+        (0..1_000).for_each(|number| cache.write(0, &format!("k{number}"), 4_000, " EX 600"));
+        let value = "v".repeat(4_000);
+        assert!(
+            (0..600).any(|number| cache.call(0, &format!("SET lasting{number} {value}")).starts_with("-OOM"))
+        );
+        assert_eq!(cache.use_sessions(), 0, "{policy}");
+    }
+}
+
+#[test]
+fn random_eviction_gives_every_key_the_same_chance() {
+    let mut cache = Cache::new(EvictionPolicy::AllKeysRandom, 1);
+    cache.write_sessions("");
+    // About 450 values fit, so each session survives 300 evictions with a probability of about 0.6.
+    (0..750).for_each(|number| cache.write(1, &format!("k{number}"), 4_000, ""));
+    let lost = cache.use_sessions();
+    assert!((25..65).contains(&lost), "{lost}");
+}
+
+/// Regression: every write reset the frequency.
+#[test]
+fn lfu_keeps_keys_that_are_written_often_through_a_scan() {
+    let mut cache = Cache::new(EvictionPolicy::AllKeysLfu, 1);
+    (0..5).for_each(|_| cache.write_sessions(""));
+    cache.cluster.run(SECOND_US);
+    (0..1_500).for_each(|number| cache.write(0, &format!("k{number}"), 4_000, ""));
+    assert_eq!(cache.use_sessions(), 0);
+}
+
+/// A backup sees no reads, so the sessions look like its oldest keys when it becomes the primary.
+#[test]
+fn keys_that_were_only_read_survive_a_failover() {
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        let mut cache = Cache::new(policy, 3);
+        cache.write_sessions("");
+        for turn in 0..20 {
+            cache.cluster.run(10 * SECOND_US);
+            (0..30).for_each(|number| cache.write(0, &format!("k{turn}_{number}"), 4_000, ""));
+            assert_eq!(cache.use_sessions(), 0);
+        }
+        cache.cluster.crash(cache.nodes[2]);
+        cache.cluster.run(10 * SECOND_US);
+        assert!(cache.cluster.run_until(60 * SECOND_US, whole));
+        assert!(cache.cluster.engine(cache.nodes[0]).stats().evicted > 0);
+        assert_eq!(cache.use_sessions(), 0, "{policy}");
+    }
+}
+
+#[test]
+fn object_reports_what_the_policy_uses() {
+    let mut cache = Cache::new(EvictionPolicy::AllKeysLfu, 1);
+    cache.write(0, "{k}", 1, "");
+    assert_eq!(cache.call(0, "OBJECT FREQ {k}"), ":5");
+    assert_eq!(cache.call(0, "APPEND {k} v"), ":2");
+    assert_eq!(cache.call(0, "RENAME {k} k"), "+OK");
+    assert_eq!(cache.call(0, "OBJECT FREQ k"), ":6");
+    assert!(cache.call(0, "OBJECT IDLETIME k").starts_with("-ERR An LFU maxmemory policy is selected"));
+    cache.cluster.run(120 * SECOND_US);
+    assert_eq!(cache.call(0, "OBJECT FREQ k"), ":4");
+    cache.cluster.input(cache.nodes[0], |engine, _| {
+        engine.configure(|config| config.eviction = EvictionPolicy::VolatileLru);
+    });
+    assert!(cache.call(0, "OBJECT FREQ k").starts_with("-ERR An LFU maxmemory policy is not selected"));
+    assert_eq!(cache.call(0, "OBJECT FREQ absent"), "$-1");
+    assert_eq!(cache.call(0, "OBJECT IDLETIME k"), ":120");
+    assert_eq!(cache.call(0, "EXPIRE k 100"), ":1");
+    assert_eq!(cache.call(0, "OBJECT IDLETIME k"), ":0");
+}
