@@ -11,7 +11,8 @@
 //! - [`key_spec`], [`timeout`], [`number`] and [`glob`] interpret the arguments of commands.
 //! - [`time`] and [`hlc`] define the cluster's time and the versions of values. [`level`] numbers the versions of the
 //!   protocol between nodes.
-//! - [`pubsub`] and [`notifications`] keep track of subscriptions and keyspace events.
+//! - [`pubsub`] and [`notifications`] keep track of subscriptions and keyspace events. [`clients`] has the types of
+//!   client-side caching, and of commands that concern the clients of all nodes.
 //!
 //! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
 //! generators. It receives time and entropy as arguments, and returns its results as values.
@@ -20,6 +21,7 @@
 
 pub mod catalog;
 pub mod client_wire;
+pub mod clients;
 pub mod database;
 pub mod dedup;
 pub mod frame;

@@ -30,6 +30,12 @@ pub enum Mutant {
     StreamIdFromClock,
     /// The range that trimming deletes from a stream starts at the stream's header.
     TrimIncludesHeader,
+    /// A key that is invalidated while a tracking client reads it is not invalidated again after the reply.
+    InvalidateBeforeReply,
+    /// A new epoch of a partition invalidates nothing in the caches of clients.
+    KeepCacheInNewEpoch,
+    /// The numbers in a feed do not reveal that messages were dropped while the link was down.
+    HideDroppedWrites,
     /// A follower accepts records of any epoch, from any node.
     SkipEpochCheck,
     /// A write is acknowledged before the followers have it.

@@ -11,6 +11,7 @@ pub use in_flight::{InFlight, Requester, Waiting};
 pub use registry::{Counts, Registry, SubscribeError};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// The longest name of a channel, and the longest pattern, in bytes. Every message is matched against every pattern,
 /// which may take as many steps as the product of their lengths.
@@ -19,7 +20,7 @@ pub const NAME_BYTES_MAX: usize = 1 << 10;
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
 
 /// The kinds of names that clients subscribe to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// A channel.
     Channel,

@@ -15,6 +15,7 @@
 
 mod availability;
 mod catalog;
+mod clients;
 mod compaction;
 mod database_limits;
 mod databases;
@@ -53,6 +54,7 @@ use journal_state::JournalState;
 use outages::Outages;
 pub use restart::Arrival;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
+use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutant;
@@ -79,6 +81,10 @@ pub enum Output {
     Deliver(u64, Arc<Delivery>),
     /// A member was unreachable, so the subscribed connection with this id may have missed messages up to now.
     MayHaveMissed(u64),
+    /// Call `Connection::wake` for this connection, and let it run: the engine has messages for it, or a pause has ended.
+    Wake(ConnectionId),
+    /// Apply a query to the connections of this node, and pass their number to [`Engine::answer_query`].
+    Query(Arc<Query>),
     /// Propose an entry to the Raft log (only while leading).
     Propose(TableEntry),
     /// Keep a link to this peer.
@@ -166,7 +172,7 @@ impl Engine {
     fn copy_view(&mut self) {
         let Node { view, peers, .. } = &mut self.node;
         if view.take_changed() {
-            self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.learn(view));
+            self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.learn(view));
         }
         let (changes, leader, epochs_version) =
             (peers.take_changed_views(), peers.leader, peers.epochs_version());
@@ -410,6 +416,7 @@ impl Engine {
         self.node.tick_parked();
         self.node.catalog.tick(&self.node.view, &mut self.node.peers, &mut self.node.queues);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
+        self.node.tick_clients();
         if self.node.voting.is_leader() {
             if self.node.controller.awaits_answers() {
                 self.node.probe_peers(now);

@@ -12,7 +12,9 @@ mod bounds;
 
 use crate::controller::{Order, Report, Sealed};
 use crate::node::directories::{DirectoryMessage, Returned};
+use crate::node::{FeedHeader, Interest};
 use ringdove_core::catalog::TableDelta;
+use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::{Assignment, Member, Table};
@@ -340,6 +342,32 @@ pub enum Message<'a> {
         /// The offers.
         offers: Vec<Offer>,
     },
+    /// Starts, renews or ends the sender's subscription to the receiver's feed.
+    Subscribe(Interest),
+    /// The next writes and commands of the sender, for the tracking and monitoring clients of the receiver.
+    Feed {
+        /// The position of this message in the feed.
+        header: FeedHeader,
+        /// The encoded items.
+        #[serde(serialize_with = "at_once")]
+        items: &'a [u8],
+    },
+    /// This connection of the sender, to which clients of the receiver redirect their invalidations, has been closed.
+    RedirectBroken(ConnectionId),
+    /// A question about the receiver's clients.
+    Query {
+        /// The sender's number for this query.
+        number: u64,
+        /// The question.
+        question: Box<Question>,
+    },
+    /// The answer to a [`Message::Query`].
+    Answer {
+        /// The number of the query.
+        number: u64,
+        /// The answer; `None` if it is too long to be sent.
+        tally: Option<Tally>,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -370,6 +398,11 @@ impl Message<'_> {
             Message::Store(_) | Message::DiskFull(_) => Level(4),
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,
+            Message::Subscribe(_)
+            | Message::Feed { .. }
+            | Message::RedirectBroken(_)
+            | Message::Query { .. }
+            | Message::Answer { .. } => Level::FEEDS,
             Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,

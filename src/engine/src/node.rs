@@ -20,6 +20,7 @@ mod addresses;
 mod availability;
 pub mod bootstrap;
 mod catalog;
+mod clients;
 mod clocks;
 mod departure;
 pub mod directories;
@@ -47,6 +48,8 @@ mod voter;
 
 pub use crate::interface::{Arrival, DiscardedData, Engine, Output};
 pub(crate) use catalog::{latest_version, refuse};
+pub(crate) use clients::Purpose;
+pub use clients::{FeedHeader, Interest};
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
@@ -67,6 +70,7 @@ use crate::router::Router;
 use crate::stats::Stats;
 use addresses::Addresses;
 use catalog::CatalogClient;
+use clients::Clients;
 use clocks::ClockSync;
 use departure::Departure;
 use directories::Directories;
@@ -109,6 +113,8 @@ pub struct Node {
     pub(crate) pubsub: PubSub,
     /// The cached scripts, and the SCRIPT and FUNCTION commands in progress.
     pub(crate) catalog: CatalogClient,
+    /// Client-side caching, MONITOR, and queries to all nodes.
+    pub(crate) clients: Clients,
     /// This node's voter id and role in Raft.
     pub(crate) voting: Voting,
     /// Whether the cluster has a working leader and a majority.
@@ -155,6 +161,7 @@ impl Node {
             router: Router::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
+            clients: Clients::default(),
             voting: Voting::new(me),
             quorum: Quorum::default(),
             controller: Controller::new(ControllerConfig {
@@ -175,6 +182,9 @@ impl Node {
 
     /// Collects the output of a lane, except for replies to local clients.
     pub(crate) fn collect(&mut self, outbox: &mut Outbox) {
+        if !outbox.activities.is_empty() {
+            self.report_activity(&std::mem::take(&mut outbox.activities));
+        }
         let peers = &mut self.peers;
         let mut work = outbox.collect(|node, to| peers.take_output(node, to));
         self.queues.append(&mut work);
@@ -230,6 +240,7 @@ impl Node {
             && self.addresses.maintains_none()
             && self.router.is_empty()
             && self.catalog.is_idle()
+            && self.clients.is_idle()
             && !self.departure.is_requested()
     }
 

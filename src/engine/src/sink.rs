@@ -2,12 +2,16 @@
 
 use crate::interface::Engine;
 use ringdove_commands::op::{Lookup, Op, Submitted};
-use ringdove_commands::session::{Backend, CatalogCommand, OpId, ScriptLocation};
+use ringdove_commands::session::{
+    Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation,
+};
+use ringdove_core::clients::{ConnectionId, Pushes};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
 use ringdove_core::time::Now;
 
@@ -68,6 +72,30 @@ impl Backend for EngineSink<'_> {
 
     fn running_script(&self) -> Option<ringdove_core::script::RunningScript> {
         self.engine.running_script()
+    }
+
+    fn ask_nodes(
+        &mut self,
+        op_id: OpId,
+        request: ClusterRequest,
+        proto: Proto,
+        _: &mut Vec<u8>,
+    ) -> Submitted {
+        self.engine.ask_nodes(self.now, self.request_id(op_id), request, proto);
+        Submitted::Pending(0)
+    }
+
+    fn request(&mut self, request: ClientRequest<'_>) {
+        self.engine.request(self.now, ConnectionId(self.sink), request);
+    }
+
+    fn take_pushes(&mut self, replied_before: u64) -> Pushes {
+        self.engine.take_pushes(self.now, ConnectionId(self.sink), replied_before)
+    }
+
+    #[inline]
+    fn oversight(&self) -> Oversight {
+        self.engine.oversight(self.now)
     }
 
     fn cancel(&mut self, OpId(first): OpId, count: u64) {

@@ -12,6 +12,7 @@ use crate::raft_log::{Committed, LogConfig, RaftLog};
 use crate::raft_voter::VoterState;
 use crate::random::Random;
 use bytes::Bytes;
+use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutant;
@@ -156,6 +157,10 @@ pub struct Cluster {
     pub replies: Vec<(NodeId, RequestId, ReplyBytes)>,
     /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
     pub messages: Vec<(NodeId, u64, Arc<Delivery>)>,
+    /// Connections that their engines have woken.
+    pub woken: Vec<(NodeId, ConnectionId)>,
+    /// Queries about the connections of a node, which the node has not answered yet.
+    pub queries: Vec<(NodeId, Arc<Query>)>,
     /// Subscribers that were notified that they may have missed messages.
     pub warned: BTreeSet<(NodeId, u64)>,
     /// How the Raft log behaves.
@@ -222,6 +227,8 @@ impl Cluster {
             nodes: BTreeMap::new(),
             replies: Vec::new(),
             messages: Vec::new(),
+            woken: Vec::new(),
+            queries: Vec::new(),
             warned: BTreeSet::new(),
             log_config: LogConfig::default(),
             proves_deaths: false,
@@ -641,6 +648,8 @@ impl Cluster {
             Output::Complete(request_id, reply) => self.replies.push((node, request_id, reply)),
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
             Output::MayHaveMissed(sink) => drop(self.warned.insert((node, sink))),
+            Output::Wake(connection) => self.woken.push((node, connection)),
+            Output::Query(query) => self.queries.push((node, query)),
             Output::Send(to, class, frame) => self.send(node, to, class, frame),
             Output::Datagram(to, _, bytes) => {
                 let lost = self.random.per_million(self.network.config.loss_per_million);

@@ -66,6 +66,7 @@ pub(crate) use server::basic::answer_anywhere;
 pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
 };
+pub(crate) use server::monitor::monitor_line;
 pub use server::olric::DMapOp;
 pub(crate) use server::olric::has_dmap_prefix;
 pub use size::Size;

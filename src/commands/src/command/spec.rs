@@ -242,6 +242,8 @@ pub enum SessionOp {
     AclWhoAmI,
     Asking,
     Auth,
+    ClientCaching,
+    ClientCapa,
     ClientGetName,
     ClientGetRedir,
     ClientId,
@@ -249,10 +251,14 @@ pub enum SessionOp {
     ClientKill,
     ClientList,
     ClientNoEvict,
+    ClientPause,
     ClientReply,
     ClientSetInfo,
     ClientSetName,
+    ClientTracking,
     ClientTrackingInfo,
+    ClientUnblock,
+    ClientUnpause,
     ClusterFailureReports,
     ClusterInfo,
     ClusterKeySlot,
@@ -291,6 +297,7 @@ pub enum SessionOp {
     MemoryPurge,
     MemoryStats,
     ModuleList,
+    Monitor,
     Multi,
     OlricMembers,
     OlricRoutingTable,
@@ -563,6 +570,15 @@ impl CommandSpec {
             Route::Session(SessionOp::Publish(_)) => true,
             Route::Session(SessionOp::Scripting(op)) => op.redefines() || op == ScriptingOp::Kill,
             _ => self.is_write(),
+        }
+    }
+
+    /// Whether CLIENT PAUSE WRITE holds the command back.
+    pub fn is_paused_with_writes(&self) -> bool {
+        match self.route {
+            Route::Session(SessionOp::Scripting(op)) => op.redefines(),
+            Route::Session(SessionOp::SwapDb) => true,
+            _ => self.has_effects(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Dispatches the commands that a connection answers itself, without a partition: those about the connection, the
 //! server or the cluster. The resulting `Answer` tells `connection.rs` what remains to be done.
 
+use super::backend::ClusterRequest;
 use super::host::Host;
 use super::state::{Access, Session};
 use super::telemetry::Telemetry;
@@ -47,6 +48,8 @@ pub(super) enum Answer {
     Scripting(ScriptingOp),
     /// Make this change to the catalog. The reply comes when all nodes know of the change.
     Catalog(CatalogChange),
+    /// Send this request to all nodes. The reply comes when they have answered.
+    AskNodes(ClusterRequest),
     /// Execute the queued transaction, and send its reply.
     Exec,
     /// Fetch the versions of the keys to watch, and then reply.
@@ -90,6 +93,7 @@ pub(super) fn answer(
         Op::Reset => {
             session.reset(host.password());
             pubsub::end(session, host);
+            client::reset(session, host.backend());
             reply.simple("RESET");
             return Ok(Answer::AlwaysSent);
         }
@@ -124,6 +128,12 @@ pub(super) fn answer(
         | Op::ClientReply
         | Op::ClientSetInfo
         | Op::ClientSetName
+        | Op::ClientCaching
+        | Op::ClientCapa
+        | Op::ClientPause
+        | Op::ClientTracking
+        | Op::ClientUnblock
+        | Op::ClientUnpause
         | Op::ClientTrackingInfo => return client::client(session, op, args, host, reply),
         Op::ConfigGet => config::get(&args[2..], telemetry, host, reply),
         Op::ConfigSet => return config::set(&args[2..], telemetry, host, reply),
@@ -181,9 +191,10 @@ pub(super) fn answer(
         Op::Publish(kind) => return Ok(Answer::Publish(kind)),
         Op::Subscribe(kind) => return pubsub::subscribe(session, kind, &args[1..], host, reply),
         Op::Unsubscribe(kind) => return Ok(pubsub::unsubscribe(session, kind, &args[1..], host, reply)),
-        Op::PubSubChannels(kind) => pubsub::channels(kind, &args[2..], host, reply)?,
-        Op::PubSubNumPat => reply.integer(host.registry().names(Kind::Pattern).len() as i64),
-        Op::PubSubNumSub(kind) => pubsub::listeners(kind, &args[2..], host, reply),
+        Op::PubSubChannels(kind) => return pubsub::names(kind, &args[2..], host, reply),
+        Op::PubSubNumPat => return pubsub::names(Kind::Pattern, &[], host, reply),
+        Op::PubSubNumSub(kind) => return pubsub::subscribers(kind, &args[2..], host, reply),
+        Op::Monitor => return Ok(Answer::AskNodes(ClusterRequest::Monitor)),
         Op::Multi => transaction::multi(session, reply),
         Op::Discard => transaction::discard(session, reply)?,
         Op::Exec => return Ok(Answer::Exec),

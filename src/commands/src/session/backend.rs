@@ -4,11 +4,60 @@ use super::catalog::CatalogCommand;
 use super::host::{Op, OpId, Submitted};
 use super::script_cache::ScriptLocation;
 use crate::op::Lookup;
+use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::ScriptHash;
+use ringdove_core::time::Now;
+
+/// A request of a connection that needs an answer from all nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterRequest {
+    /// Asks a question.
+    Ask(Question),
+    /// Turns CLIENT TRACKING on, or changes its options.
+    Track(TrackingOptions),
+    /// Starts MONITOR.
+    Monitor,
+}
+
+/// A request of a connection to its own node. It has no reply.
+#[derive(Debug)]
+pub enum ClientRequest<'a> {
+    /// Registers a key that a tracking client is about to read.
+    Track {
+        /// The number of the command in its connection.
+        number: u64,
+        /// The key's partition.
+        partition: PartitionId,
+        /// The key.
+        key: &'a [u8],
+    },
+    /// Turns CLIENT TRACKING off.
+    StopTracking,
+    /// Ends MONITOR.
+    StopMonitoring,
+    /// Shows this line to the monitors of all nodes.
+    ShowCommand(Vec<u8>),
+    /// Asks the node to wake the connection when CLIENT PAUSE ends.
+    AwaitEndOfPause,
+    /// Answers a query with a number of connections.
+    Answer(&'a Query, u64),
+}
+
+/// The cluster-wide states that affect every command.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Oversight {
+    /// Whether a client of any node has sent MONITOR.
+    pub is_monitored: bool,
+    /// The mode of the CLIENT PAUSE that is in effect.
+    pub pause: Option<PauseMode>,
+    /// The time to which these states refer.
+    pub now: Now,
+}
 
 /// Runs commands for a front end.
 pub trait Backend {
@@ -56,6 +105,28 @@ pub trait Backend {
     /// The script or function that has been running on this node for the longest time.
     fn running_script(&self) -> Option<ringdove_core::script::RunningScript> {
         None
+    }
+    /// Sends a request to all nodes. The reply arrives as for [`Backend::submit`].
+    fn ask_nodes(
+        &mut self,
+        _op_id: OpId,
+        _request: ClusterRequest,
+        proto: Proto,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        ReplyWriter::new(out, proto).error("ERR this node cannot ask other nodes");
+        Submitted::Done
+    }
+    /// Carries out a request of the connection.
+    fn request(&mut self, _request: ClientRequest<'_>) {}
+    /// Takes the invalidations and the lines of MONITOR for the connection, which has output the replies to all its
+    /// commands with numbers below `replied_before`.
+    fn take_pushes(&mut self, _replied_before: u64) -> Pushes {
+        Pushes::default()
+    }
+    /// Whether commands are currently monitored or paused.
+    fn oversight(&self) -> Oversight {
+        Oversight::default()
     }
     /// Cancels the blocked operations among the `count` operations from `first` on. Each of them still gets a reply.
     fn cancel(&mut self, _first: OpId, _count: u64) {}

@@ -1,13 +1,20 @@
-//! CLIENT and its subcommands.
+//! CLIENT and its subcommands. Those of client-side caching are in `tracking.rs`.
+
+mod kill;
 
 use super::answer::Answer;
+use super::backend::{Backend, ClientRequest, ClusterRequest};
 use super::host::{ClientInfo, ConnectionId, Host};
 use super::state::{ReplyMode, Session};
+use super::tracking;
 use crate::command::{CommandError, SessionOp};
+use ringdove_core::clients::{ClientType, Pause, PauseMode, Question, TrackingMode};
+use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Counts;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::time::Now;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 pub(super) fn client(
@@ -17,19 +24,23 @@ pub(super) fn client(
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
+    session.info.watched = session.watched_count();
     match op {
         SessionOp::ClientId => reply.count(session.info.id.0),
-        SessionOp::ClientGetRedir => reply.integer(-1),
-        SessionOp::ClientTrackingInfo => {
-            reply.map(3);
-            reply.bulk(b"flags");
-            reply.set(1);
-            reply.bulk(b"off");
-            reply.bulk(b"redirect");
-            reply.integer(-1);
-            reply.bulk(b"prefixes");
-            reply.array(0);
+        SessionOp::ClientGetRedir => reply.integer(tracking::redirect_of(session.info.tracking.as_ref())),
+        SessionOp::ClientTracking => return tracking::tracking(session, args, host.backend(), reply),
+        SessionOp::ClientTrackingInfo => tracking::write_info(session, reply),
+        SessionOp::ClientCaching => {
+            tracking::caching(session, args[2])?;
+            reply.ok();
         }
+        SessionOp::ClientPause => return pause(args, host),
+        SessionOp::ClientUnpause if host.table().level >= Level::FEEDS => {
+            return Ok(Answer::Catalog(Pause::end()));
+        }
+        // Valkey's only capability concerns redirects from replicas, which no node sends.
+        SessionOp::ClientUnpause | SessionOp::ClientCapa => reply.ok(),
+        SessionOp::ClientUnblock => return unblock(args),
         SessionOp::ClientGetName if session.info.name.is_empty() => reply.null(),
         SessionOp::ClientGetName => reply.bulk(session.info.name.as_bytes()),
         SessionOp::ClientSetName => {
@@ -46,7 +57,7 @@ pub(super) fn client(
             reply.verbatim(text.as_bytes());
         }
         SessionOp::ClientList => list(session, &args[2..], host, reply)?,
-        SessionOp::ClientKill => return kill(session, &args[2..], host, reply),
+        SessionOp::ClientKill => return kill::kill(session, &args[2..], host, reply),
         SessionOp::ClientNoEvict => {
             session.info.no_evict = on_or_off(args[2])?;
             reply.ok();
@@ -76,7 +87,7 @@ fn reply_mode(
     Ok(Answer::Silent)
 }
 
-fn on_or_off(text: &[u8]) -> Result<bool, CommandError> {
+pub(super) fn on_or_off(text: &[u8]) -> Result<bool, CommandError> {
     if text.eq_ignore_ascii_case(b"ON") {
         Ok(true)
     } else if text.eq_ignore_ascii_case(b"OFF") {
@@ -115,32 +126,25 @@ fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), Co
     Ok(())
 }
 
-/// The types of clients that Redis distinguishes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClientType {
-    Normal,
-    Subscriber,
-    /// Redis's `master` and `replica` types. No connection here has such a type.
-    OtherServer,
+fn parse_type(name: &[u8]) -> Result<ClientType, CommandError> {
+    let is = |own: &str| name.eq_ignore_ascii_case(own.as_bytes());
+    if is("normal") {
+        Ok(ClientType::Normal)
+    } else if is("pubsub") {
+        Ok(ClientType::Subscriber)
+    } else if is("master") || is("replica") || is("slave") {
+        Ok(ClientType::OtherServer)
+    } else {
+        Err(CommandError::err(format_args!("Unknown client type '{}'", String::from_utf8_lossy(name))))
+    }
 }
 
-impl ClientType {
-    fn parse(name: &[u8]) -> Result<ClientType, CommandError> {
-        let is = |own: &str| name.eq_ignore_ascii_case(own.as_bytes());
-        if is("normal") {
-            Ok(ClientType::Normal)
-        } else if is("pubsub") {
-            Ok(ClientType::Subscriber)
-        } else if is("master") || is("replica") || is("slave") {
-            Ok(ClientType::OtherServer)
-        } else {
-            Err(CommandError::err(format_args!("Unknown client type '{}'", String::from_utf8_lossy(name))))
-        }
-    }
+fn type_of(info: &ClientInfo) -> ClientType {
+    if info.subscriptions.is_none() { ClientType::Normal } else { ClientType::Subscriber }
+}
 
-    fn of(info: &ClientInfo) -> ClientType {
-        if info.subscriptions.is_none() { ClientType::Normal } else { ClientType::Subscriber }
-    }
+fn parse_id(text: &[u8]) -> Option<ConnectionId> {
+    parse_integer(text).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0).map(ConnectionId)
 }
 
 fn list(
@@ -149,23 +153,21 @@ fn list(
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), CommandError> {
-    let (mut ids, mut wanted) = (None::<Vec<ConnectionId>>, None);
+    let (mut ids, mut wanted) = (None::<BTreeSet<ConnectionId>>, None);
     match args {
         [] => {}
         [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => {
-            wanted = Some(ClientType::parse(kind)?);
+            wanted = Some(parse_type(kind)?);
         }
         [option, list @ ..] if option.eq_ignore_ascii_case(b"ID") && !list.is_empty() => {
-            let parse =
-                |id: &&[u8]| parse_integer(id).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0);
-            let parsed: Option<Vec<_>> = list.iter().map(|id| parse(id).map(ConnectionId)).collect();
+            let parsed: Option<BTreeSet<_>> = list.iter().map(|id| parse_id(id)).collect();
             ids = Some(parsed.ok_or_else(|| CommandError::err("Invalid client ID"))?);
         }
         _ => return Err(CommandError::Syntax),
     }
     let (mut text, now) = (String::new(), host.now());
     let mut show = |info: &ClientInfo| {
-        let is_wanted = wanted.is_none_or(|wanted| wanted == ClientType::of(info));
+        let is_wanted = wanted.is_none_or(|wanted| wanted == type_of(info));
         if is_wanted && ids.as_ref().is_none_or(|ids| ids.contains(&info.id)) {
             write_line(&mut text, info, now);
         }
@@ -176,77 +178,46 @@ fn list(
     Ok(())
 }
 
-/// The connections that CLIENT KILL selects.
-#[derive(Default)]
-struct KillFilter {
-    id: Option<ConnectionId>,
-    remote: Option<String>,
-    local: Option<String>,
-    kind: Option<ClientType>,
-    skip_me: bool,
-}
-
-impl KillFilter {
-    fn parse(args: &[&[u8]]) -> Result<KillFilter, CommandError> {
-        let mut filter = KillFilter { skip_me: true, ..KillFilter::default() };
-        for option in args.chunks(2) {
-            let [name, value] = option else { return Err(CommandError::Syntax) };
-            let text = String::from_utf8_lossy(value);
-            match name.to_ascii_uppercase().as_slice() {
-                b"ID" => {
-                    let id = parse_integer(value).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0);
-                    let error = || CommandError::err("client-id should be greater than 0");
-                    filter.id = Some(ConnectionId(id.ok_or_else(error)?));
-                }
-                b"TYPE" => filter.kind = Some(ClientType::parse(value)?),
-                b"ADDR" => filter.remote = Some(text.into_owned()),
-                b"LADDR" => filter.local = Some(text.into_owned()),
-                b"USER" if text == "default" => {}
-                b"USER" => return Err(CommandError::err(format_args!("No such user '{text}'"))),
-                b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => filter.skip_me = true,
-                b"SKIPME" if value.eq_ignore_ascii_case(b"no") => filter.skip_me = false,
-                _ => return Err(CommandError::Syntax),
-            }
-        }
-        Ok(filter)
-    }
-
-    fn matches(&self, info: &ClientInfo) -> bool {
-        self.kind.is_none_or(|kind| kind == ClientType::of(info))
-            && self.id.is_none_or(|id| id == info.id)
-            && self.remote.as_ref().is_none_or(|address| *address == info.remote.to_string())
-            && self.local.as_ref().is_none_or(|address| *address == info.local.to_string())
-    }
-}
-
-fn kill(
-    session: &Session,
-    args: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
-    let filter = match args {
-        [address] => KillFilter {
-            remote: Some(String::from_utf8_lossy(address).into_owned()),
-            ..KillFilter::default()
-        },
-        options => KillFilter::parse(options)?,
+/// CLIENT PAUSE: `timeout-ms [WRITE|ALL]`.
+fn pause(args: &[&[u8]], host: &impl Host) -> Result<Answer, CommandError> {
+    let mode = match args[3..] {
+        [] => PauseMode::All,
+        [mode] if mode.eq_ignore_ascii_case(b"ALL") => PauseMode::All,
+        [mode] if mode.eq_ignore_ascii_case(b"WRITE") => PauseMode::Write,
+        [_] => return Err(CommandError::err("CLIENT PAUSE mode must be WRITE or ALL")),
+        _ => return Err(CommandError::Arity("client|pause")),
     };
-    let mut ids = Vec::new();
-    host.clients(&mut |info| {
-        if filter.matches(info) {
-            ids.push(info.id);
-        }
-    });
-    ids.iter().for_each(|&id| host.kill(id));
-    let kills_self = !filter.skip_me && filter.matches(&session.info);
-    let count = ids.len() + usize::from(kills_self);
-    match (args.len(), count) {
-        (1, 0) => return Err(CommandError::err("No such client")),
-        (1, _) => reply.ok(),
-        _ => reply.integer(count as i64),
+    let ms = parse_integer(args[2])
+        .ok_or_else(|| CommandError::err("timeout is not an integer or out of range"))?;
+    let ms = u64::try_from(ms).map_err(|_| CommandError::err("timeout is negative"))?;
+    if host.table().level < Level::FEEDS {
+        return Err(CommandError::err("clients cannot be paused until all nodes have been upgraded"));
     }
-    Ok(if kills_self { Answer::Close } else { Answer::Written })
+    let now_ms = host.now().wall_ms;
+    Ok(Answer::Catalog(
+        Pause { mode, until_ms: now_ms.saturating_add(ms) }.start(&host.table().catalog, now_ms),
+    ))
+}
+
+/// CLIENT UNBLOCK: `id [TIMEOUT|ERROR]`.
+fn unblock(args: &[&[u8]]) -> Result<Answer, CommandError> {
+    let fails = match args[3..] {
+        [] => false,
+        [reason] if reason.eq_ignore_ascii_case(b"TIMEOUT") => false,
+        [reason] if reason.eq_ignore_ascii_case(b"ERROR") => true,
+        [_] => return Err(CommandError::err("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        _ => return Err(CommandError::Arity("client|unblock")),
+    };
+    let connection = ConnectionId(parse_integer(args[2]).ok_or(CommandError::NotInteger)? as u64);
+    Ok(Answer::AskNodes(ClusterRequest::Ask(Question::Unblock { connection, fails })))
+}
+
+/// RESET: ends tracking and MONITOR.
+pub(super) fn reset(session: &mut Session, backend: &mut impl Backend) {
+    tracking::stop(session, backend);
+    if std::mem::take(&mut session.info.is_monitor) {
+        backend.request(ClientRequest::StopMonitoring);
+    }
 }
 
 /// One line of CLIENT LIST. Fields without a counterpart here have the values that Redis has for
@@ -256,22 +227,29 @@ fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
     let Counts { channels, patterns, shards } = info.subscriptions;
     // The flags are in the same order as in Redis.
     let flags = [
+        ('O', info.is_monitor),
         ('P', !info.subscriptions.is_none()),
         ('x', info.queued.is_some()),
         ('b', info.is_blocked),
+        ('t', info.tracking.is_some()),
+        ('R', info.is_redirect_broken),
+        ('B', info.tracking.as_ref().is_some_and(|options| options.mode == TrackingMode::Broadcast)),
         ('r', info.read_only),
         ('e', info.no_evict),
     ];
     let flags: String = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let resp = if info.proto == Proto::Resp3 { 3 } else { 2 };
+    let ClientInfo { user, watched, commands, received_bytes, sent_bytes, .. } = info;
+    let redirect = tracking::redirect_of(info.tracking.as_ref());
     // Writing to a string cannot fail.
     let _ = writeln!(
         text,
         "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} \
-         ssub={shards} multi={} \
-         qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem=0 tot-mem={} events=r cmd={} \
-         user=default redir=-1 resp={resp} lib-name={} lib-ver={}",
+         ssub={shards} multi={} watch={watched} \
+         qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem=0 omem-shared=0 omem-unshared=0 tot-mem={} events=r cmd={} \
+         user={user} redir={redirect} resp={resp} lib-name={} lib-ver={} io-thread=0 tot-net-in={received_bytes} \
+         tot-net-out={sent_bytes} tot-cmds={commands} read-events=0 avg-pipeline-len-sum=0 avg-pipeline-len-cnt=0",
         info.id.0,
         info.remote,
         info.local,

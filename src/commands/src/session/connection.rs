@@ -9,6 +9,7 @@ mod completion;
 mod large;
 mod messages;
 mod olric;
+mod oversight;
 mod scripts;
 mod timing;
 mod transactions;
@@ -18,7 +19,7 @@ use ringdove_core::database::Spread;
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 
 use super::answer::{Answer, answer};
-use super::backend::Backend;
+use super::backend::{Backend, ClusterRequest};
 use super::batch::{Batch, Key, Lookups, Stop};
 use super::calls::{self, Command, Dispatch, FanOut, ScriptSender};
 use super::cluster;
@@ -69,7 +70,8 @@ impl Default for ConnectionLimits {
 ///
 /// 1. While [`Connection::wants_input`], read into [`Connection::input`] and call [`process`](Connection::process).
 ///    Read at most [`Connection::input_bytes_max`] bytes at a time.
-/// 2. When an operation is done, [`complete`](Connection::complete) it.
+/// 2. When an operation is done, [`complete`](Connection::complete) it. After `process` or `complete`, call
+///    [`Connection::put_pushes`].
 /// 3. After each of these steps, if [`Connection::output_is_due`], write all [pieces](Connection::output_chunk) and
 ///    call [`Connection::output_written`]. Then call `process` again, to continue with input that a limit held back.
 ///    [Release](Connection::release_output) output that has been held back for a while.
@@ -134,7 +136,9 @@ impl Connection {
                 translates_excess: false,
                 closing: false,
                 has_given_up: false,
-                commands: 0,
+                is_held: false,
+                has_pushes: false,
+                unblocking: None,
                 awaited: 0,
                 has_run: false,
                 prefixes: CommandPrefixes::default(),
@@ -229,6 +233,7 @@ impl Connection {
 
     /// Clears the output after the driver has written it.
     pub fn output_written(&mut self) {
+        self.pipeline.session.info.sent_bytes += self.output_len() as u64;
         self.pipeline.is_due = false;
         self.pipeline.large_output.clear();
         self.pipeline.output.clear();
@@ -257,7 +262,7 @@ impl Connection {
 
     /// The number of commands that have begun on this connection.
     pub fn commands(&self) -> u64 {
-        self.pipeline.commands
+        self.pipeline.session.info.commands
     }
 
     /// The server's state for the client.
@@ -273,9 +278,15 @@ impl Connection {
                 + self.pipeline.session.queued_bytes(),
             output_bytes: self.pipeline.output_len() + self.pipeline.pending_bytes,
             queued: self.pipeline.session.queued(),
-            is_blocked: self.runs_long() && self.pipeline.pending.back().is_some_and(Pending::waits_for_key),
+            is_blocked: self.is_blocked(),
+            watched: self.pipeline.session.watched_count(),
             ..self.pipeline.session.info.clone()
         }
+    }
+
+    /// Whether the client waits in a blocking command such as BLPOP.
+    fn is_blocked(&self) -> bool {
+        self.runs_long() && self.pipeline.pending.back().is_some_and(Pending::waits_for_key)
     }
 
     /// Begins a turn, appends to the input and [`process`](Connection::process)es it.
@@ -313,9 +324,11 @@ impl Connection {
                 *large = Some(incoming);
                 return;
             }
+            pipeline.session.info.received_bytes += incoming.len() as u64;
             decoder.put_large(incoming.finish());
         }
         pipeline.read += 1;
+        pipeline.follow_oversight(host);
         let partition_count = host.table().settings.partitions;
         let mut at = 0;
         while at < input.len() && pipeline.may_begin() {
@@ -350,7 +363,7 @@ impl Connection {
             batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
             for command in &batch.commands {
-                if !pipeline.may_begin() {
+                if !pipeline.may_begin() || pipeline.holds_back(batch.args_of(command), host) {
                     break;
                 }
                 lookups.prefetch(begun, host.backend());
@@ -390,6 +403,11 @@ impl Connection {
                 Stop::Full => {}
                 Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
+                    if pipeline.holds_back(&args, host) {
+                        drop(args);
+                        decoder.rewind();
+                        break;
+                    }
                     if !args.is_empty() {
                         pipeline.large = LargeArgs::of(decoder.large().to_vec());
                         if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
@@ -422,6 +440,7 @@ impl Connection {
                 },
             }
         }
+        pipeline.session.info.received_bytes += at as u64;
         if !pipeline.closing {
             *large = begin_large_input(decoder, input, at, needed);
         }
@@ -508,7 +527,11 @@ struct Pipeline {
     closing: bool,
     /// Whether the client has disconnected, so that its blocking command was cancelled.
     has_given_up: bool,
-    commands: u64,
+    /// Whether the next command waits for the end of CLIENT PAUSE.
+    is_held: bool,
+    /// Whether the node may have invalidations or lines of MONITOR for the connection.
+    has_pushes: bool,
+    unblocking: Option<Box<oversight::Unblocking>>,
     /// Number of commands so far that didn't reply at once.
     awaited: u64,
     /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
@@ -543,6 +566,8 @@ enum State {
     Publishing(usize, Box<CommandList>),
     /// Waits for a reply to the translation of an Olric command. The node already holds this many bytes of the reply.
     Translating(usize, Box<Translated>),
+    /// Waits for the answers of all nodes.
+    Asking(Box<ClusterRequest>),
     /// Waits for all earlier commands, and then for the reply of each step.
     Sequenced(Box<catalog::Sequenced>),
     /// The command has this reply, which is sent after the replies to all earlier commands.
@@ -553,6 +578,7 @@ impl Pipeline {
     fn may_begin(&self) -> bool {
         !self.closing
             && !self.barrier
+            && !self.is_held
             && self.turn_us < TURN_US
             && self.pending.len() < self.limits.pending_max
             && self.output_len() + self.pending_bytes < self.limits.output_bytes_max
@@ -606,7 +632,7 @@ impl Pipeline {
         key: Option<Key>,
         host: &mut impl Host,
     ) -> Option<bool> {
-        self.commands += 1;
+        self.session.info.commands += 1;
         let (wants_reply, awaited) = (self.session.wants_next_reply(), self.awaited);
         if let Err(error) = self.try_begin(args, spec, key, wants_reply, host) {
             self.session.abort_transaction();
@@ -621,7 +647,7 @@ impl Pipeline {
     /// Refuses a command that exceeded a limit and has been skipped.
     #[cold]
     fn refuse_excess(&mut self, limit: Limit) {
-        self.commands += 1;
+        self.session.info.commands += 1;
         let wants_reply = self.session.wants_next_reply();
         self.session.abort_transaction();
         let text = limit.to_string();
@@ -811,6 +837,7 @@ impl Pipeline {
             }
             Answer::Scripting(op) => self.begin_scripting(op, args, wants_reply, host),
             Answer::Catalog(change) => self.change_catalog(change, wants_reply, host),
+            Answer::AskNodes(request) => self.ask_nodes(request, wants_reply, host),
             Answer::Exec => self.exec(wants_reply, host)?,
             Answer::Watch => self.watch(args, wants_reply, host)?,
             Answer::Translate(op) => self.translate(op, args, wants_reply, host)?,

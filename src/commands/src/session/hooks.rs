@@ -13,6 +13,8 @@ impl Hooks {
     pub const MONITORED: Hooks = Hooks(1 << 2);
     /// CLIENT PAUSE is in effect.
     pub const PAUSED: Hooks = Hooks(1 << 3);
+    /// The tracking client has sent CLIENT CACHING for its next command.
+    pub const CACHING: Hooks = Hooks(1 << 7);
 
     /// Whether the set has any member.
     #[inline(always)]

@@ -3,6 +3,8 @@
 
 use super::backend::Backend;
 pub use crate::op::{Op, Submitted};
+pub use ringdove_core::clients::ConnectionId;
+use ringdove_core::clients::TrackingOptions;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::pubsub::{Counts, Registry};
@@ -10,10 +12,6 @@ use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
-
-/// The ID of a connection at its node. It is unique while the node runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ConnectionId(pub u64);
 
 /// Identifies an operation in progress between a front end and its [`Backend`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,6 +73,10 @@ pub trait NodeInfo {
     /// The kind of server that the node announces.
     fn mode(&self) -> super::ServerMode {
         super::ServerMode::Cluster
+    }
+    /// Whether the node replies `MOVED` instead of forwarding commands.
+    fn redirects(&self) -> bool {
+        false
     }
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool;
@@ -170,6 +172,20 @@ pub struct ClientInfo {
     pub no_evict: bool,
     /// Whether the client has sent READONLY, and no READWRITE since then.
     pub read_only: bool,
+    /// The options of CLIENT TRACKING, if it is on.
+    pub tracking: Option<TrackingOptions>,
+    /// Whether the connection to which the client redirects its invalidations is gone.
+    pub is_redirect_broken: bool,
+    /// Whether the client has sent MONITOR.
+    pub is_monitor: bool,
+    /// The number of watched keys.
+    pub watched: usize,
+    /// The number of commands that have begun.
+    pub commands: u64,
+    /// The total bytes of the commands that have begun.
+    pub received_bytes: u64,
+    /// The total bytes that have been sent.
+    pub sent_bytes: u64,
     /// When the client connected, on the monotonic clock.
     pub connected_at_us: u64,
     /// When the client's last command arrived, on the monotonic clock.

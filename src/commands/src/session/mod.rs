@@ -45,13 +45,14 @@ pub mod telemetry;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+mod tracking;
 mod transaction;
 #[cfg(test)]
 mod transaction_tests;
 #[cfg(test)]
 mod turn_tests;
 
-pub use backend::Backend;
+pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
 pub use calls::{Call, Calls};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use config::EVENTS;

@@ -1,11 +1,13 @@
 //! SUBSCRIBE, PUBSUB and related commands. (PUBLISH may have to wait for other nodes: `connection/messages.rs`.)
 
 use super::answer::Answer;
+use super::backend::ClusterRequest;
 use super::host::Host;
 use super::state::{Access, Session};
 use crate::command::{CommandError, CommandSpec, Route, SessionOp};
-use ringdove_core::glob::glob_matches;
-use ringdove_core::pubsub::{Kind, Registry};
+use ringdove_core::clients::Question;
+use ringdove_core::limits::BATCH_BYTES_MAX;
+use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Registry, SubscribeError};
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// The confirmations for the beginning and the end of a subscription of this kind.
@@ -113,30 +115,41 @@ pub(super) fn pong(text: &[u8], reply: &mut ReplyWriter<'_>) {
     reply.bulk(text);
 }
 
-/// PUBSUB CHANNELS and PUBSUB SHARDCHANNELS: the channels with subscribers at this node.
-pub(super) fn channels(
+/// PUBSUB CHANNELS, SHARDCHANNELS and NUMPAT: the names that have subscribers.
+pub(super) fn names(
     kind: Kind,
     args: &[&[u8]],
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
-    let pattern = match args {
-        [] => None,
-        [pattern] => Some(*pattern),
-        _ => return Err(CommandError::Syntax),
-    };
-    let is_match = |name: &&bytes::Bytes| pattern.is_none_or(|pattern| glob_matches(pattern, name));
-    let names: Vec<_> = host.registry().names(kind).filter(is_match).collect();
-    reply.array(names.len());
-    names.into_iter().for_each(|name| reply.bulk(name));
-    Ok(())
+) -> Result<Answer, CommandError> {
+    if args.len() > 1 {
+        return Err(CommandError::Syntax);
+    }
+    if args.first().is_some_and(|pattern| pattern.len() > NAME_BYTES_MAX) {
+        return Err(SubscribeError::NameTooLong.into());
+    }
+    Ok(ask(Question::Names(kind, args.first().map(|pattern| pattern.to_vec())), host, reply))
 }
 
-/// PUBSUB NUMSUB and PUBSUB SHARDNUMSUB: the number of subscribers of each channel at this node.
-pub(super) fn listeners(kind: Kind, names: &[&[u8]], host: &mut impl Host, reply: &mut ReplyWriter<'_>) {
-    reply.array(names.len() * 2);
-    for name in names {
-        reply.bulk(name);
-        reply.integer(host.registry().listeners(kind, name) as i64);
+/// PUBSUB NUMSUB and SHARDNUMSUB: the number of subscribers of each channel.
+pub(super) fn subscribers(
+    kind: Kind,
+    names: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    if names.iter().map(|name| name.len()).sum::<usize>() > BATCH_BYTES_MAX {
+        return Err(CommandError::err("the names of the channels exceed 8 MiB; ask for fewer at a time"));
     }
+    Ok(ask(Question::Subscribers(kind, names.iter().map(|name| name.to_vec()).collect()), host, reply))
+}
+
+/// Asks all nodes, unless this node only serves clients for Redis Cluster. Those clients ask each node themselves, and
+/// add up the replies.
+fn ask(question: Question, host: &mut impl Host, reply: &mut ReplyWriter<'_>) -> Answer {
+    if !host.redirects() {
+        return Answer::AskNodes(ClusterRequest::Ask(question));
+    }
+    question.write_reply(&question.answer(host.registry()).unwrap_or_default(), reply);
+    Answer::Written
 }

@@ -1,5 +1,6 @@
 //! A node for tests. It holds all partitions, and replies either at once or when the test releases the operation.
 
+use super::ClusterRequest;
 use super::catalog::CatalogCommand;
 use super::script_cache::{ScriptCache, ScriptLocation};
 use super::{
@@ -8,10 +9,12 @@ use super::{
 };
 use crate::command::{Environment, Flags, Request, ScriptRun, Slice, execute};
 use ringdove_core::catalog::CatalogRequest;
+use ringdove_core::clients::{Question, Tally};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
+use ringdove_core::resp::Proto;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::TableChange;
@@ -293,6 +296,21 @@ impl Backend for TestNode {
             return Submitted::Pending(publication.payload.len());
         }
         out.extend_from_slice(&reply);
+        Submitted::Done
+    }
+    fn ask_nodes(&mut self, _: OpId, request: ClusterRequest, proto: Proto, out: &mut Vec<u8>) -> Submitted {
+        let question = match request {
+            ClusterRequest::Ask(question) => question,
+            ClusterRequest::Track(_) | ClusterRequest::Monitor => Question::Barrier,
+        };
+        let before = self.killed.len();
+        if let Question::Kill(filter) = &question {
+            self.killed.extend(
+                self.others.iter().filter(|info| info.is_killed_by(filter, self.now)).map(|info| info.id),
+            );
+        }
+        let tally = question.answer(&self.registry).unwrap_or(Tally::of((self.killed.len() - before) as u64));
+        question.write_reply(&tally, &mut ringdove_core::resp::ReplyWriter::new(out, proto));
         Submitted::Done
     }
     fn mono_us(&self) -> u64 {

@@ -10,6 +10,7 @@ use ringdove_core::ids::{Level, Slot};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::table::Table;
 use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
+use std::ops::Deref;
 
 /// Maximum number of keys that a client may watch at a time.
 const WATCHED_MAX: usize = 1_024;
@@ -165,6 +166,17 @@ impl Session {
     /// The bytes of the queued commands.
     pub(super) fn queued_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, |transaction| transaction.commands.bytes())
+    }
+
+    /// The commands that EXEC would run.
+    pub(super) fn queued_commands(&self) -> impl Iterator<Item = impl Deref<Target = [&[u8]]>> {
+        let mut at = 0;
+        std::iter::from_fn(move || self.transaction.as_ref()?.commands.next(&mut at))
+    }
+
+    /// The number of watched keys.
+    pub(super) fn watched_count(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.watched.len())
     }
 
     /// Whether a key is watched.

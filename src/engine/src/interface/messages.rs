@@ -6,6 +6,7 @@ use crate::message::{Ack, Message};
 use crate::partition::primary::ReplyTo;
 use crate::peers::{AckFault, Arrival, Mark};
 use ringdove_commands::op::EncodedOp;
+use ringdove_core::clients::Query;
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::Publication;
 
@@ -81,6 +82,15 @@ impl Engine {
                     self.node.peers.send(from, &Message::Published { number, receivers });
                 }
             }
+            Message::Subscribe(interest) => self.node.handle_subscribe(from, interest),
+            Message::Feed { header, items } => self.node.handle_feed(from, header, items),
+            Message::RedirectBroken(gone) => {
+                self.node.break_redirects(|node, id| (node, id) == (Some(from), gone))
+            }
+            Message::Query { number, question } => {
+                self.node.handle_query(Query { from, number, question: *question })
+            }
+            Message::Answer { number, tally } => self.node.handle_tally(from, number, tally),
             Message::Databases(databases) => self.node.peers.set_databases(from, databases),
             Message::Published { number, receivers } => self.node.pubsub.handle_answer(
                 &mut self.node.queues,

@@ -4,7 +4,7 @@
 use super::{Engine, append_error};
 use crate::lane::Parked;
 use crate::message::ForwardOutcome;
-use crate::node::{MISDIRECTED, NO_LINK};
+use crate::node::{Interest, MISDIRECTED, NO_LINK};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
 use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes};
@@ -154,6 +154,10 @@ impl Engine {
                 self.node.queues.complete(request_id, ReplyBytes::of(outcome, out.clone()));
             }
             (Executed::Done | Executed::Failed(_), _) => {
+                if self.node.view.reported != Interest::default() {
+                    // The report of a write must precede its reply.
+                    self.collect();
+                }
                 self.node.answer(reply_to, ForwardOutcome::Done, &out);
             }
             // Collect the lanes' output now, so that the size of the pending reply counts against the link's capacity

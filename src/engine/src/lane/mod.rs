@@ -12,6 +12,7 @@
 //! - `scripts.rs`: the Lua interpreter, and the turns of scripts.
 //! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
 
+mod activity;
 mod eviction;
 mod memory;
 mod node_view;
@@ -23,6 +24,7 @@ mod state;
 mod timers;
 mod victims;
 
+pub use activity::Activity;
 pub use memory::Memory;
 pub use node_view::NodeView;
 pub(crate) use outbox::forward_reply;

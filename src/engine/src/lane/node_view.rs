@@ -2,7 +2,9 @@
 //! and disk pressure.
 
 use crate::config::EngineConfig;
+use crate::node::Interest;
 use ringdove_commands::op::Failure;
+use ringdove_core::clients::Pause;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
@@ -47,6 +49,10 @@ pub struct NodeView {
     /// True if a write may be refused because a peer's memory is full, a database is too large, or a disk is short of
     /// space.
     pub is_tight: bool,
+    /// What tracking and monitoring clients anywhere in the cluster need to hear of.
+    pub reported: Interest,
+    /// The latest CLIENT PAUSE in the table.
+    pub pause: Pause,
     replicas_min: usize,
     /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
     reserved_part: u64,
@@ -72,6 +78,8 @@ impl NodeView {
             disk_free_bytes: None,
             full_disks: SmallVec::new(),
             is_tight: false,
+            reported: Interest::default(),
+            pause: Pause::default(),
             replicas_min: 1,
             reserved_part: u64::MAX,
         }
@@ -80,6 +88,7 @@ impl NodeView {
     /// Replaces the current table, and returns the previous one.
     pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
         let before = std::mem::replace(&mut self.table, table);
+        self.pause = Pause::of(&self.table.catalog);
         self.replicas_min = self.table.replicas_needed();
         let owners = self.table.owners().count();
         let takes_over = owners > usize::from(self.table.settings.replicas);
@@ -91,6 +100,7 @@ impl NodeView {
     /// are set separately.
     pub fn learn(&mut self, others: &NodeView) {
         self.config = others.config;
+        self.reported = others.reported;
         self.stopwatch.clone_from(&others.stopwatch);
         self.majority_until_us = others.majority_until_us;
         self.live_since_us = others.live_since_us;

@@ -1,5 +1,6 @@
 //! The messages that a lane (a group of partitions) has queued for peers, the controller and clients.
 
+use super::Activity;
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records};
 use crate::partition::primary::ReplyTo;
@@ -50,6 +51,9 @@ pub struct Outbox {
     /// Replies for local clients.
     pub completions: VecDeque<(RequestId, ReplyBytes)>,
     for_node: ForNode,
+    /// Writes and commands for tracking and monitoring clients. The node must take these before the other output, so
+    /// that they precede the replies.
+    pub activities: Vec<Activity>,
     /// True if there is any output other than replies for local clients.
     has_output: bool,
 }
@@ -217,6 +221,12 @@ impl Outbox {
     /// Publishes a keyspace notification or a message of a script.
     pub fn notify(&mut self, event: Notice) {
         self.for_node().events.push(event);
+    }
+
+    /// Reports something to tracking or monitoring clients.
+    pub fn report_activity(&mut self, activity: Activity) {
+        self.has_output = true;
+        self.activities.push(activity);
     }
 
     fn for_node(&mut self) -> &mut ForNode {

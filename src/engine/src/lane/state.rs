@@ -115,6 +115,13 @@ impl LaneState {
         }
     }
 
+    /// Updates the lane's copy of the node's view.
+    pub fn learn(&mut self, view: &NodeView) {
+        self.view.learn(view);
+        // The journal and tracking clients need the records themselves, even if no follower does.
+        self.lone_log.set_counts_only(!view.config.keeps_journal && !view.reported.writes);
+    }
+
     /// Clears all state that refers to partitions. Call it before the partitions are replaced.
     pub(super) fn forget_partitions(&mut self) {
         self.needs_tick = PartitionSet::default();

@@ -43,7 +43,9 @@ impl Message<'_> {
             }
             Message::Publish { number, .. }
             | Message::Events { number, .. }
+            | Message::Query { number, .. }
             | Message::KillScripts { number } => all_in_range(&[*number]),
+            Message::Feed { header, .. } => all_in_range(&[header.number, header.redirected]),
             Message::Published { number, receivers } => all_in_range(&[*number]) && *receivers <= LOAD_MAX,
             Message::Databases(databases) => databases.iter().all(|database| {
                 let DatabaseLoad { number, keys, bytes, room } = *database;
@@ -64,6 +66,9 @@ impl Message<'_> {
             Message::Records(_)
             | Message::Forward { .. }
             | Message::Cancel { .. }
+            | Message::Subscribe(_)
+            | Message::RedirectBroken(_)
+            | Message::Answer { .. }
             | Message::Wake { .. }
             | Message::Claim { .. }
             | Message::ForwardReply { .. }

@@ -243,7 +243,8 @@ impl Partition {
         let may = !is_sealed
             && primary.handover.is_none()
             && !primary.is_short(cx.lane)
-            && !primary.has_paused_script();
+            && !primary.has_paused_script()
+            && cx.lane.view.pause.mode_at(cx.lane.view.now.wall_ms).is_none();
         may.then_some((primary, cx))
     }
 
@@ -524,7 +525,7 @@ impl Primary {
         if logged > 0 && op.spec.is_write() {
             return self.conclude_write(cx, op, reply_to, logged, out, start);
         }
-        let wrote = self.account_as_one(cx, logged);
+        let wrote = self.account_as_one(cx, logged, ReplyTo::Nobody);
         let sequence = if wrote { cx.replica.last } else { self.pending_sequence(op, cx.replica) };
         let condition = match op.spec.flags.has(Flags::FENCED) {
             true => self.next_fence(cx),
@@ -548,19 +549,19 @@ impl Primary {
             self.remember(cx, &tag, &out[start..]);
             logged += 1;
         }
-        self.account_as_one(cx, logged);
+        self.account_as_one(cx, logged, reply_to);
         let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
         self.answer(cx, reply_to, release, Some(op), out, start)
     }
 
-    /// Like [`Primary::account`], for effects that replicas must apply all at once.
+    /// Like [`Primary::account`], for effects that replicas must apply all at once. `by` has requested them.
     #[inline(always)]
-    fn account_as_one(&mut self, cx: &mut Context<'_>, logged: usize) -> bool {
+    fn account_as_one(&mut self, cx: &mut Context<'_>, logged: usize, by: ReplyTo) -> bool {
         if logged > 1 && !cx.lane.view.config.mutation.is(Mutant::SplitOperations) {
             // Without followers the log is empty, and this does nothing.
             self.log.join_last(logged);
         }
-        self.account(cx, logged)
+        self.account_for(cx, logged, by)
     }
 
     /// The number of replicas that take part in every write, including this one.
@@ -661,7 +662,7 @@ impl Primary {
             self.log.set_sharing(self.may_share(lane));
             &mut self.log
         } else {
-            if lane.journal.is_some() {
+            if !lane.lone_log.counts_only() {
                 lane.lone_log.set_sharing(true);
             }
             &mut lane.lone_log
@@ -693,11 +694,17 @@ impl Primary {
         log.push(&Effect::Remember(update));
     }
 
+    /// Like [`Primary::account_for`], for effects that no client has requested.
+    #[inline(always)]
+    fn account(&mut self, cx: &mut Context<'_>, logged: usize) -> bool {
+        self.account_for(cx, logged, ReplyTo::Nobody)
+    }
+
     /// Assigns sequences to the last `logged` effects, and writes them to the journal. If no follower has to
     /// acknowledge them, they are normally committed at once. Otherwise their keys are marked as pending, so that reads
     /// wait for the commit. Returns whether there were any effects.
     #[inline(always)]
-    fn account(&mut self, cx: &mut Context<'_>, logged: usize) -> bool {
+    fn account_for(&mut self, cx: &mut Context<'_>, logged: usize, by: ReplyTo) -> bool {
         if logged == 0 {
             return false;
         }
@@ -711,6 +718,9 @@ impl Primary {
             if lane.compacting == Some(id) {
                 note_shared(&mut lane.shared, log.records_since(from));
             }
+        }
+        if lane.view.reported.writes {
+            lane.outbox.report_writes(id, if is_alone { &lane.lone_log } else { &self.log }, logged, by);
         }
         if let Some(blocked) = &mut self.blocked {
             let log = if is_alone { &lane.lone_log } else { &self.log };

@@ -10,6 +10,7 @@
 //! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
+//! - `queries`: applies CLIENT KILL and similar commands of other nodes to the connections.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
 //! - [`raft_tasks`]: connects the engine to the Raft log.
@@ -34,6 +35,7 @@ mod offline;
 mod parameters;
 mod password;
 pub mod persistence;
+mod queries;
 pub mod raft_tasks;
 mod reclamation;
 pub mod reply_queue;
@@ -50,6 +52,7 @@ use crate::quic::Mesh;
 use crate::raft::Loaded;
 use crate::turn::Turn;
 use crate::wake::Wake;
+use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::ids::{Incarnation, VoterId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
@@ -73,6 +76,13 @@ pub trait ReplySink {
     /// Signals that messages for this sink may have been lost. The default does nothing, because the Redis protocol
     /// can't report this to clients.
     fn may_have_missed(&self) {}
+    /// Signals that the engine has messages for this sink, or that a pause has ended. Only Redis clients are woken.
+    fn wake(&self) {}
+    /// Applies a query to the connection, and returns whether the query counts the connection. Returns `None` if the
+    /// connection answers the query itself.
+    fn apply(&self, _query: &Arc<Query>, _core: &NodeCore) -> Option<bool> {
+        Some(false)
+    }
 }
 
 /// How long the node keeps dialling a removed member's address, in case a new node starts there.
@@ -150,6 +160,7 @@ impl NodeCore {
         let (tables, _) = watch::channel(engine.table().clone());
         let (left, _) = watch::channel(false);
         let keeps_data = engine.config().keeps_journal;
+        let first_sink = ConnectionId::first_of(engine.me()).0;
         let shared = Shared {
             engine: RefCell::new(engine),
             clock,
@@ -158,7 +169,7 @@ impl NodeCore {
             chunks: Wake::default(),
             scripts: Wake::default(),
             sinks: RefCell::new(HashMap::new()),
-            next_sink: Cell::new(1),
+            next_sink: Cell::new(first_sink),
             log_orders,
             tables,
             left,
@@ -283,8 +294,12 @@ impl NodeCore {
     /// Removes a sink. Replies that are still in progress are dropped.
     pub fn close_sink(&self, number: u64) {
         self.0.sinks.borrow_mut().remove(&number);
-        self.0.engine.borrow_mut().registry_mut().close(number);
+        self.0.engine.borrow_mut().close_connection(ConnectionId(number));
         self.update_clients();
+    }
+
+    fn sink(&self, number: u64) -> Option<Rc<dyn ReplySink>> {
+        self.0.sinks.borrow().get(&number).cloned()
     }
 
     fn update_clients(&self) {
@@ -380,23 +395,22 @@ impl NodeCore {
     fn act(&self, output: Output) {
         match output {
             Output::Complete(request_id, reply) => {
-                let sink = self.0.sinks.borrow().get(&request_id.sink).cloned();
-                if let Some(sink) = sink {
+                if let Some(sink) = self.sink(request_id.sink) {
                     sink.complete(request_id.number, reply);
                 }
             }
             Output::Deliver(sink, message) => {
-                let sink = self.0.sinks.borrow().get(&sink).cloned();
-                if let Some(sink) = sink {
+                if let Some(sink) = self.sink(sink) {
                     sink.deliver(message);
                 }
             }
             Output::MayHaveMissed(sink) => {
-                let sink = self.0.sinks.borrow().get(&sink).cloned();
-                if let Some(sink) = sink {
+                if let Some(sink) = self.sink(sink) {
                     sink.may_have_missed();
                 }
             }
+            Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
+            Output::Query(query) => self.answer_query(&query),
             Output::Send(peer, class, frame) => {
                 if let Some(mesh) = self.mesh() {
                     // The frame is dropped if there is no link or the queue is full. The engine retransmits it.

@@ -18,6 +18,7 @@ use crate::wake::Wake;
 use bytes::BufMut;
 use host::RespHost;
 use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, OpId, Telemetry};
+use ringdove_core::clients::{Query, Question};
 use ringdove_core::pubsub::{Delivery, Registry};
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
 use ringdove_engine::partition::primary::ReplyBytes;
@@ -143,12 +144,36 @@ impl ReplySink for RespSink {
         }
         self.wake.notify();
     }
+
+    fn wake(&self) {
+        self.connection.borrow_mut().wake();
+        self.wake.notify();
+    }
+
+    fn apply(&self, query: &Arc<Query>, core: &NodeCore) -> Option<bool> {
+        let connection = &mut *self.connection.borrow_mut();
+        match &query.question {
+            Question::Kill(filter) if connection.info().is_killed_by(filter, core.now()) => {
+                self.wake.notify();
+                Some(!self.killed.replace(true))
+            }
+            Question::Unblock { .. } => {
+                let sink = self.number;
+                let was_blocked =
+                    core.with(|engine, now| connection.unblock(query, &mut EngineSink { engine, now, sink }));
+                (!was_blocked).then_some(false)
+            }
+            question => Some(matches!(question, Question::Redirect(_))),
+        }
+    }
 }
 
 impl RespSink {
     /// Whether replies or messages have arrived that the connection hasn't processed yet.
     fn has_pending(&self) -> bool {
-        !self.replies.borrow().is_empty() || self.messages.bytes() > 0
+        !self.replies.borrow().is_empty()
+            || self.messages.bytes() > 0
+            || self.connection.borrow().has_pushes()
     }
 }
 
@@ -558,6 +583,7 @@ impl RespServer {
                 take_messages(connection, sink, host.registry());
             }
             connection.process(&mut host);
+            connection.put_pushes(&mut host);
             if sink.messages.bytes() > 0 {
                 // Try again, because pub/sub messages may have been waiting for the replies to the commands that just
                 // ran.

@@ -1,11 +1,15 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
 use super::requests::PendingRequests;
-use ringdove_commands::session::{Backend, CatalogCommand, Op, OpId, ScriptLocation, Submitted};
+use ringdove_commands::session::{
+    Backend, CatalogCommand, ClientRequest, ClusterRequest, Op, OpId, Oversight, ScriptLocation, Submitted,
+};
+use ringdove_core::clients::Pushes;
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
 use ringdove_engine::sink::EngineSink;
 
@@ -47,6 +51,29 @@ impl Backend for TrackedEngine<'_> {
     fn kill_scripts(&mut self, request_id: OpId, out: &mut Vec<u8>) -> Submitted {
         let submitted = self.sink.kill_scripts(request_id, out);
         self.note(request_id, submitted)
+    }
+
+    fn ask_nodes(
+        &mut self,
+        op_id: OpId,
+        request: ClusterRequest,
+        proto: Proto,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        let submitted = self.sink.ask_nodes(op_id, request, proto, out);
+        self.note(op_id, submitted)
+    }
+
+    fn request(&mut self, request: ClientRequest<'_>) {
+        self.sink.request(request);
+    }
+
+    fn take_pushes(&mut self, replied_before: u64) -> Pushes {
+        self.sink.take_pushes(replied_before)
+    }
+
+    fn oversight(&self) -> Oversight {
+        self.sink.oversight()
     }
 
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {

@@ -39,6 +39,12 @@ impl RecordLog {
         RecordLog { counts_only: true, ..RecordLog::default() }
     }
 
+    /// Sets whether an empty log only counts its effects.
+    pub fn set_counts_only(&mut self, counts_only: bool) {
+        debug_assert!(self.is_empty());
+        self.counts_only = counts_only;
+    }
+
     /// Whether effects are only counted.
     pub fn counts_only(&self) -> bool {
         self.counts_only

@@ -47,6 +47,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),
     CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently; returns the number of partitions that the node still holds"),
     CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Get information and statistics about the server"),
+    CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send"),
     CommandSpec::session(S, "time", 1, STALE.and(FAST), Op::Time, "2.6.0", "Return the current server time"),
     CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "Return the number of replicas, excluding the primary, that hold every acknowledged write"),
     CommandSpec::session(K, "cluster", -2, Flags::NONE, Op::Help, "3.0.0", "A container for cluster commands").with_subcommands(CLUSTER),
@@ -57,18 +58,28 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 
 #[rustfmt::skip] // One row per line.
 const CLIENT: &[CommandSpec] = &[
+    CommandSpec::session(C, "client|caching", 3, NO_SCRIPT, Op::ClientCaching, "6.0.0", "Choose whether the keys of the next command are tracked, in the modes OPTIN and OPTOUT")
+        .with_usage("(YES|NO)"),
+    CommandSpec::session(C, "client|capa", -3, NO_SCRIPT, Op::ClientCapa, "8.0.0", "Announce capabilities of the client; none has an effect"),
     CommandSpec::session(C, "client|getname", 2, NO_SCRIPT, Op::ClientGetName, "2.6.9", "Get the current connection name"),
-    CommandSpec::session(C, "client|getredir", 2, NO_SCRIPT, Op::ClientGetRedir, "6.0.0", "Get tracking notifications redirection client ID if any: there is none"),
+    CommandSpec::session(C, "client|getredir", 2, NO_SCRIPT, Op::ClientGetRedir, "6.0.0", "Get tracking notifications redirection client ID if any"),
     help("client|help", "5.0.0"),
     CommandSpec::session(C, "client|id", 2, NO_SCRIPT, Op::ClientId, "5.0.0", "Returns the client ID for the current connection"),
     CommandSpec::session(C, "client|info", 2, NO_SCRIPT, Op::ClientInfo, "6.2.0", "Returns information about the current client connection"),
     CommandSpec::session(C, "client|kill", -3, ADMIN, Op::ClientKill, "2.4.0", "Kill the connection of a client"),
     CommandSpec::session(C, "client|list", -2, ADMIN, Op::ClientList, "2.4.0", "Get the list of client connections"),
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Set client eviction mode for the current connection"),
+    CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes")
+        .with_usage("<timeout-ms> [WRITE|ALL]"),
     CommandSpec::session(C, "client|reply", 3, NO_SCRIPT, Op::ClientReply, "3.2.0", "Instruct the server whether to reply to commands"),
     CommandSpec::session(C, "client|setinfo", 4, NO_SCRIPT, Op::ClientSetInfo, "7.2.0", "Set client or connection specific info"),
     CommandSpec::session(C, "client|setname", 3, NO_SCRIPT, Op::ClientSetName, "2.6.9", "Set the current connection name"),
-    CommandSpec::session(C, "client|trackinginfo", 2, NO_SCRIPT, Op::ClientTrackingInfo, "6.2.0", "Return information about server assisted client side caching for the current connection: it is off"),
+    CommandSpec::session(C, "client|tracking", -3, NO_SCRIPT, Op::ClientTracking, "6.0.0", "Turn invalidation messages for a client-side cache on or off")
+        .with_usage("(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix>]... [OPTIN] [OPTOUT] [NOLOOP]"),
+    CommandSpec::session(C, "client|trackinginfo", 2, NO_SCRIPT, Op::ClientTrackingInfo, "6.2.0", "Return information about server assisted client side caching for the current connection"),
+    CommandSpec::session(C, "client|unblock", -3, ADMIN, Op::ClientUnblock, "5.0.0", "End the blocking command of a client of any node")
+        .with_usage("<id> [TIMEOUT|ERROR]"),
+    CommandSpec::session(C, "client|unpause", 2, ADMIN, Op::ClientUnpause, "6.2.0", "End CLIENT PAUSE"),
 ];
 
 #[rustfmt::skip] // One row per line.

@@ -5,6 +5,7 @@
 
 pub(super) mod basic;
 pub(super) mod introspection;
+pub(super) mod monitor;
 pub(super) mod monitoring;
 pub(super) mod olric;
 pub(super) mod pubsub;

@@ -3,18 +3,22 @@
 //! *parts*.
 
 use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender};
-use crate::command::{CommandError, SessionOp, resolve};
+use crate::command::{CommandError, CommandSpec, Flags, SessionOp, monitor_line, resolve};
 use crate::op::{Op, ReplyBytes, Submitted};
-use crate::session::backend::Backend;
+use crate::session::backend::{Backend, ClientRequest, Oversight};
 use crate::session::catalog;
 use crate::session::host::OpId;
+use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// How replies are encoded.
 const PROTO: Proto = Proto::Resp3;
+/// How MONITOR shows the sender of a call. Clients that parse the line expect the form of an address.
+const MONITORED_ADDRESS: &str = "rust:0";
 /// This bit is set in the operation IDs of parts. A call that is not split uses `Call::number` as its operation ID.
 const PART: u64 = 1 << 63;
 /// The number of low bits in a part's operation ID that hold the index of the part. The bits above them identify the
@@ -63,6 +67,9 @@ impl Calls {
     ) -> Result<Submitted, CommandError> {
         let &Call { number, map, exactly_once, args } = call;
         let spec = resolve(args)?;
+        if let Some(refused) = oversee(spec, args, backend, out) {
+            return Ok(refused);
+        }
         let command = Command { spec, map, proto: PROTO, large: None, args };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let outcome = match super::begin(&command, first, backend, out)? {
@@ -129,4 +136,26 @@ impl Calls {
         self.fan_outs.remove(&of);
         Some((call, ReplyBytes::of(outcome, whole)))
     }
+}
+
+/// Shows a call to monitors. While clients are paused, refuses the call instead, so that the Rust client retries it.
+#[inline]
+fn oversee(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Option<Submitted> {
+    let Oversight { is_monitored, pause, now } = backend.oversight();
+    if let Some(mode) = pause
+        && !spec.flags.has(Flags::ADMIN)
+        && (mode == PauseMode::All || spec.is_paused_with_writes())
+    {
+        ReplyWriter::new(out, PROTO).error("TRYAGAIN The clients of this cluster are paused by CLIENT PAUSE");
+        return Some(Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain)));
+    }
+    if is_monitored && let Some(line) = monitor_line(spec, args, 0, MONITORED_ADDRESS, now) {
+        backend.request(ClientRequest::ShowCommand(line));
+    }
+    None
 }

@@ -82,7 +82,14 @@ impl Pipeline {
                 self.end_step(&mut sequenced, reply, host);
                 self.pending[at].state = State::Sequenced(sequenced);
             }
+            State::Asking(request) => {
+                self.end_request(*request, !reply.starts_with(b"-"));
+                self.store_reply(at, reply, now);
+            }
             ready @ State::Ready(_) => self.pending[at].state = ready,
+        }
+        if self.unblocking.is_some() {
+            self.end_unblocking(host);
         }
         self.resume_sequenced(host);
     }
@@ -96,14 +103,16 @@ impl Pipeline {
     }
 
     /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
-    pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
-        if self.has_given_up
-            && (reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"_\r\n"))
-            && at + 1 == self.pending.len()
-            && self.pending[at].waits_for_key()
-        {
-            // Clients such as ioredis still read after closing their side, and would report the cancellation.
-            return self.close_without_reply(at);
+    pub(super) fn store_reply(&mut self, at: usize, mut reply: &[u8], now: Now) {
+        let was_interrupted = self.has_given_up || self.unblocking.is_some();
+        if was_interrupted && at + 1 == self.pending.len() && self.pending[at].waits_for_key() {
+            let is_cancelled =
+                reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
+            reply = self.unblocked_reply(reply, is_cancelled);
+            if is_cancelled && self.has_given_up {
+                // Clients such as ioredis still read after closing their side, and would report the cancellation.
+                return self.close_without_reply(at);
+            }
         }
         self.end_wait(at, reply, now);
         if at + 1 == self.pending.len() {

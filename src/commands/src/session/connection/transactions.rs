@@ -105,6 +105,7 @@ impl Pipeline {
     ) -> Result<bool, CommandError> {
         self.session.check_access(spec)?;
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
+            self.observe(spec, args, host);
             return Ok(false);
         }
         if matches!(spec.route, Route::Script(_)) && host.table().level < Level::SCRIPTS {
@@ -131,7 +132,7 @@ impl Pipeline {
         Ok(true)
     }
 
-    fn spread(&self, host: &impl Host) -> Spread {
+    pub(super) fn spread(&self, host: &impl Host) -> Spread {
         Spread { map: self.session.info.map, partitions: host.table().settings.partitions }
     }
 

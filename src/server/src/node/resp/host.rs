@@ -228,6 +228,10 @@ impl NodeInfo for RespHost<'_> {
         self.sink.engine.config().mode
     }
 
+    fn redirects(&self) -> bool {
+        self.front.redirect.get()
+    }
+
     fn debug_allowed(&self) -> bool {
         self.front.config.borrow().enable_debug_command
     }

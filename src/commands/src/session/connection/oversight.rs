@@ -1,0 +1,242 @@
+//! The part of a connection that serves CLIENT TRACKING, MONITOR, CLIENT PAUSE and CLIENT UNBLOCK.
+
+use super::{Connection, Pipeline, State, op_id};
+use crate::command::{CommandSpec, Flags, Route, SessionOp, monitor_line, resolve};
+use crate::op::Submitted;
+use crate::session::backend::{Backend, ClientRequest, ClusterRequest, Oversight};
+use crate::session::hooks::Hooks;
+use crate::session::host::Host;
+use crate::session::state::Session;
+use ringdove_core::clients::{INVALIDATION_CHANNEL, PauseMode, Query, Question, TrackingMode};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use std::sync::Arc;
+
+const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+
+/// A CLIENT UNBLOCK for this connection.
+#[derive(Debug)]
+pub(super) struct Unblocking {
+    query: Arc<Query>,
+    /// Whether the blocking command was cancelled, or `None` until that command has ended.
+    was_cancelled: Option<bool>,
+}
+
+impl Connection {
+    /// Notes that the node has messages for the connection, or that a pause has ended. The driver must then call
+    /// [`Connection::process`] and [`Connection::put_pushes`].
+    pub fn wake(&mut self) {
+        self.pipeline.has_pushes = true;
+    }
+
+    /// Whether messages of the node are waiting for [`Connection::put_pushes`].
+    pub fn has_pushes(&self) -> bool {
+        self.pipeline.has_pushes
+    }
+
+    /// Moves invalidations and lines of MONITOR to the output. Call this after [`Connection::process`].
+    #[inline]
+    pub fn put_pushes(&mut self, host: &mut impl Host) {
+        if self.pipeline.has_pushes || self.pipeline.session.hooks.has(Hooks::TRACKING) {
+            self.pipeline.has_pushes = !self.takes_messages();
+            if !self.pipeline.has_pushes {
+                self.pipeline.put_pushes(host);
+            }
+        }
+    }
+
+    /// Cancels the blocking command for the CLIENT UNBLOCK of `query`. Returns false if the client is not blocked.
+    /// Otherwise the connection answers the query once it knows whether the command has already been served.
+    pub fn unblock(&mut self, query: &Arc<Query>, backend: &mut impl Backend) -> bool {
+        if !self.is_blocked() || self.pipeline.unblocking.is_some() {
+            return false;
+        }
+        self.pipeline.unblocking = Some(Box::new(Unblocking { query: query.clone(), was_cancelled: None }));
+        if let Some(State::Gathering(fan_out)) =
+            self.pipeline.pending.back_mut().map(|pending| &mut pending.state)
+        {
+            fan_out.give_up();
+        }
+        backend.stop_waiting();
+        true
+    }
+}
+
+impl Pipeline {
+    /// Enables the hooks of MONITOR and CLIENT PAUSE if they are in use.
+    #[inline]
+    pub(super) fn follow_oversight(&mut self, host: &mut impl Host) {
+        let Oversight { is_monitored, pause, .. } = host.backend().oversight();
+        self.session.hooks.set(Hooks::MONITORED, is_monitored);
+        self.session.hooks.set(Hooks::PAUSED, pause.is_some());
+        self.is_held = false;
+    }
+
+    /// Whether a command has to stay in the input until the pause ends.
+    #[inline(always)]
+    pub(super) fn holds_back(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
+        self.session.hooks.has(Hooks::PAUSED) && self.hold_if_paused(args, host)
+    }
+
+    #[cold]
+    fn hold_if_paused(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
+        let (Some(mode), false) = (host.backend().oversight().pause, args.is_empty()) else { return false };
+        let Ok(spec) = resolve(args) else { return false };
+        self.is_held = match (spec.route, mode) {
+            // A pause survives restarts, so an operator must always be able to log in and end it.
+            (Route::Session(SessionOp::ClientUnpause), _) => false,
+            _ if spec.flags.has(Flags::NO_AUTH) || !self.session.is_authenticated() => false,
+            (_, PauseMode::All) => true,
+            (Route::Session(SessionOp::Exec), PauseMode::Write) => self
+                .session
+                .queued_commands()
+                .any(|args| resolve(&args).is_ok_and(CommandSpec::is_paused_with_writes)),
+            (_, PauseMode::Write) => spec.is_paused_with_writes() && !self.session.is_in_transaction(),
+        };
+        if self.is_held {
+            host.backend().request(ClientRequest::AwaitEndOfPause);
+        }
+        self.is_held
+    }
+
+    /// Shows a command to monitors and tracks the keys that it reads, directly before the command runs. The commands of a
+    /// transaction are handled when EXEC runs.
+    pub(super) fn observe(&mut self, spec: &CommandSpec, args: &[&[u8]], host: &mut impl Host) {
+        if spec.route == Route::Session(SessionOp::Exec) {
+            for args in self.session.queued_commands() {
+                if let Ok(spec) = resolve(&args) {
+                    self.observe_one(spec, &args, host);
+                }
+            }
+        }
+        self.observe_one(spec, args, host);
+        if !matches!(spec.route, Route::Session(SessionOp::Multi | SessionOp::ClientTrackingInfo)) {
+            self.session.hooks.set(Hooks::CACHING, false);
+        }
+    }
+
+    fn observe_one(&self, spec: &CommandSpec, args: &[&[u8]], host: &mut impl Host) {
+        let Session { hooks, info, .. } = &self.session;
+        if hooks.has(Hooks::MONITORED)
+            && let Some(line) = monitor_line(spec, args, info.database, info.remote, host.now())
+        {
+            host.backend().request(ClientRequest::ShowCommand(line));
+        }
+        let is_cached = info.tracking.as_ref().is_some_and(|options| match options.mode {
+            TrackingMode::Default | TrackingMode::Broadcast => true,
+            TrackingMode::OptIn => hooks.has(Hooks::CACHING),
+            TrackingMode::OptOut => !hooks.has(Hooks::CACHING),
+        });
+        let reads = match spec.route {
+            Route::Script(_) => true,
+            // Olric's commands read named maps, whose writes are not reported.
+            Route::Session(_) => false,
+            _ => spec.flags.has(Flags::READONLY),
+        };
+        if is_cached && reads {
+            let spread = self.spread(host);
+            for key in spec.keys.of(args) {
+                host.backend().request(ClientRequest::Track {
+                    number: self.next,
+                    partition: spread.partition(key),
+                    key,
+                });
+            }
+        }
+    }
+
+    /// Begins a command that needs an answer from all nodes. Later commands wait for its reply.
+    pub(super) fn ask_nodes(&mut self, request: ClusterRequest, wants_reply: bool, host: &mut impl Host) {
+        let (op_id, proto) = (op_id(self.next, 0), self.session.proto());
+        match host.backend().ask_nodes(op_id, request.clone(), proto, &mut self.scratch) {
+            Submitted::Done | Submitted::Failed(_) => {
+                self.end_request(request, !self.scratch.starts_with(b"-"));
+                self.push_scratch(wants_reply);
+            }
+            Submitted::Pending(_) => {
+                let starts_pushes = !matches!(request, ClusterRequest::Ask(_));
+                self.push(State::Asking(Box::new(request)), wants_reply);
+                self.barrier = true;
+                if starts_pushes {
+                    self.messages_after = self.next;
+                }
+            }
+        }
+    }
+
+    /// Updates the session after all nodes have answered.
+    pub(super) fn end_request(&mut self, request: ClusterRequest, has_succeeded: bool) {
+        match request {
+            ClusterRequest::Track(options) if has_succeeded => self.session.set_tracking(Some(options)),
+            ClusterRequest::Monitor => self.session.info.is_monitor = has_succeeded,
+            ClusterRequest::Ask(Question::Kill(filter)) => self.closing |= filter.counts_sender,
+            ClusterRequest::Track(_) | ClusterRequest::Ask(_) => {}
+        }
+    }
+
+    /// Returns the reply to a blocking command that a CLIENT UNBLOCK has tried to cancel.
+    #[cold]
+    pub(super) fn unblocked_reply<'r>(&mut self, reply: &'r [u8], is_cancelled: bool) -> &'r [u8] {
+        let Some(unblocking) = self.unblocking.as_mut() else { return reply };
+        unblocking.was_cancelled = Some(is_cancelled);
+        match (&unblocking.query.question, self.session.proto()) {
+            _ if !is_cancelled => reply,
+            (Question::Unblock { fails: true, .. }, _) => UNBLOCKED,
+            (_, Proto::Resp2) => b"*-1\r\n",
+            (_, Proto::Resp3) => b"_\r\n",
+        }
+    }
+
+    /// Answers the CLIENT UNBLOCK whose blocking command has ended.
+    #[cold]
+    pub(super) fn end_unblocking(&mut self, host: &mut impl Host) {
+        if let Some(unblocking) = self.unblocking.take_if(|unblocking| unblocking.was_cancelled.is_some()) {
+            let count = u64::from(unblocking.was_cancelled == Some(true));
+            host.backend().request(ClientRequest::Answer(&unblocking.query, count));
+        }
+    }
+
+    #[cold]
+    fn put_pushes(&mut self, host: &mut impl Host) {
+        let mut pushes = host.backend().take_pushes(self.next - self.pending.len() as u64);
+        let (session, before) = (&mut self.session, self.output.len());
+        let proto = session.proto();
+        let mut writer = ReplyWriter::new(&mut self.output, proto);
+        // A client must not learn the names of keys that it may not read. It cannot have cached such a key itself, but
+        // another client that redirects to this connection may have.
+        let count = pushes.keys.len();
+        pushes.keys.retain(|_| true);
+        let is_own =
+            session.info.tracking.as_ref().is_some_and(|options| options.mode == TrackingMode::Broadcast);
+        let all = (pushes.invalidates_all || (pushes.keys.len() < count && !is_own)).then_some(None);
+        // RESP2 cannot tell a push from a reply, except on a subscribed connection.
+        let takes_invalidations = proto == Proto::Resp3 || !session.info.subscriptions.is_none();
+        for key in pushes.keys.iter().map(Some).chain(all).filter(|_| takes_invalidations) {
+            let head: &[&[u8]] =
+                if proto == Proto::Resp3 { &[b"invalidate"] } else { &[b"message", INVALIDATION_CHANNEL] };
+            writer.push(head.len() + 1);
+            head.iter().for_each(|word| writer.bulk(word));
+            match key {
+                Some(key) => {
+                    writer.array(1);
+                    writer.bulk(key);
+                }
+                None => writer.null(),
+            }
+        }
+        if pushes.is_redirect_broken
+            && let Some(target) = session.info.tracking.as_ref().and_then(|options| options.redirect)
+        {
+            session.info.is_redirect_broken = true;
+            if proto == Proto::Resp3 {
+                writer.push(2);
+                writer.bulk(b"tracking-redir-broken");
+                writer.count(target.0);
+            }
+        }
+        for line in pushes.commands.iter().filter(|_| session.info.is_monitor) {
+            writer.simple(&String::from_utf8_lossy(line));
+        }
+        self.closing |= pushes.has_overflowed;
+        self.is_due |= self.output.len() > before;
+    }
+}

@@ -1,0 +1,254 @@
+//! The services for Redis clients that span the cluster: client-side caching, MONITOR, and queries to all nodes.
+//!
+//! A node with tracking or monitoring clients subscribes to the *feed* of every other node. A feed is a numbered sequence
+//! of messages with the keys that the node's primaries write, and the commands that its clients send. Only the client's
+//! node knows which keys a client has read, so a failover loses no tracking state.
+//!
+//! **Invariant:** a key stays registered only while its partition is *covered*. A partition is covered while its epoch
+//! is unchanged, this node sees a majority, and the primary is this node or has a feed that arrives without gaps. Every
+//! write to a covered partition reaches this node. When a partition stops being covered, its keys are invalidated, and a
+//! read from an uncovered partition is invalidated directly after its reply.
+//!
+//! A primary reports a write when it executes the write, before the commit. That is safe, because a client that reads the
+//! key again waits for the commit. The report therefore precedes the write's reply on the same link.
+//!
+//! - `feeds.rs` sends this node's feed, and `subscriptions.rs` receives the feeds of other nodes.
+//! - `tracking.rs` decides which clients to invalidate. It uses `key_table.rs` and `reads.rs`.
+//! - `inboxes.rs` holds the messages until their connections take them.
+//! - `queries.rs` collects the answers of all nodes to a question.
+
+mod feeds;
+mod inboxes;
+mod key_table;
+mod queries;
+mod reads;
+mod subscriptions;
+mod tracking;
+
+pub use feeds::{FeedHeader, Interest};
+pub(crate) use queries::Purpose;
+
+use super::queues::WorkQueues;
+use super::{Node, Output};
+use crate::lane::Activity;
+use crate::message::Message;
+use crate::partition::primary::ReplyTo;
+use feeds::{Feeds, Item};
+use inboxes::Inboxes;
+use queries::Queries;
+use ringdove_core::clients::{ConnectionId, Pushes};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use subscriptions::Subscriptions;
+use tracking::Tracking;
+
+/// A node's state for these services.
+#[derive(Default)]
+pub(crate) struct Clients {
+    feeds: Feeds,
+    subscriptions: Subscriptions,
+    tracking: Tracking,
+    /// The local connections that have sent MONITOR.
+    monitors: BTreeSet<ConnectionId>,
+    /// The local connections with a command that CLIENT PAUSE holds back.
+    paused: BTreeSet<ConnectionId>,
+    inboxes: Inboxes,
+    queries: Queries,
+}
+
+impl Clients {
+    /// Whether there is nothing to do at a tick.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.feeds.is_empty()
+            && self.subscriptions.is_idle()
+            && self.paused.is_empty()
+            && self.queries.is_empty()
+    }
+
+    /// What the clients of this node need from all nodes.
+    fn local_interest(&self) -> Interest {
+        let starting = self.queries.interest();
+        Interest {
+            writes: starting.writes || self.tracking.is_used(),
+            commands: starting.commands || !self.monitors.is_empty(),
+        }
+    }
+
+    /// Wakes a connection when the current pause ends or changes.
+    pub(crate) fn await_end_of_pause(&mut self, connection: ConnectionId) {
+        self.paused.insert(connection);
+    }
+
+    /// Registers a key of the tracking client's command with this `number`, before that command is submitted.
+    pub(crate) fn track(
+        &mut self,
+        connection: ConnectionId,
+        number: u64,
+        partition: PartitionId,
+        key: &[u8],
+    ) {
+        self.tracking.track(connection, number, partition, key);
+    }
+
+    fn show_command(&mut self, queues: &mut WorkQueues, line: &[u8]) {
+        if !self.monitors.is_empty() {
+            let line: Arc<[u8]> = line.into();
+            self.monitors.iter().for_each(|&monitor| self.inboxes.add_command(queues, monitor, line.clone()));
+        }
+    }
+}
+
+impl Node {
+    /// Passes the writes and commands of this node to its own clients, and to the nodes that subscribe to its feed.
+    pub(crate) fn report_activity(&mut self, activities: &[Activity]) {
+        let Node { clients, queues, .. } = self;
+        for activity in activities {
+            match activity {
+                Activity::Written { partition, key, by } => {
+                    let writer = local_connection(*by);
+                    clients.tracking.invalidate(*partition, key, writer);
+                }
+                Activity::Cleared => clients.tracking.invalidate_all(),
+                Activity::Command(line) => clients.show_command(queues, line),
+            }
+        }
+        clients.feeds.send_activities(&self.view, &mut self.peers, activities);
+        self.deliver_invalidations();
+    }
+
+    /// Moves the invalidations that `Tracking` has decided on to their connections, which may be at other nodes.
+    pub(crate) fn deliver_invalidations(&mut self) {
+        let Node { view, peers, clients, queues, .. } = self;
+        for (recipient, key) in clients.tracking.take_invalidations() {
+            match recipient.node {
+                Some(node) => {
+                    clients.feeds.send_redirected(view, peers, node, recipient.connection, key.as_deref())
+                }
+                None => clients.inboxes.add_invalidation(queues, recipient.connection, key),
+            }
+        }
+    }
+
+    /// Takes the messages for a connection that has output the replies to all its commands before `replied_before`.
+    pub(crate) fn take_pushes(&mut self, connection: ConnectionId, replied_before: u64) -> Pushes {
+        let is_early = self.view.config.mutation.is(Mutant::InvalidateBeforeReply);
+        self.clients.tracking.end_reads(connection, if is_early { u64::MAX } else { replied_before });
+        self.deliver_invalidations();
+        self.clients.inboxes.take(connection)
+    }
+
+    /// Ends CLIENT TRACKING.
+    pub(crate) fn stop_tracking(&mut self, connection: ConnectionId) {
+        self.clients.tracking.stop(connection);
+    }
+
+    /// Ends MONITOR.
+    pub(crate) fn stop_monitoring(&mut self, connection: ConnectionId) {
+        self.clients.monitors.remove(&connection);
+    }
+
+    /// Forgets a connection that has been closed.
+    pub(crate) fn close_connection(&mut self, connection: ConnectionId) {
+        self.stop_tracking(connection);
+        self.stop_monitoring(connection);
+        let Node { peers, clients, .. } = self;
+        clients.paused.remove(&connection);
+        clients.queries.forget(connection);
+        clients.inboxes.take(connection);
+        for node in clients.tracking.remove_target(connection) {
+            peers.send(node, &Message::RedirectBroken(connection));
+        }
+        self.break_redirects(|_, target| target == connection);
+    }
+
+    /// Tells the tracking clients whose invalidations go to a connection for which `is_gone` returns true. Its first
+    /// argument is the connection's node, or `None` for this node.
+    pub(crate) fn break_redirects(&mut self, is_gone: impl Fn(Option<NodeId>, ConnectionId) -> bool) {
+        for connection in self.clients.tracking.break_redirects(is_gone) {
+            self.clients.inboxes.add_broken_redirect(&mut self.queues, connection);
+        }
+    }
+
+    /// Handles a node's request to start or renew its subscription to this node's feed.
+    pub(crate) fn handle_subscribe(&mut self, from: NodeId, interest: Interest) {
+        self.clients.feeds.subscribe(&self.view, &mut self.peers, from, interest);
+        self.update_interest();
+    }
+
+    /// Handles a message of another node's feed.
+    pub(crate) fn handle_feed(&mut self, from: NodeId, header: FeedHeader, mut items: &[u8]) {
+        let Node { view, clients, router, queues, stats, .. } = self;
+        let arrival = clients.subscriptions.arrived(view, from, header);
+        if arrival.has_missed_writes {
+            clients.tracking.uncover(&view.table, from);
+        }
+        if arrival.has_missed_redirected {
+            clients.tracking.invalidate_targets(|node| node == from);
+        }
+        while !items.is_empty() {
+            let Ok((item, rest)) = postcard::take_from_bytes::<Item<'_>>(items) else {
+                stats.refused.malformed += 1;
+                clients.tracking.invalidate_all();
+                break;
+            };
+            items = rest;
+            match item {
+                Item::Written { partition, key, forward_id } => {
+                    let operation = forward_id.and_then(|id| router.awaited(from, id));
+                    let writer = operation.and_then(|forwarded| local_connection(forwarded.reply_to));
+                    clients.tracking.invalidate(partition, key, writer);
+                }
+                Item::Cleared => clients.tracking.invalidate_all(),
+                Item::Command(line) => clients.show_command(queues, line),
+                Item::Redirected(target, key) => clients.tracking.pass_to_target(target, key),
+            }
+        }
+        if arrival.changes_coverage {
+            self.update_coverage();
+        }
+        self.deliver_invalidations();
+    }
+
+    /// Subscribes to the feeds that this node's clients need, and tells the lanes what to report.
+    fn update_interest(&mut self) {
+        let local = self.clients.local_interest();
+        self.clients.subscriptions.renew(&self.view, &mut self.peers, local);
+        let interest = local.and(self.clients.feeds.interest());
+        if self.view.reported != interest {
+            self.view.edit().reported = interest;
+        }
+    }
+
+    fn update_coverage(&mut self) {
+        let Clients { tracking, subscriptions, .. } = &mut self.clients;
+        tracking.update_coverage(&self.view, |node| subscriptions.hears(&self.view, node));
+    }
+
+    /// Renews subscriptions, notices silent feeds and new epochs, and ends overdue queries and pauses.
+    pub(crate) fn tick_clients(&mut self) {
+        if self.clients.is_idle() {
+            return;
+        }
+        self.tick_queries();
+        self.clients.feeds.tick(&self.view, &mut self.peers);
+        self.update_interest();
+        self.update_coverage();
+        let Node { view, clients, queues, .. } = self;
+        clients.tracking.tick_targets(view, |node| clients.subscriptions.hears(view, node));
+        if view.pause.mode_at(view.now.wall_ms).is_none() {
+            std::mem::take(&mut clients.paused).into_iter().for_each(|id| queues.emit(Output::Wake(id)));
+        }
+        let table = self.view.table.clone();
+        self.break_redirects(|node, _| node.is_some_and(|node| !table.is_live(node)));
+        self.deliver_invalidations();
+    }
+}
+
+fn local_connection(reply_to: ReplyTo) -> Option<ConnectionId> {
+    match reply_to {
+        ReplyTo::Local(request_id) => Some(ConnectionId(request_id.sink)),
+        ReplyTo::Node(..) | ReplyTo::Nobody => None,
+    }
+}

@@ -1,0 +1,176 @@
+//! Sends this node's writes and commands to the nodes that subscribe to them.
+//!
+//! Messages are never sent again. Whenever a subscriber may have missed something, its next message skips a number.
+
+use crate::lane::{Activity, NodeView};
+use crate::message::Message;
+use crate::partition::primary::ReplyTo;
+use crate::peers::Peers;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A subscription ends if it is not renewed for this long.
+const SUBSCRIPTION_US: u64 = 5_000_000;
+/// A subscriber gets a message at least this often, so that it can tell a quiet feed from a broken one.
+const HEARTBEAT_US: u64 = 200_000;
+/// A message is sent once it holds this many bytes of items.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+
+/// What a subscriber wants to hear of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interest {
+    /// The keys that are written, for CLIENT TRACKING.
+    pub writes: bool,
+    /// The commands that run, for MONITOR.
+    pub commands: bool,
+}
+
+impl Interest {
+    /// The union of both interests.
+    pub(super) fn and(self, other: Interest) -> Interest {
+        Interest { writes: self.writes || other.writes, commands: self.commands || other.commands }
+    }
+
+    pub(super) fn is_none(self) -> bool {
+        self == Interest::default()
+    }
+}
+
+/// The position of a message in a feed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedHeader {
+    /// The number of the message. It exceeds the previous number by 1, unless the subscriber has missed something.
+    pub number: u64,
+    /// Whether the feed includes writes.
+    pub has_writes: bool,
+    /// How many redirected invalidations the subscriber was due to receive before this message.
+    pub redirected: u64,
+    /// Whether this message carries one more redirected invalidation.
+    pub redirects: bool,
+}
+
+/// One element of a feed.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Item<'a> {
+    /// A key has changed. `forward_id` identifies the operation if the subscriber has forwarded it.
+    Written { partition: PartitionId, key: &'a [u8], forward_id: Option<u64> },
+    /// A database was emptied.
+    Cleared,
+    /// A line of MONITOR.
+    Command(&'a [u8]),
+    /// An invalidation of one key or of all keys, which a client has redirected to a connection of the subscriber.
+    Redirected(ConnectionId, #[serde(borrow)] Option<&'a [u8]>),
+}
+
+impl Item<'_> {
+    fn append_to(&self, items: &mut Vec<u8>) {
+        *items = postcard::to_extend(self, std::mem::take(items)).expect("a vector grows as needed");
+    }
+}
+
+/// The feed to one node. It outlives the subscription, so that its numbers never repeat.
+#[derive(Default)]
+struct Feed {
+    interest: Interest,
+    until_us: u64,
+    sent_us: u64,
+    number: u64,
+    redirected: u64,
+}
+
+impl Feed {
+    fn set_interest(&mut self, interest: Interest) {
+        self.number += u64::from(interest.writes != self.interest.writes);
+        self.interest = interest;
+    }
+
+    /// Sends the encoded items, or drops them if the link is full.
+    fn send(&mut self, view: &NodeView, peers: &mut Peers, node: NodeId, items: &[u8], redirects: bool) {
+        let Feed { number, redirected, .. } = *self;
+        let header = FeedHeader { number, has_writes: self.interest.writes, redirected, redirects };
+        if peers.has_capacity(node) {
+            peers.send(node, &Message::Feed { header, items });
+        }
+        let hides_loss = view.config.mutation.is(Mutant::HideDroppedWrites) && !peers.linked(node);
+        self.number += u64::from(!hides_loss);
+        self.redirected += u64::from(redirects);
+        self.sent_us = view.now.mono_us;
+    }
+}
+
+/// The feeds to all nodes that have ever subscribed.
+#[derive(Default)]
+pub(super) struct Feeds(BTreeMap<NodeId, Feed>);
+
+impl Feeds {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// What any subscriber wants to hear of.
+    pub fn interest(&self) -> Interest {
+        self.0.values().fold(Interest::default(), |all, feed| all.and(feed.interest))
+    }
+
+    /// Starts, renews or ends a subscription. A first message confirms the subscription at once.
+    pub fn subscribe(&mut self, view: &NodeView, peers: &mut Peers, node: NodeId, interest: Interest) {
+        let feed = self.0.entry(node).or_default();
+        feed.set_interest(interest);
+        feed.until_us = view.now.mono_us + SUBSCRIPTION_US;
+        feed.send(view, peers, node, &[], false);
+    }
+
+    pub fn send_activities(&mut self, view: &NodeView, peers: &mut Peers, activities: &[Activity]) {
+        let mut items = Vec::new();
+        for (&node, feed) in self.0.iter_mut().filter(|(_, feed)| !feed.interest.is_none()) {
+            let Interest { writes, commands } = feed.interest;
+            for (index, activity) in activities.iter().enumerate() {
+                match activity {
+                    Activity::Written { partition, key, by } if writes => {
+                        let forward_id = match *by {
+                            ReplyTo::Node(sender, id) if sender == node => Some(id),
+                            _ => None,
+                        };
+                        Item::Written { partition: *partition, key, forward_id }.append_to(&mut items);
+                    }
+                    Activity::Cleared if writes => Item::Cleared.append_to(&mut items),
+                    Activity::Command(line) if commands => Item::Command(line).append_to(&mut items),
+                    _ => {}
+                }
+                if items.len() >= MESSAGE_BYTES_MAX || (index + 1 == activities.len() && !items.is_empty()) {
+                    feed.send(view, peers, node, &items, false);
+                    items.clear();
+                }
+            }
+        }
+    }
+
+    /// Sends an invalidation to a connection of `node`. A `key` of `None` stands for all keys.
+    pub fn send_redirected(
+        &mut self,
+        view: &NodeView,
+        peers: &mut Peers,
+        node: NodeId,
+        target: ConnectionId,
+        key: Option<&[u8]>,
+    ) {
+        let mut items = Vec::new();
+        Item::Redirected(target, key).append_to(&mut items);
+        self.0.entry(node).or_default().send(view, peers, node, &items, true);
+    }
+
+    /// Sends heartbeats, and ends the subscriptions that were not renewed.
+    pub fn tick(&mut self, view: &NodeView, peers: &mut Peers) {
+        self.0.retain(|&node, _| peers.get(node).is_some());
+        for (&node, feed) in &mut self.0 {
+            if view.now.mono_us >= feed.until_us {
+                feed.set_interest(Interest::default());
+            } else if feed.interest.writes && view.now.mono_us >= feed.sent_us + HEARTBEAT_US {
+                feed.send(view, peers, node, &[], false);
+            }
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Decides which tracking clients must hear of a write, or of a possible loss of writes.
+
+use super::key_table::{KeyTable, Readers};
+use super::reads::Reads;
+use super::subscriptions::SILENCE_US;
+use crate::lane::NodeView;
+use ringdove_core::clients::{ConnectionId, TrackingMode, TrackingOptions};
+use ringdove_core::database::DatabaseMaps;
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// If a partition with more registered keys than this stops being covered, all caches are emptied instead.
+const LISTED_KEYS_MAX: usize = 10_000;
+
+/// The connection that receives a client's invalidations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Recipient {
+    /// The connection's node; `None` for this node.
+    pub node: Option<NodeId>,
+    pub connection: ConnectionId,
+}
+
+/// An invalidation of one key, or of all keys if the key is `None`.
+type Invalidation = (Recipient, Option<Arc<[u8]>>);
+
+struct Client {
+    options: TrackingOptions,
+    /// `None` once the local connection to which the client redirects its invalidations is gone.
+    recipient: Option<Recipient>,
+    /// Whether the client has been told that its recipient is gone.
+    is_broken: bool,
+    reads: Reads,
+}
+
+impl Client {
+    fn invalidate(&mut self, key: Option<Arc<[u8]>>, out: &mut Vec<Invalidation>) {
+        match &key {
+            Some(key) => self.reads.mark_stale(key),
+            None => self.reads.mark_all_stale(),
+        }
+        out.extend(self.recipient.map(|recipient| (recipient, key)));
+    }
+}
+
+/// The tracking clients of a node.
+#[derive(Default)]
+pub(super) struct Tracking {
+    clients: BTreeMap<ConnectionId, Client>,
+    keys: KeyTable,
+    /// The broadcast clients of each prefix.
+    prefixes: BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>,
+    /// The epoch in which each partition is covered, or `None` if the partition is not covered.
+    coverage: Vec<Option<Epoch>>,
+    /// The incarnation and the assignment of databases for which `coverage` holds.
+    layout: Option<(Incarnation, DatabaseMaps)>,
+    /// The local connections to which clients of other nodes redirect their invalidations. Each of those nodes is listed
+    /// with the earliest time at which the node's silence empties the connection's cache.
+    targets: BTreeMap<ConnectionId, BTreeMap<NodeId, u64>>,
+    invalidations: Vec<Invalidation>,
+}
+
+impl Tracking {
+    /// Whether this node needs the feeds of other nodes.
+    pub fn is_used(&self) -> bool {
+        !self.clients.is_empty() || !self.targets.is_empty()
+    }
+
+    /// Takes the invalidations that the other methods have produced.
+    pub fn take_invalidations(&mut self) -> Vec<Invalidation> {
+        std::mem::take(&mut self.invalidations)
+    }
+
+    /// Turns tracking on, or changes its options. The caller must then update the coverage.
+    pub fn start(&mut self, connection: ConnectionId, options: TrackingOptions, recipient: Recipient) {
+        for prefix in &options.prefixes {
+            self.prefixes.entry(prefix.clone()).or_default().insert(connection);
+        }
+        let reads = self.clients.remove(&connection).map(|client| client.reads).unwrap_or_default();
+        self.clients
+            .insert(connection, Client { options, recipient: Some(recipient), is_broken: false, reads });
+    }
+
+    pub fn stop(&mut self, connection: ConnectionId) {
+        let Some(client) = self.clients.remove(&connection) else { return };
+        for prefix in &client.options.prefixes {
+            if let Some(clients) = self.prefixes.get_mut(prefix)
+                && clients.remove(&connection)
+                && clients.is_empty()
+            {
+                self.prefixes.remove(prefix);
+            }
+        }
+        if self.clients.is_empty() {
+            (self.keys, self.coverage, self.layout) = Default::default();
+        }
+    }
+
+    /// Registers a key that the client's command with this `number` is about to read.
+    pub fn track(&mut self, connection: ConnectionId, number: u64, partition: PartitionId, key: &[u8]) {
+        let Some(client) = self.clients.get_mut(&connection) else { return };
+        let TrackingOptions { mode, prefixes, .. } = &client.options;
+        let is_broadcast = *mode == TrackingMode::Broadcast;
+        if is_broadcast && !prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+            return;
+        }
+        let key: Arc<[u8]> = key.into();
+        client.reads.begin(number, key.clone());
+        if self.coverage.get(partition.index()).is_none_or(Option::is_none) {
+            client.reads.mark_stale(&key);
+        } else if !is_broadcast {
+            self.keys.insert(partition, key, connection);
+            while let Some((key, readers)) = self.keys.evict() {
+                self.invalidate_readers(&key, &readers);
+            }
+        }
+    }
+
+    /// Ends the client's reads before the command `replied_before`, and repeats the invalidations that overtook them.
+    pub fn end_reads(&mut self, connection: ConnectionId, replied_before: u64) {
+        let Some(Client { reads, recipient, .. }) = self.clients.get_mut(&connection) else { return };
+        let stale = reads.end(replied_before).into_iter();
+        self.invalidations.extend(stale.filter_map(|key| Some(((*recipient)?, Some(key)))));
+    }
+
+    /// Handles a write. `writer` is the local connection that has sent the write, if there is one.
+    pub fn invalidate(&mut self, partition: PartitionId, key: &[u8], writer: Option<ConnectionId>) {
+        let exempt =
+            writer.filter(|writer| self.clients.get(writer).is_some_and(|client| client.options.no_loop));
+        if let Some((key, mut readers)) = self.keys.remove(partition, key) {
+            if let Some(at) = readers.iter().position(|&reader| Some(reader) == exempt) {
+                // The writer may cache the value that it wrote, so it must hear of the next write.
+                self.keys.insert(partition, key.clone(), readers.remove(at));
+            }
+            self.invalidate_readers(&key, &readers);
+        }
+        let matching = self.prefixes.iter().filter(|(prefix, _)| key.starts_with(prefix));
+        let listeners: Readers =
+            matching.flat_map(|(_, ids)| ids).copied().filter(|&id| Some(id) != exempt).collect();
+        if !listeners.is_empty() {
+            self.invalidate_readers(&key.into(), &listeners);
+        }
+    }
+
+    fn invalidate_readers(&mut self, key: &Arc<[u8]>, readers: &[ConnectionId]) {
+        for reader in readers {
+            if let Some(client) = self.clients.get_mut(reader) {
+                client.invalidate(Some(key.clone()), &mut self.invalidations);
+            }
+        }
+    }
+
+    /// Empties the caches of all clients.
+    pub fn invalidate_all(&mut self) {
+        self.keys = KeyTable::default();
+        self.clients.values_mut().for_each(|client| client.invalidate(None, &mut self.invalidations));
+    }
+
+    /// Invalidates everything that clients may have cached from these partitions, and marks them as not covered.
+    fn uncover_partitions(&mut self, partitions: Vec<PartitionId>) {
+        let mut was_covered = false;
+        for partition in partitions {
+            was_covered |= self.coverage.get_mut(partition.index()).and_then(Option::take).is_some();
+            match self.keys.remove_partition(partition) {
+                keys if keys.len() > LISTED_KEYS_MAX => self.invalidate_all(),
+                keys => keys.iter().for_each(|(key, readers)| self.invalidate_readers(key, readers)),
+            }
+        }
+        for client in self.clients.values_mut() {
+            if was_covered && client.options.mode == TrackingMode::Broadcast {
+                client.invalidate(None, &mut self.invalidations);
+            }
+        }
+    }
+
+    /// Handles a gap in the feed of `primary`.
+    pub fn uncover(&mut self, table: &Table, primary: NodeId) {
+        let assignments = (0..).map(PartitionId).zip(&table.partitions);
+        self.uncover_partitions(
+            assignments.filter(|(_, owned)| owned.primary == primary).map(|(id, _)| id).collect(),
+        );
+    }
+
+    /// Determines which partitions are covered now, and invalidates the partitions whose coverage was interrupted.
+    pub fn update_coverage(&mut self, view: &NodeView, hears: impl Fn(NodeId) -> bool) {
+        if self.clients.is_empty() {
+            return;
+        }
+        let table = &view.table;
+        let layout = (table.incarnation, table.places);
+        if self.layout.replace(layout).is_some_and(|before| before != layout) {
+            self.invalidate_all();
+        }
+        let is_member = view.sees_majority() && table.is_live(view.me);
+        let is_covered = |primary: NodeId| is_member && (primary == view.me || hears(primary));
+        let coverage: Vec<Option<Epoch>> =
+            table.partitions.iter().map(|owned| is_covered(owned.primary).then_some(owned.epoch)).collect();
+        let ignores_epochs = view.config.mutation.is(Mutant::KeepCacheInNewEpoch);
+        let is_interrupted = |&(id, before): &(PartitionId, &Option<Epoch>)| match coverage.get(id.index()) {
+            Some(now) if ignores_epochs => before.is_some() && now.is_none(),
+            now => before.is_some() && now != Some(before),
+        };
+        let interrupted = (0..).map(PartitionId).zip(&self.coverage).filter(is_interrupted).map(|(id, _)| id);
+        self.uncover_partitions(interrupted.collect());
+        self.coverage = coverage;
+    }
+
+    /// Returns the clients that have yet to be told that their recipient is gone. Invalidations are still sent to other
+    /// nodes, because a node that seems gone may come back.
+    pub fn break_redirects(
+        &mut self,
+        is_gone: impl Fn(Option<NodeId>, ConnectionId) -> bool,
+    ) -> Vec<ConnectionId> {
+        let is_broken = |client: &mut Client| {
+            let Some(recipient) = client.recipient.filter(|to| is_gone(to.node, to.connection)) else {
+                return false;
+            };
+            client.recipient.take_if(|_| recipient.node.is_none());
+            !std::mem::replace(&mut client.is_broken, true)
+        };
+        self.clients.iter_mut().filter_map(|(&id, client)| is_broken(client).then_some(id)).collect()
+    }
+
+    /// Notes that a client of `node` redirects its invalidations to the local connection `target`.
+    pub fn add_target(&mut self, target: ConnectionId, node: NodeId, now_us: u64) {
+        self.targets.entry(target).or_default().entry(node).or_insert(now_us + SILENCE_US);
+    }
+
+    /// Forgets a target, and returns the nodes that send it invalidations.
+    pub fn remove_target(&mut self, target: ConnectionId) -> impl Iterator<Item = NodeId> + use<> {
+        self.targets.remove(&target).unwrap_or_default().into_keys()
+    }
+
+    /// Passes on an invalidation that another node has redirected.
+    pub fn pass_to_target(&mut self, target: ConnectionId, key: Option<&[u8]>) {
+        if self.targets.contains_key(&target) {
+            self.invalidations.push((Recipient { node: None, connection: target }, key.map(Arc::from)));
+        }
+    }
+
+    /// Empties the caches behind the targets that receive invalidations from a node for which `is_affected` is true.
+    pub fn invalidate_targets(&mut self, is_affected: impl Fn(NodeId) -> bool) {
+        let affected = self.targets.iter().filter(|(_, nodes)| nodes.keys().copied().any(&is_affected));
+        self.invalidations
+            .extend(affected.map(|(&connection, _)| (Recipient { node: None, connection }, None)));
+    }
+
+    /// Empties the cache behind a target once a second while a node that redirects to the target is not heard. That node
+    /// may still serve the client's reads, even if it is marked as down.
+    pub fn tick_targets(&mut self, view: &NodeView, hears: impl Fn(NodeId) -> bool) {
+        let now_us = view.now.mono_us;
+        for (&connection, nodes) in &mut self.targets {
+            for (&node, due_us) in nodes {
+                if hears(node) {
+                    *due_us = 0;
+                } else if now_us >= *due_us {
+                    *due_us =
+                        if view.table.members.contains_key(&node) { now_us + SILENCE_US } else { u64::MAX };
+                    self.invalidations.push((Recipient { node: None, connection }, None));
+                }
+            }
+        }
+    }
+}
