@@ -5,7 +5,7 @@ use super::dial::Dial;
 use super::link::{Answer, Link, Pending};
 use super::nodes::Nodes;
 use super::routing::Routing;
-use super::write_numbers::{WriteNumber, WriteNumbers};
+use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Value};
@@ -15,7 +15,7 @@ use ringdove_core::client_wire::frame::{
     ARGS_MAX, MAP_NAME_BYTES_MAX, OFFLINE, RequestHead, frame_bytes_max, request_bytes,
 };
 use ringdove_core::client_wire::{ClusterView, Outcome, Refusal};
-use ringdove_core::ids::{ClientId, MapId, PartitionId};
+use ringdove_core::ids::{ClientId, MapId, PartitionId, Slot};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::MapDefaults;
@@ -79,6 +79,25 @@ enum Success {
     Map(MapId),
 }
 
+impl Success {
+    fn into_reply(self) -> Result<Reply, Error> {
+        match self {
+            Success::Reply(reply) => Ok(reply),
+            Success::Map(_) => {
+                Err(Error::UnexpectedReply("expected the reply to a command, got a map id".to_owned()))
+            }
+        }
+    }
+}
+
+/// The arguments of [`Client::write_once`] that replace the usual routing and deadline.
+#[derive(Clone, Copy)]
+struct Sequenced<'a> {
+    sequence: &'a WriteSequence,
+    slot: Slot,
+    timeout: Duration,
+}
+
 /// A call in progress.
 struct Attempts<'a> {
     call: Call<'a>,
@@ -96,6 +115,7 @@ struct Attempts<'a> {
     in_doubt: bool,
     /// How many times a node has answered that the outcome of the call is unknown.
     in_doubt_answers: u32,
+    in_doubt_answers_max: u32,
     /// The error of the last attempt, to return if the call gives up.
     last: Option<Error>,
     avoided: Vec<SocketAddr>,
@@ -198,12 +218,24 @@ impl Client {
 
     /// Runs a command on a map.
     pub(super) async fn call_map(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
-        match self.run(Call::Command { map, args }).await? {
-            Success::Reply(reply) => Ok(reply),
-            Success::Map(_) => {
-                Err(Error::UnexpectedReply("expected the reply to a command, got a map id".to_owned()))
-            }
-        }
+        self.run(Call::Command { map, args }, None).await?.into_reply()
+    }
+
+    /// Runs a write whose keys are all in `slot`, and retries it for up to `timeout`. Unlike other methods, this one
+    /// also applies a transaction or a write to the databases 1 to 15 only once. Use `sequence` for no other map.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`command`](Self::command).
+    #[doc(hidden)]
+    pub async fn write_once(
+        &self,
+        sequence: &WriteSequence,
+        map: MapId,
+        slot: Slot,
+        args: &[&[u8]],
+        timeout: Duration,
+    ) -> Result<Reply, Error> {
+        self.run(Call::Command { map, args }, Some(Sequenced { sequence, slot, timeout })).await?.into_reply()
     }
 
     /// Returns the id of a named map. A map that doesn't exist yet is created with `defaults`.
@@ -219,7 +251,7 @@ impl Client {
         if let Some(&map) = maps().get(name) {
             return Ok(map);
         }
-        match self.run(Call::OpenMap { name, defaults }).await? {
+        match self.run(Call::OpenMap { name, defaults }, None).await? {
             Success::Map(map) => {
                 maps().insert(name.to_owned(), map);
                 Ok(map)
@@ -288,7 +320,7 @@ impl Client {
         }
     }
 
-    async fn run(&self, call: Call<'_>) -> Result<Success, Error> {
+    async fn run(&self, call: Call<'_>, sequenced: Option<Sequenced<'_>>) -> Result<Success, Error> {
         let inner = &*self.inner;
         let (routing, bytes) = match &call {
             Call::Command { map, args } => {
@@ -299,11 +331,23 @@ impl Client {
                 if bytes > REQUEST_BYTES_MAX {
                     return Err(Error::TooLarge(format!("a request of {bytes} bytes")));
                 }
-                (Routing::of(args).in_map(*map), bytes)
+                let routing = match sequenced {
+                    // After SWAPDB, a database is not in the partition of its usual slot, so let the node forward the call.
+                    Some(Sequenced { slot, .. }) => {
+                        Routing { slot: Some(slot), write: true, ..Routing::ANYWHERE }
+                    }
+                    None => Routing::of(args).in_map(*map),
+                };
+                (routing, bytes)
             }
             Call::OpenMap { .. } => (Routing::ANYWHERE, UNIT_BYTES),
         };
-        let deadline = deadline_after(inner.deadline.saturating_add(routing.wait));
+        let deadline = deadline_after(
+            inner
+                .deadline
+                .saturating_add(routing.wait)
+                .max(sequenced.map_or(Duration::ZERO, |call| call.timeout)),
+        );
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).min(inner.units_max);
         let partition = match routing.slot {
             Some(slot) => Some(self.view().await?.partition_of(slot)),
@@ -311,6 +355,7 @@ impl Client {
         };
         let permits = async {
             let number = match partition {
+                Some(partition) if let Some(call) = sequenced => Some(call.sequence.0.take(partition).await),
                 Some(partition) if routing.is_numbered() => Some(inner.write_numbers.take(partition).await),
                 _ => None,
             };
@@ -334,6 +379,7 @@ impl Client {
             blocks_until: (!routing.write && !routing.wait.is_zero()).then(|| deadline_after(routing.wait)),
             in_doubt: false,
             in_doubt_answers: 0,
+            in_doubt_answers_max: if sequenced.is_some() { u32::MAX } else { IN_DOUBT_ANSWERS_MAX },
             last: None,
             avoided: Vec::new(),
             pause: BACKOFF_MIN,
@@ -474,7 +520,7 @@ impl Attempts<'_> {
         match error {
             Error::InDoubt => {
                 self.in_doubt_answers += 1;
-                if !self.repeatable || self.in_doubt_answers >= IN_DOUBT_ANSWERS_MAX {
+                if !self.repeatable || self.in_doubt_answers >= self.in_doubt_answers_max {
                     return Next::Done(Err(Error::InDoubt));
                 }
                 self.last = Some(Error::InDoubt);

@@ -27,3 +27,5 @@ mod write_numbers;
 
 pub use calls::Client;
 pub use config::ClientConfig;
+#[doc(hidden)]
+pub use write_numbers::WriteSequence;

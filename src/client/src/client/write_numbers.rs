@@ -20,6 +20,17 @@ pub(super) struct WriteNumbers {
     moved: Notify,
 }
 
+/// A sequence of writes to one map; see [`Client::write_once`](super::Client::write_once). The cluster sees each
+/// sequence as a client of its own, so the numbers of two maps cannot collide in a partition that holds both.
+#[derive(Debug)]
+pub struct WriteSequence(pub(super) WriteNumbers);
+
+impl Default for WriteSequence {
+    fn default() -> WriteSequence {
+        WriteSequence(WriteNumbers::new(ClientId(rand::random())))
+    }
+}
+
 #[derive(Debug, Default)]
 struct Counter {
     next: u64,
