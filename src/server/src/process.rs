@@ -80,6 +80,12 @@ fn machine_memory(meminfo: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
+/// The name, the release and the architecture of the operating system.
+pub fn system() -> String {
+    let system = rustix::system::uname();
+    [system.sysname(), system.release(), system.machine()].map(|part| part.to_string_lossy()).join(" ")
+}
+
 /// The system's monotonic clock in microseconds. Service managers such as systemd expect timestamps from this clock.
 pub fn monotonic_us() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);

@@ -188,6 +188,11 @@ impl<'a> Value<'a> {
             }
     }
 
+    /// Whether the value is a hash in which some field has an expiry time.
+    pub fn has_expiring_elements(&self) -> bool {
+        self.elements_due_s() != NEVER_S
+    }
+
     /// The earliest expiry of any element, rounded up to wall seconds; `NEVER_S` if no element expires.
     #[inline]
     pub(crate) fn elements_due_s(&self) -> u32 {

@@ -69,6 +69,7 @@ pub use server::introspection::{
 pub(crate) use server::monitor::monitor_line;
 pub use server::olric::DMapOp;
 pub(crate) use server::olric::has_dmap_prefix;
+pub use server::{administration::AdminOp, sentinel::SentinelOp};
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
 pub(crate) use stream::waiting::check_stream_read;

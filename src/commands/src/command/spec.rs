@@ -276,6 +276,12 @@ pub enum SessionOp {
     CommandList,
     ConfigGet,
     ConfigResetStat,
+    /// `CONFIG REWRITE`.
+    ConfigRewrite,
+    /// `CONFIG STORED`.
+    ConfigStored,
+    /// `CONFIG UNSET`.
+    ConfigUnset,
     ConfigSet,
     DMap(DMapOp),
     DebugSleep,
@@ -314,6 +320,10 @@ pub enum SessionOp {
     Role,
     Scripting(ScriptingOp),
     Select,
+    /// A subcommand of `SENTINEL`.
+    Sentinel(super::SentinelOp),
+    /// `SAVE` and related commands.
+    Admin(super::AdminOp),
     SlowlogGet,
     SlowlogLen,
     SlowlogReset,

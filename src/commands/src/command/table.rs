@@ -47,6 +47,8 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::server::pubsub::SPECS,
     super::server::basic::SPECS,
     super::server::monitoring::SPECS,
+    super::server::administration::SPECS,
+    super::server::sentinel::SPECS,
     super::server::olric::SPECS,
 ];
 

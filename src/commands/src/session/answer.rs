@@ -2,10 +2,11 @@
 //! server or the cluster. The resulting `Answer` tells `connection.rs` what remains to be done.
 
 use super::backend::ClusterRequest;
-use super::host::Host;
-use super::state::{Access, Session};
+use super::host::{Host, NodeTask};
+use super::state::Session;
 use super::telemetry::Telemetry;
 use super::{acl, calls, client, cluster, config, hello, info, monitoring, olric, pubsub, transaction};
+use super::{administration, sentinel};
 use crate::command::{
     CommandError, CommandSpec, DMapOp, ScriptingOp, SessionOp, answer_anywhere, database, lookup, write_all,
     write_docs, write_help, write_info, write_keys, write_list,
@@ -42,6 +43,8 @@ pub(super) enum Answer {
     Sleep(u64),
     /// The local node has requested a change to the partition table. Reply once all nodes have that change.
     AwaitTable,
+    /// The node performs this task, and then replies.
+    Task(NodeTask),
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
     /// Run this subcommand of SCRIPT or FUNCTION, whose reply may depend on other nodes.
@@ -70,7 +73,7 @@ pub(super) fn answer(
 ) -> Result<Answer, CommandError> {
     use SessionOp as Op;
     match op {
-        Op::Ping if session.access == Access::Subscriber && args.len() <= 2 => {
+        Op::Ping if pubsub::is_resp2_subscriber(session) && args.len() <= 2 => {
             pubsub::pong(args.get(1).copied().unwrap_or_default(), reply);
         }
         Op::Select => {
@@ -104,7 +107,9 @@ pub(super) fn answer(
         }
         Op::Auth => hello::auth(session, args, host, reply)?,
         Op::Wait => wait(args, host, reply)?,
-        Op::Info => info::info(&args[1..], telemetry, host, reply),
+        Op::Info => return Ok(info::info(&args[1..], telemetry, host, reply)),
+        Op::Admin(op) => return administration::administer(op, args, host, reply),
+        Op::Sentinel(op) => sentinel::sentinel(op, args, host, reply)?,
         Op::Help => {
             let container = spec.name.split('|').next().unwrap_or_default();
             match lookup(container.as_bytes()) {
@@ -137,6 +142,9 @@ pub(super) fn answer(
         | Op::ClientTrackingInfo => return client::client(session, op, args, host, reply),
         Op::ConfigGet => config::get(&args[2..], telemetry, host, reply),
         Op::ConfigSet => return config::set(&args[2..], telemetry, host, reply),
+        Op::ConfigRewrite => return config::rewrite(telemetry, host, reply),
+        Op::ConfigStored => config::list_stored(host, reply),
+        Op::ConfigUnset => return config::unset(&args[2..], telemetry, host, reply),
         Op::ConfigResetStat => {
             host.reset_stats();
             telemetry.reset();

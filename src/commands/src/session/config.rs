@@ -1,5 +1,10 @@
 //! CONFIG GET and SET. The parameters of the slow log are set in this module, and all others through
-//! `Host::config_set`.
+//! `Host::config_set`. `stored.rs` has CONFIG REWRITE.
+
+mod stored;
+
+pub use stored::StoredParameters;
+pub(super) use stored::{list as list_stored, rewrite, unset};
 
 use super::answer::Answer;
 use super::host::{ConfigSetError, Host, NodeInfo};
@@ -17,6 +22,25 @@ const SLOW_LEN_BOUND: i64 = 100_000;
 /// The parameter that selects the keyspace notifications that all nodes publish.
 pub const EVENTS: &str = "notify-keyspace-events";
 
+/// The names that earlier versions of Redis gave to parameters, each with the current name.
+const OLD_NAMES: [(&str, &str); 9] = [
+    ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
+    ("hash-max-ziplist-value", "hash-max-listpack-value"),
+    ("list-max-ziplist-size", "list-max-listpack-size"),
+    ("zset-max-ziplist-entries", "zset-max-listpack-entries"),
+    ("zset-max-ziplist-value", "zset-max-listpack-value"),
+    ("lua-time-limit", "busy-reply-threshold"),
+    ("min-slaves-to-write", "min-replicas-to-write"),
+    ("repl-ping-slave-period", "repl-ping-replica-period"),
+    ("slave-lazy-flush", "replica-lazy-flush"),
+];
+
+/// The current name of a parameter, in lower case.
+fn canonical_name(name: &[u8]) -> String {
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, current)| (*current).to_owned())
+}
+
 /// Calls `visit` with the name and value of every parameter.
 fn visit_all(telemetry: &Telemetry, node_info: &impl NodeInfo, visit: &mut dyn FnMut(&str, &str)) {
     node_info.config(visit);
@@ -32,8 +56,11 @@ pub(super) fn get(
 ) {
     let mut found = Vec::new();
     visit_all(telemetry, node_info, &mut |name, value| {
-        if patterns.iter().any(|pattern| glob_matches_any_case(pattern, name.as_bytes())) {
-            found.push((name.to_owned(), value.to_owned()));
+        let old_names = OLD_NAMES.iter().filter(|(_, current)| *current == name).map(|(old, _)| *old);
+        for name in old_names.chain([name]) {
+            if patterns.iter().any(|pattern| glob_matches_any_case(pattern, name.as_bytes())) {
+                found.push((name.to_owned(), value.to_owned()));
+            }
         }
     });
     reply.map(found.len());
@@ -67,17 +94,29 @@ pub(super) fn set(
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::Arity("config|set"));
     }
-    let mut names = Vec::new();
+    let (mut names, mut distinct) = (Vec::new(), std::collections::BTreeSet::new());
     for pair in args.chunks_exact(2) {
-        let name = String::from_utf8_lossy(pair[0]).to_ascii_lowercase();
-        if names.contains(&name) {
+        let name = canonical_name(pair[0]);
+        if !distinct.insert(name.clone()) {
             return Err(failed(&name, "duplicate parameter"));
         }
         names.push(name);
     }
     let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
-    let mut parameters: Vec<_> =
-        names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
+    let parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
+    let answer = apply(parameters, telemetry, host)?;
+    if answer == Answer::Written {
+        reply.ok();
+    }
+    Ok(answer)
+}
+
+/// Sets all of the parameters, or none of them. Writes no reply.
+fn apply(
+    mut parameters: Vec<(&str, &str)>,
+    telemetry: &Telemetry,
+    host: &mut impl Host,
+) -> Result<Answer, CommandError> {
     // Applications often set a parameter that they rely on to the value that it already has. Skip such parameters, so
     // that an immutable one causes no error. `replicas` and `min-copies` are never skipped, because setting only one of
     // them also changes the other.
@@ -110,7 +149,6 @@ pub(super) fn set(
     if parameters.iter().any(|(name, _)| *name == EVENTS) {
         return Ok(Answer::AwaitTable);
     }
-    reply.ok();
     Ok(Answer::Written)
 }
 

@@ -11,6 +11,7 @@ mod messages;
 mod olric;
 mod oversight;
 mod scripts;
+mod supervision;
 mod timing;
 mod transactions;
 
@@ -827,6 +828,11 @@ impl Pipeline {
             }
             Answer::AwaitTable => {
                 host.await_agreement(op_id(self.next, 0));
+                self.push(State::Waiting(0), wants_reply);
+                self.barrier = true;
+            }
+            Answer::Task(task) => {
+                host.perform(op_id(self.next, 0), task);
                 self.push(State::Waiting(0), wants_reply);
                 self.barrier = true;
             }

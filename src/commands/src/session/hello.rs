@@ -44,7 +44,7 @@ pub(super) fn hello(
     if let Some((user, password)) = credentials {
         authenticate(session, user, password, host)?;
     }
-    if !session.is_authenticated() {
+    if !session.is_authenticated() && !super::sentinel::is_admitted(session, host) {
         return Err(CommandError::Text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
@@ -83,7 +83,9 @@ pub(super) fn auth(
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), CommandError> {
     match args {
-        [_, password] if host.password().is_some() => authenticate(session, b"default", password, host)?,
+        [_, password] if host.password().is_some() || host.is_sentinel_password(password) => {
+            authenticate(session, b"default", password, host)?
+        }
         [_, _] => {
             return Err(CommandError::err(
                 "AUTH <password> called without any password configured for the default user. Are you sure your \
@@ -107,6 +109,10 @@ fn authenticate(
     let right = node_info.password().is_none_or(|expected| same_secret(expected, password));
     if right && user == b"default" {
         session.access = Access::All;
+        return Ok(());
+    }
+    if node_info.is_sentinel_password(password) {
+        session.has_sentinel_password = true;
         return Ok(());
     }
     Err(CommandError::Text("WRONGPASS invalid username-password pair or user is disabled.".to_owned()))

@@ -2,6 +2,8 @@
 //! `Host` adds the actions that a connection can request. A driver implements both.
 
 use super::backend::Backend;
+use super::sentinel::Condition;
+use super::{PartialInfo, StoredParameters};
 pub use crate::op::{Op, Submitted};
 pub use ringdove_core::clients::ConnectionId;
 use ringdove_core::clients::TrackingOptions;
@@ -26,6 +28,39 @@ pub enum ConfigSetError {
     Immutable,
     /// The value is invalid, for this reason.
     Invalid(String),
+}
+
+/// Work that a node performs for a command, because it needs the disk or other members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeTask {
+    /// INFO: count the keys of the whole cluster, and complete this reply.
+    FinishInfo(PartialInfo),
+    /// SAVE: sync the journals of all replicas.
+    Save,
+    /// BGSAVE: as `Save`, but reply at once.
+    BackgroundSave,
+    /// BGREWRITEAOF: begin to compact this node's journal.
+    Compact,
+    /// WAITAOF: sync the journals of all replicas, and reply how many have confirmed.
+    WaitForDisks {
+        /// Whether the client asks for the primary's disk.
+        needs_local: bool,
+        /// How long to wait, in milliseconds; 0 means until all replicas have answered or failed.
+        timeout_ms: u64,
+    },
+}
+
+/// The results of SAVE and BGSAVE on a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SaveStats {
+    /// When the last successful one began, in seconds since the Unix epoch.
+    pub last_s: Option<u64>,
+    /// The number of successful ones.
+    pub count: u64,
+    /// Whether a BGSAVE is in progress.
+    pub is_running: bool,
+    /// Whether the last one has failed.
+    pub has_failed: bool,
 }
 
 /// Information about a node and its cluster.
@@ -78,6 +113,34 @@ pub trait NodeInfo {
     fn redirects(&self) -> bool {
         false
     }
+    /// Whether the node can serve clients.
+    fn condition(&self) -> Condition {
+        Condition::Serving
+    }
+    /// The master names that SENTINEL knows.
+    fn master_names(&self) -> Vec<String> {
+        vec!["mymaster".to_owned()]
+    }
+    /// Whether clients may use SENTINEL without a password.
+    fn is_sentinel_open(&self) -> bool {
+        false
+    }
+    /// Whether `given` is the password that admits a client to SENTINEL only.
+    fn is_sentinel_password(&self, _given: &[u8]) -> bool {
+        false
+    }
+    /// Whether the node has a data directory.
+    fn keeps_data(&self) -> bool {
+        false
+    }
+    /// Whether CONFIG SET has set a password that a restart would remove.
+    fn has_temporary_password(&self) -> bool {
+        false
+    }
+    /// What the node knows about the parameters that the cluster stores.
+    fn stored_parameters(&self) -> StoredParameters {
+        StoredParameters::default()
+    }
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool;
     /// Whether a transaction on keys of several slots may run, one command after the other.
@@ -107,6 +170,13 @@ pub trait Host: NodeInfo {
     /// Completes the operation `op_id` with `+OK` once all nodes have the change to the partition table that the local
     /// node has requested.
     fn await_agreement(&mut self, op_id: OpId);
+    /// Performs a task after the connection's earlier commands have replied, and completes the operation `op_id` with
+    /// the task's reply. The default suits a host in cluster mode whose clients send neither SAVE nor its relatives.
+    fn perform(&mut self, op_id: OpId, _task: NodeTask) {
+        self.sleep(op_id, 0);
+    }
+    /// Records that a client uses this node as a sentinel.
+    fn note_sentinel_client(&mut self) {}
     /// Exchanges the keys of two databases. Completes the operation `op_id` with `+OK` once that is done, or with an
     /// error.
     fn swap(&mut self, op_id: OpId, databases: [u8; 2]);
@@ -298,4 +368,12 @@ pub struct Stats {
     pub databases: [u64; DATABASES as usize],
     /// How many keys of each database have an expiry time.
     pub expiring: [u64; DATABASES as usize],
+    /// How many hashes of each database have a field with an expiry time.
+    pub subexpiring: [u64; DATABASES as usize],
+    /// The results of SAVE and BGSAVE.
+    pub saves: SaveStats,
+    /// The name, the release and the architecture of the operating system.
+    pub system: String,
+    /// The memory of the machine or the container, in bytes; 0 if it is unknown.
+    pub system_memory_bytes: u64,
 }

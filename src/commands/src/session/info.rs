@@ -1,6 +1,8 @@
 //! The INFO command, with the sections and field names of Redis.
 
-use super::host::{JournalStats, NodeInfo, Stats};
+use super::answer::Answer;
+use super::host::{JournalStats, NodeInfo, NodeTask, Stats};
+use super::keyspace::{KeyCounts, PartialInfo};
 use super::mode::ServerMode;
 use super::telemetry::Telemetry;
 use ringdove_core::resp::ReplyWriter;
@@ -15,6 +17,9 @@ struct Sources<'a> {
     stats: Stats,
     telemetry: &'a Telemetry,
 }
+
+/// The title of the last section.
+const KEYSPACE_TITLE: &str = "# Keyspace\r\n";
 
 type Section = fn(&mut Text, &Sources<'_>);
 
@@ -32,7 +37,8 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("errorstats", true, error_stats),
     ("latencystats", false, latency_stats),
     ("cluster", true, |text, sources| cluster(text, sources.node_info.mode())),
-    ("keyspace", true, keyspace),
+    // The lines of this section are added last, because they may have to wait for other nodes.
+    ("keyspace", true, |_, _| ()),
 ];
 
 /// `name:value` lines.
@@ -51,23 +57,35 @@ pub(super) fn info(
     telemetry: &Telemetry,
     node_info: &impl NodeInfo,
     reply: &mut ReplyWriter<'_>,
-) {
+) -> Answer {
     let sources = Sources { node_info, stats: node_info.stats(), telemetry };
-    write_sections(names, SECTIONS, |text, section| section(text, &sources), reply);
+    let mut text = text_of(names, SECTIONS, |text, section| section(text, &sources));
+    if text.ends_with(KEYSPACE_TITLE) {
+        // A single server shows all keys, and a node of a cluster shows its own.
+        let (table, me) = (node_info.table(), node_info.me());
+        let is_elsewhere =
+            table.partitions.iter().any(|held| held.primary != me && table.is_live(held.primary));
+        if node_info.mode() == ServerMode::Standalone && is_elsewhere {
+            return Answer::Task(NodeTask::FinishInfo(PartialInfo { text, proto: reply.proto }));
+        }
+        let Stats { databases: keys, expiring, subexpiring, .. } = sources.stats;
+        KeyCounts { keys, expiring, subexpiring }.write_lines(&mut text);
+    }
+    reply.verbatim(text.as_bytes());
+    Answer::Written
 }
 
 /// INFO in a script. A partition has no access to the node's statistics, so this shows only the version and the mode.
 pub(crate) fn write_static_info(names: &[&[u8]], mode: ServerMode, reply: &mut ReplyWriter<'_>) {
     let sections = [("server", true, build as fn(&mut Text, ServerMode)), ("cluster", true, cluster)];
-    write_sections(names, sections, |text, section| section(text, mode), reply);
+    reply.verbatim(text_of(names, sections, |text, section| section(text, mode)).as_bytes());
 }
 
-fn write_sections<S>(
+fn text_of<S>(
     names: &[&[u8]],
     sections: impl IntoIterator<Item = (&'static str, bool, S)>,
     write_section: impl Fn(&mut Text, S),
-    reply: &mut ReplyWriter<'_>,
-) {
+) -> String {
     let is_named = |wanted: &[&str]| {
         let is_one = |name: &&[u8]| wanted.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
         names.iter().any(is_one)
@@ -86,7 +104,7 @@ fn write_sections<S>(
             write_section(&mut text, section);
         }
     }
-    reply.verbatim(text.0.as_bytes());
+    text.0
 }
 
 fn build(text: &mut Text, mode: ServerMode) {
@@ -98,18 +116,32 @@ fn build(text: &mut Text, mode: ServerMode) {
 
 fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     build(text, node_info.mode());
+    text.line("os", &stats.system);
     text.line("process_id", stats.process_id);
     text.line("run_id", super::cluster::redis_id(node_info.me()));
     text.line("tcp_port", stats.tcp_port);
     text.line("server_time_usec", node_info.now().wall_ms * 1_000);
     text.line("uptime_in_seconds", stats.uptime_s);
     text.line("uptime_in_days", stats.uptime_s / 86_400);
+    // Clients read this field to learn that there is no redis.conf.
+    text.line("config_file", "");
 }
 
-fn clients(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
+fn clients(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
+    let (mut subscribers, mut tracking, mut watching, mut links) = (0, 0, 0, 0);
+    node_info.clients(&mut |client| {
+        subscribers += u64::from(!client.subscriptions.is_none());
+        tracking += u64::from(client.tracking.is_some());
+        watching += u64::from(client.watched > 0);
+    });
+    node_info.links(&mut |_| links += u64::from(node_info.mode() == ServerMode::Cluster));
     text.line("connected_clients", stats.clients);
     text.line("maxclients", stats.clients_max);
     text.line("blocked_clients", stats.clients_blocked);
+    text.line("cluster_connections", links);
+    text.line("tracking_clients", tracking);
+    text.line("pubsub_clients", subscribers);
+    text.line("watching_clients", watching);
 }
 
 fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
@@ -118,6 +150,7 @@ fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
         ("used_memory", stats.memory_used_bytes),
         ("used_memory_rss", stats.memory_resident_bytes),
         ("used_memory_peak", stats.memory_peak_bytes),
+        ("total_system_memory", stats.system_memory_bytes),
         ("used_memory_lua", stats.lua_bytes),
         ("used_memory_vm_total", stats.lua_bytes),
         ("used_memory_scripts", catalog.bytes() as u64 + stats.unshared_script_bytes),
@@ -126,6 +159,7 @@ fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
         text.line(name, bytes);
         text.line(&format!("{name}_human"), human(bytes));
     }
+    text.line("used_memory_dataset", stats.memory_used_bytes);
     text.line("maxmemory_policy", stats.memory_policy);
     let used = stats.memory_used_bytes.max(1) as f64;
     text.line("mem_fragmentation_ratio", format_args!("{:.2}", stats.memory_resident_bytes as f64 / used));
@@ -150,18 +184,18 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// The journal is reported as Redis's append-only file. There are no RDB snapshots, so their fields say that none is in
-/// progress and none has failed. The time of the last snapshot is the start of the node, as in Redis before its first
-/// snapshot.
+/// The journal is reported as Redis's append-only file. There are no RDB snapshots, so their fields describe SAVE and
+/// BGSAVE, which sync the journals. Before the first of those, the time is the start of the node, as in Redis.
 fn persistence(text: &mut Text, Sources { telemetry, stats, .. }: &Sources<'_>) {
     text.line("loading", u8::from(stats.is_loading));
     if let Some(journal) = stats.journal.filter(|_| stats.is_loading) {
         loading(text, telemetry, &journal);
     }
     text.line("rdb_changes_since_last_save", 0);
-    text.line("rdb_bgsave_in_progress", 0);
-    text.line("rdb_last_save_time", telemetry.started_s());
-    text.line("rdb_last_bgsave_status", "ok");
+    text.line("rdb_bgsave_in_progress", u8::from(stats.saves.is_running));
+    text.line("rdb_last_save_time", stats.saves.last_s.unwrap_or(telemetry.started_s()));
+    text.line("rdb_last_bgsave_status", if stats.saves.has_failed { "err" } else { "ok" });
+    text.line("rdb_saves", stats.saves.count);
     text.line("rdb_last_bgsave_time_sec", -1);
     text.line("rdb_current_bgsave_time_sec", -1);
     let seconds = |seconds: Option<u64>| seconds.map_or(-1, |seconds| seconds as i64);
@@ -215,6 +249,7 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
     text.line("role", "master");
     text.line("connected_slaves", super::cluster::replicas_in_sync(node_info.table()));
+    text.line("master_failover_state", "no-failover");
     text.line("master_replid", super::cluster::redis_id(node_info.me()));
     text.line("master_repl_offset", 0);
     text.line("min_copies", node_info.table().settings.min_copies);
@@ -262,14 +297,6 @@ fn latency_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
 
 fn cluster(text: &mut Text, mode: ServerMode) {
     text.line("cluster_enabled", u8::from(mode == ServerMode::Cluster));
-}
-
-fn keyspace(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
-    for (number, (keys, expiring)) in stats.databases.into_iter().zip(stats.expiring).enumerate() {
-        if keys > 0 {
-            text.line(&format!("db{number}"), format_args!("keys={keys},expires={expiring},avg_ttl=0"));
-        }
-    }
 }
 
 #[cfg(test)]

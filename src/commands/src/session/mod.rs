@@ -13,6 +13,7 @@
 //! [`Backend::submit`].
 
 mod acl;
+mod administration;
 mod answer;
 mod backend;
 mod batch;
@@ -26,6 +27,7 @@ mod hello;
 mod hooks;
 mod host;
 mod info;
+mod keyspace;
 #[cfg(test)]
 mod large_value_tests;
 #[cfg(test)]
@@ -39,6 +41,7 @@ mod pubsub;
 #[cfg(test)]
 mod pubsub_tests;
 mod script_cache;
+pub mod sentinel;
 mod state;
 pub mod telemetry;
 #[cfg(test)]
@@ -55,13 +58,15 @@ mod turn_tests;
 pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
 pub use calls::{Call, Calls};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
-pub use config::EVENTS;
+pub use config::{EVENTS, StoredParameters};
 pub use connection::{Connection, ConnectionLimits};
 pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,
     Stats, Submitted,
 };
+pub use host::{NodeTask, SaveStats};
 pub(crate) use info::write_static_info;
+pub use keyspace::{KeyCounts, PartialInfo};
 pub use mode::ServerMode;
 pub use script_cache::{ScriptCache, ScriptLocation};
 pub use state::Session;

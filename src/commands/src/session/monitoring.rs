@@ -25,7 +25,7 @@ pub(super) fn monitoring(
     use SessionOp as Op;
     match op {
         Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => reply.array(0),
-        Op::LastSave => reply.count(telemetry.started_s()),
+        Op::LastSave => reply.count(host.stats().saves.last_s.unwrap_or(telemetry.started_s())),
         // No events are recorded, so there is nothing to reset.
         Op::LatencyReset => reply.integer(0),
         Op::LatencyGraph => {

@@ -89,9 +89,13 @@ pub(super) fn end(session: &mut Session, host: &mut impl Host) {
 /// doesn't distinguish messages from replies, so a RESP2 subscriber is restricted to a few commands.
 pub(super) fn update_access(session: &mut Session) {
     if matches!(session.access, Access::All | Access::Subscriber) {
-        let is_bound = session.info.proto == Proto::Resp2 && !session.info.subscriptions.is_none();
-        session.access = if is_bound { Access::Subscriber } else { Access::All };
+        session.access = if is_resp2_subscriber(session) { Access::Subscriber } else { Access::All };
     }
+}
+
+/// Whether the client has subscriptions and uses RESP2.
+pub(super) fn is_resp2_subscriber(session: &Session) -> bool {
+    session.info.proto == Proto::Resp2 && !session.info.subscriptions.is_none()
 }
 
 /// Whether a subscriber that uses RESP2 may run a command with this route.

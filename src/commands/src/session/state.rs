@@ -48,6 +48,8 @@ pub struct Session {
     pub(super) info: ClientInfo,
     pub(super) access: Access,
     pub(super) hooks: Hooks,
+    /// Whether the client has sent the password for sentinels, which gives no access to data.
+    pub(super) has_sentinel_password: bool,
     pub(super) replies: ReplyMode,
     /// Created by the first WATCH, or by the first command after MULTI.
     pub(super) transaction: Option<Box<Transaction>>,
@@ -97,6 +99,7 @@ impl Session {
             info,
             access: Access::initial(password),
             hooks: Hooks::default(),
+            has_sentinel_password: false,
             replies: ReplyMode::On,
             transaction: None,
         }
@@ -151,6 +154,7 @@ impl Session {
         (self.info.database, self.info.map) = (0, MapId(0));
         self.access = Access::initial(password);
         self.replies = ReplyMode::On;
+        self.has_sentinel_password = false;
         self.transaction = None;
     }
 }

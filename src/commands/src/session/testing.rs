@@ -43,6 +43,9 @@ pub struct TestNode {
     pub password: Option<Vec<u8>>,
     pub debug: bool,
     pub splits: bool,
+    pub condition: super::sentinel::Condition,
+    pub is_sentinel_open: bool,
+    pub sentinel_password: Option<Vec<u8>>,
     pub mode: super::ServerMode,
     pub config: Vec<(String, String)>,
     pub others: Vec<ClientInfo>,
@@ -95,6 +98,9 @@ impl TestNode {
             password: None,
             debug: false,
             splits: false,
+            condition: Default::default(),
+            is_sentinel_open: false,
+            sentinel_password: None,
             mode: super::ServerMode::Cluster,
             config: vec![
                 ("maxmemory".into(), "0".into()),
@@ -256,6 +262,15 @@ impl NodeInfo for TestNode {
     }
     fn mode(&self) -> super::ServerMode {
         self.mode
+    }
+    fn condition(&self) -> super::sentinel::Condition {
+        self.condition
+    }
+    fn is_sentinel_open(&self) -> bool {
+        self.is_sentinel_open
+    }
+    fn is_sentinel_password(&self, given: &[u8]) -> bool {
+        self.sentinel_password.as_deref() == Some(given)
     }
     fn debug_allowed(&self) -> bool {
         self.debug

@@ -278,8 +278,8 @@ fn info() {
         "redis_version:8.4.0",
         "role:master",
         "cluster_enabled:1",
-        "db0:keys=3,expires=1,avg_ttl=0",
-        "db4:keys=2,expires=2,avg_ttl=0",
+        "db0:keys=3,expires=1,avg_ttl=0,subexpiry=0",
+        "db4:keys=2,expires=2,avg_ttl=0,subexpiry=0",
         "used_memory_human:1.50K",
     ] {
         assert!(all.contains(&format!("{line}\r\n")), "{line} in {all}");

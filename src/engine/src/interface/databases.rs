@@ -6,7 +6,7 @@ use super::database_limits::PrimaryDatabase;
 use crate::message::DatabaseLoad;
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::ids::{MapId, NodeId};
-use ringdove_store::{Arena, Shard};
+use ringdove_store::{Arena, EntryView, Shard};
 use std::collections::BTreeMap;
 
 /// The totals of one map over the partitions of this node.
@@ -23,21 +23,28 @@ struct Count {
 /// How many entries of a partition are sampled to divide its expiring keys among its databases.
 const SAMPLE_ENTRIES: usize = 1_024;
 
-/// Counts the keys of `map` that have an expiry time. A shard only keeps the total for all its maps. If the shard has
+/// A property of keys for which a shard keeps a total.
+#[derive(Clone, Copy)]
+struct Property {
+    total: fn(&Shard) -> usize,
+    holds: fn(&EntryView<'_>) -> bool,
+}
+
+/// Counts the keys of `map` that have a property. A shard only keeps the total for all its maps. If the shard has
 /// other maps and more than [`SAMPLE_ENTRIES`] entries, the result is an estimate, clamped to the range that the total
 /// allows.
-fn expiring_in(shard: &Shard, arena: &Arena, map: MapId) -> u64 {
-    let (keys, all) = (shard.len_of(map), shard.expiring());
+fn count_in(shard: &Shard, arena: &Arena, map: MapId, property: Property) -> u64 {
+    let (keys, all) = (shard.len_of(map), (property.total)(shard));
     let (least, most) = (all.saturating_sub(shard.len() - keys), all.min(keys));
     if least >= most {
         return most as u64;
     }
-    let (mut seen, mut expiring) = (0, 0);
+    let (mut seen, mut found) = (0, 0);
     shard.scan(arena, 0, SAMPLE_ENTRIES, |entry| {
         seen += usize::from(entry.map == map);
-        expiring += usize::from(entry.map == map && entry.expire_at_ms != 0);
+        found += usize::from(entry.map == map && (property.holds)(&entry));
     });
-    (keys * expiring / seen.max(1)).clamp(least, most) as u64
+    (keys * found / seen.max(1)).clamp(least, most) as u64
 }
 
 impl Engine {
@@ -101,19 +108,31 @@ impl Engine {
     /// For each database, the number of keys with an expiry time in the partitions that this node is the primary of.
     /// Keys of named maps count towards database 0.
     pub fn expiring_of_databases(&self) -> [u64; DATABASES as usize] {
-        let mut expiring = [0; DATABASES as usize];
+        self.count_by_database(Property { total: Shard::expiring, holds: |entry| entry.expire_at_ms != 0 })
+    }
+
+    /// As [`Engine::expiring_of_databases`], for the hashes in which some field has an expiry time.
+    pub fn subexpiring_of_databases(&self) -> [u64; DATABASES as usize] {
+        let holds = |entry: &EntryView<'_>| entry.value.has_expiring_elements();
+        self.count_by_database(Property { total: Shard::with_expiring_elements, holds })
+    }
+
+    fn count_by_database(&self, property: Property) -> [u64; DATABASES as usize] {
+        let (mut counts, mut total) = ([0; DATABASES as usize], 0);
         for lane in self.lanes.lanes() {
             let led = lane.partitions().iter().filter(|partition| partition.is_primary());
             for shard in led.filter_map(|partition| Some(&partition.replica.as_ref()?.shard)) {
+                total += (property.total)(shard) as u64;
                 for map in shard.named_maps() {
                     if let Some(number) = self.table().places.number_of(map) {
-                        expiring[usize::from(number)] += expiring_in(shard, &lane.state.memory.arena, map);
+                        counts[usize::from(number)] +=
+                            count_in(shard, &lane.state.memory.arena, map, property);
                     }
                 }
             }
         }
-        expiring[0] = self.keys_expiring().saturating_sub(expiring.iter().sum());
-        expiring
+        counts[0] = total.saturating_sub(counts.iter().sum());
+        counts
     }
 
     /// The sizes of the databases that this node is the primary of. For database 0, only the partitions that this node

@@ -4,6 +4,8 @@
 //! The submodules are:
 //!
 //! - `credentials`: secrets and certificates;
+//! - `clients`: the Unix socket and Sentinel;
+//! - `tuning`: the parameters of Redis that are only remembered;
 //! - `values`: the types of individual settings (sizes, durations, addresses);
 //! - `settings`: the optional settings that one source provides;
 //! - `sources`: the precedence of the sources, and the origin of each value;
@@ -13,6 +15,7 @@
 //! - `changes`: how each setting can be changed in a running cluster.
 
 mod changes;
+mod clients;
 mod credentials;
 mod eviction;
 mod file;
@@ -20,9 +23,11 @@ pub(crate) mod log_filter;
 mod names;
 mod settings;
 mod sources;
+pub(crate) mod tuning;
 mod values;
 mod variables;
 
+pub use clients::{FileMode, SentinelConfig, UnixSocketConfig};
 pub use credentials::{Credentials, CredentialsError, Password};
 pub use eviction::{Eviction, EvictionPolicy};
 pub use settings::Settings;
@@ -59,6 +64,9 @@ use std::time::Duration;
 /// The smallest limit on memory that is accepted, in bytes: a smaller one is most likely a forgotten unit.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
+/// The longest idle time that TCP keepalive supports on Linux, in seconds.
+const KEEPALIVE_S_MAX: u64 = 32_767;
+
 /// The configuration with which a node starts.
 ///
 /// [`NodeConfig::default`] describes a single node on loopback with the built-in development secret.
@@ -91,6 +99,22 @@ pub struct NodeConfig {
     pub admin: SocketAddr,
     /// The QUIC address that other nodes and clients should use; its host is advertised for RESP and admin too.
     pub advertise: Option<HostPort>,
+    /// The address that Redis clients are told to use, if it differs from `resp`.
+    pub advertise_resp: Option<SocketAddr>,
+    /// A Unix socket for Redis clients, in addition to `resp`.
+    pub unix_socket: Option<UnixSocketConfig>,
+    /// How the node answers clients of Redis Sentinel.
+    pub sentinel: SentinelConfig,
+    /// A Redis connection that has been idle for this long is closed; zero means never.
+    pub idle_timeout: Duration,
+    /// The idle time before TCP probes a Redis connection; zero turns the probes off.
+    pub tcp_keepalive: Duration,
+    /// Memory for the pipelined commands of all Redis clients that don't read their replies yet, in bytes. With `None`,
+    /// the limit depends on the machine's memory.
+    pub pipeline_bytes_max: Option<u64>,
+    /// The keys of the settings that a flag, a variable or the file has given.
+    #[doc(hidden)]
+    pub given_keys: Vec<&'static str>,
     /// The credentials that authenticate peers and QUIC clients.
     pub credentials: Credentials,
     /// The password of the RESP port.
@@ -205,6 +229,13 @@ impl Default for NodeConfig {
             quic: loopback(7379),
             admin: loopback(9379),
             advertise: None,
+            advertise_resp: None,
+            unix_socket: None,
+            sentinel: SentinelConfig::default(),
+            idle_timeout: Duration::ZERO,
+            tcp_keepalive: Duration::from_secs(300),
+            pipeline_bytes_max: None,
+            given_keys: Vec::new(),
             credentials: Credentials::Development,
             require_pass: None,
             resp_tls: RespTls::Off,
@@ -320,6 +351,13 @@ impl NodeConfig {
             credentials: credentials(&given, sources.secret.clone())?,
             require_pass: given.require_pass_file.as_deref().map(password).transpose()?,
             resp_tls: resp_tls(&given)?,
+            unix_socket: UnixSocketConfig::of(&given)?,
+            sentinel: SentinelConfig::of(&given)?,
+            given_keys: given.keys_set(),
+            advertise_resp: given.advertise_resp.map(|address| address.0),
+            idle_timeout: given.idle_timeout.map_or(default.idle_timeout, Duration::from),
+            tcp_keepalive: given.tcp_keepalive.map_or(default.tcp_keepalive, Duration::from),
+            pipeline_bytes_max: given.max_pipeline_size.map(|size| size.0),
             seeds: given.seed.unwrap_or_default(),
             cluster_name: given.cluster.map(|name| name.0),
             expected_nodes: given.expect_nodes.map(|n| n.0 as u16),
@@ -429,6 +467,27 @@ impl NodeConfig {
                     format!("{advertise} is not an address that other nodes can connect to"),
                 );
             }
+        }
+        if let Some(address) = self.advertise_resp.filter(|at| at.ip().is_unspecified() || at.port() == 0) {
+            return conflict(
+                "advertise_resp",
+                format!("{address} is not an address that clients can connect to"),
+            );
+        }
+        self.sentinel.check()?;
+        for (key, time) in [("idle_timeout", self.idle_timeout), ("tcp_keepalive", self.tcp_keepalive)] {
+            if time.subsec_nanos() != 0 {
+                return conflict(key, "must be a whole number of seconds");
+            }
+        }
+        if self.tcp_keepalive.as_secs() > KEEPALIVE_S_MAX {
+            return conflict("tcp_keepalive", format!("must be at most {KEEPALIVE_S_MAX} seconds"));
+        }
+        if let Some(bytes) = self.pipeline_bytes_max.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
+            return conflict(
+                "max_pipeline_size",
+                format!("{bytes} bytes is less than 1 MiB; was a unit forgotten?"),
+            );
         }
         if self.memory_bytes_max != 0 && self.memory_bytes_max < MEMORY_BYTES_MIN {
             return conflict(

@@ -1,6 +1,7 @@
 //! `Settings` holds the values that one source provides: the flags, the environment or the configuration file. Every
 //! field is optional, so that the sources can be merged as layers.
 
+use super::clients::FileMode;
 use super::eviction::{Eviction, EvictionPolicy};
 use super::values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
@@ -147,6 +148,10 @@ settings! {
         /// Without seeds, the node starts a cluster of its own
         #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', help_heading = "Cluster")]
         seed: HostPort,
+        /// Master name under which clients of Redis Sentinel find the cluster; may be repeated, or be a list separated
+        /// by commas [default: mymaster]
+        #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = "Sentinel")]
+        sentinel_name: Label,
     }
     scalars {
         /// Name of the cluster. Nodes with different cluster names refuse to connect to each other. A node without a
@@ -214,6 +219,16 @@ settings! {
         /// advertised for --resp and --admin if they are wildcard addresses
         #[arg(long, value_name = "HOST:PORT", help_heading = "Addresses")]
         advertise: HostPort,
+        /// IP address and port that SENTINEL, CLUSTER and MOVED give to Redis clients, if clients reach --resp through
+        /// address translation or a mapped port
+        #[arg(long, value_name = "ADDR", help_heading = "Addresses")]
+        advertise_resp: ListenAddress,
+        /// Path of a Unix socket for Redis clients, in addition to --resp. The socket never uses TLS
+        #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Addresses")]
+        unix_socket: PathBuf,
+        /// Permissions of the Unix socket, in octal [default: 700]
+        #[arg(long, value_name = "MODE", help_heading = "Addresses")]
+        unix_socket_mode: FileMode,
 
         /// File with the cluster's secret, which is read only at startup. Alternatively, set RINGDOVE_SECRET. Addresses
         /// other than loopback require a secret or --certs
@@ -286,6 +301,18 @@ settings! {
         /// [default: 8s]
         #[arg(long, value_name = "TIME", help_heading = "Clients")]
         op_timeout: Millis,
+        /// Close a Redis connection that has been idle for this long; 0s means never. Subscribers and blocked clients
+        /// are not idle [default: 0s]
+        #[arg(long, value_name = "TIME", help_heading = "Clients")]
+        idle_timeout: Millis,
+        /// Idle time after which TCP probes whether a Redis client is still there; 0s turns the probes off [default:
+        /// 300s]
+        #[arg(long, value_name = "TIME", help_heading = "Clients")]
+        tcp_keepalive: Millis,
+        /// Memory for the pipelined commands of all Redis clients that don't read their replies yet [default: an eighth
+        /// of the machine's or container's memory, from 64mb to 1gb]
+        #[arg(long, value_name = "SIZE", help_heading = "Clients")]
+        max_pipeline_size: ByteSize,
         /// The kind of server that INFO, HELLO and CLUSTER describe: `cluster` or `standalone`. Some clients refuse
         /// SELECT and commands on several slots if they are told that they talk to a cluster [default: cluster, or
         /// standalone with --standalone]
@@ -303,6 +330,16 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         enable_debug_command: Switch,
+
+        /// File with a password that admits clients to SENTINEL and its events, but not to any data. It is read only at
+        /// startup
+        #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Sentinel")]
+        sentinel_pass_file: PathBuf,
+        /// Answer SENTINEL and send its events without a password. This reveals the addresses of the members, but no
+        /// data
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Sentinel")]
+        sentinel_open: Switch,
 
         /// Has no effect, because records are always replicated in batches. Accepted for compatibility with version
         /// 0.1.0

@@ -67,6 +67,8 @@ pub(super) struct Pacing {
     round: Option<Round>,
     /// The last round that went through all partitions.
     last_round: Option<Round>,
+    /// An operator has asked for the segments before this position to be compacted.
+    requested_before: Option<Position>,
 }
 
 /// The state at the start of a round of compaction. The round is complete when all segments before `end` are removed.
@@ -90,6 +92,7 @@ impl Default for Pacing {
             write_bytes: 0,
             round: None,
             last_round: None,
+            requested_before: None,
         }
     }
 }
@@ -98,7 +101,12 @@ impl Pacing {
     /// A segment that begins before this position must be closed, so that the current round of compaction can remove
     /// it.
     pub fn closes_before(&self) -> Position {
-        self.round.map_or(Position(0), |round| round.end)
+        self.round.map(|round| round.end).max(self.requested_before).unwrap_or_default()
+    }
+
+    /// Whether a compaction that an operator has asked for is not finished yet.
+    pub fn is_requested(&self) -> bool {
+        self.requested_before.is_some()
     }
 
     /// Decays the size of the largest recent write. Called once a second.
@@ -286,9 +294,19 @@ impl Journal {
         may_step && self.compact_step(engine, now)
     }
 
-    /// Takes a background compaction step if the journal is damaged or far larger than the live data. Returns true if
-    /// it took a step.
+    /// Makes [`Journal::shorten`] replace everything that has been written so far.
+    pub fn request_compaction(&mut self) {
+        self.pacing.requested_before = Some(self.appender.end());
+    }
+
+    /// Takes a background compaction step if that was requested, or if the journal is damaged or far larger than the
+    /// live data. Returns true if it took a step.
     pub fn shorten(&mut self, engine: &mut Engine, now: Now) -> bool {
+        self.pacing.requested_before.take_if(|end| self.appender.first_base() >= *end);
+        if let Some(end) = self.pacing.requested_before {
+            self.change_segment(engine, now);
+            return self.appender.last_base() >= end && self.compact_step(engine, now);
+        }
         let live_bytes = engine.bytes_used() + engine.bytes_used() / 4 + HEADS_BYTES;
         self.appender.segments().len() > 1
             && (self.damaged_before.is_some() || self.surplus(engine) > live_bytes + SLACK_BYTES)

@@ -81,6 +81,8 @@ pub struct JournalStatus {
     pub sync_us: u64,
     /// Compaction statistics.
     pub compaction: CompactionStatus,
+    /// Whether a compaction that an operator has asked for is not finished yet.
+    pub is_compaction_requested: bool,
     /// The disk's size and free space, if the operating system reports them.
     pub disk: Option<DiskSpace>,
     /// True if the current segment was deleted while the node was running.
@@ -354,6 +356,7 @@ impl Journal {
             unsynced_ms: self.unsynced_for(&progress).as_millis() as u64,
             synced_ms: progress.as_of.elapsed().as_millis() as u64,
             sync_us: progress.took_us,
+            is_compaction_requested: self.pacing.is_requested(),
             compaction: self.compaction.status(Instant::now()),
             disk: disk::space(self.directory.path()),
             is_removed: self.is_removed(),

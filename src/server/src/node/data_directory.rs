@@ -40,12 +40,15 @@ pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
         replay_ms: replay.ms,
         ..JournalStats::default()
     };
-    Some(core.journal_status().map_or(stats, |journal| JournalStats {
-        bytes: journal.bytes,
-        has_failed: journal.failure.is_some(),
-        current_compaction_s: journal.compaction.running.map(|time| time.as_secs()),
-        last_compaction_s: journal.compaction.last.map(|time| time.as_secs()),
-        ..stats
+    Some(core.journal_status().map_or(stats, |journal| {
+        JournalStats {
+            bytes: journal.bytes,
+            has_failed: journal.failure.is_some(),
+            current_compaction_s: (journal.compaction.running.map(|time| time.as_secs()))
+                .or(journal.is_compaction_requested.then_some(0)),
+            last_compaction_s: journal.compaction.last.map(|time| time.as_secs()),
+            ..stats
+        }
     }))
 }
 

@@ -57,6 +57,9 @@ impl Links for NodeLinks {
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         let (core, log) = (self.core.clone(), self.log.clone());
         Box::pin(async move {
+            if super::surveys::is_question(&body) {
+                return Ok(super::surveys::answer(&core, &body).await);
+            }
             let me = core.inspect(|engine, _| engine.me());
             let (route, body) =
                 Route::open(peer, me, body).map_err(|refusal| Rejection(refusal.to_string()))?;

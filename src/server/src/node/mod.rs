@@ -11,6 +11,7 @@
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
 //! - `queries`: applies CLIENT KILL and similar commands of other nodes to the connections.
+//! - `surveys`: asks other members to count their keys or to sync their journals.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
 //! - [`raft_tasks`]: connects the engine to the Raft log.
@@ -44,6 +45,7 @@ pub mod resp;
 mod restart;
 mod seeds;
 pub mod serve;
+mod surveys;
 
 use crate::clock::Clock;
 use crate::journal::Journal;

@@ -1,8 +1,11 @@
 //! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup.
 
-use crate::config::{Bounded, ByteSize, Conflict, NodeConfig, Password, Switch};
+use crate::config::tuning::{Tuning, integer};
+use crate::config::{Bounded, ByteSize, Change, Conflict, Label, NodeConfig, Password, Switch, change_of};
 use ringdove_commands::session::ConfigSetError;
 use ringdove_core::table::REPLICAS_MAX;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The size of the blocks that approximate trimming removes from a stream. Only the engine stores this parameter.
 pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
@@ -12,18 +15,42 @@ pub fn stream_block_len(parameters: &[(&str, &str)]) -> Option<u32> {
     parameters.iter().find(|(name, _)| name.eq_ignore_ascii_case(STREAM_BLOCK_LEN))?.1.parse().ok()
 }
 
+/// The parameters that a node's own settings determine, so that the values which the cluster stores don't apply.
+pub fn pinned(config: &NodeConfig) -> BTreeSet<String> {
+    let default = NodeConfig::default();
+    // A program that embeds a node sets fields instead of giving settings.
+    let fields = [
+        ("max_memory", config.memory_bytes_max != default.memory_bytes_max),
+        ("eviction", config.eviction_policy() != default.eviction_policy()),
+        ("announce_mode", config.announce_mode != default.announce_mode),
+        ("resp_redirect", config.resp_redirect),
+        ("split_transactions", config.split_transactions),
+        ("idle_timeout", config.idle_timeout != default.idle_timeout),
+        ("tcp_keepalive", config.tcp_keepalive != default.tcp_keepalive),
+        ("sentinel_name", config.sentinel.names != default.sentinel.names),
+    ];
+    let changed = fields.into_iter().filter_map(|(key, differs)| differs.then_some(key));
+    let parameter =
+        |key| if let Change::AtNode(name) = change_of(key) { Some(name.to_owned()) } else { None };
+    config.given_keys.iter().copied().chain(changed).filter_map(parameter).collect()
+}
+
 /// Changes parameters, named as in Redis, and checks the resulting configuration.
 ///
 /// # Errors
-/// Returns the index of the offending parameter and the error. `config` may have been partly changed.
-pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
+/// Returns the index of the offending parameter and the error. `config` and `tuning` may have been partly changed.
+pub fn change(
+    config: &mut NodeConfig,
+    tuning: &mut Tuning,
+    parameters: &[(&str, &str)],
+) -> Result<(), (usize, ConfigSetError)> {
     let mut indices: Vec<usize> = (0..parameters.len()).collect();
     // Apply `min-copies` last, because setting `replicas` may adjust it, and an explicit value must win.
     indices.sort_by_key(|&index| parameters[index].0.eq_ignore_ascii_case("min-copies"));
     let mut conflict = None;
     for index in indices {
         let (name, value) = parameters[index];
-        change_one(config, name, value).map_err(|refusal| (index, refusal))?;
+        change_one(config, tuning, name, value).map_err(|refusal| (index, refusal))?;
         // Remember a conflict instead of failing at once, because a later parameter may resolve it.
         let since = conflict.map_or(index, |(since, _)| since);
         conflict = config.check().err().map(|Conflict { reason, .. }| (since, reason));
@@ -31,7 +58,12 @@ pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<()
     conflict.map_or(Ok(()), |(index, reason)| Err((index, ConfigSetError::Invalid(reason))))
 }
 
-fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), ConfigSetError> {
+fn change_one(
+    config: &mut NodeConfig,
+    tuning: &mut Tuning,
+    name: &str,
+    value: &str,
+) -> Result<(), ConfigSetError> {
     let invalid = |reason: &str| ConfigSetError::Invalid(reason.to_owned());
     let is_on = || match value.parse() {
         Ok(Switch(is_on)) => Ok(is_on),
@@ -40,6 +72,10 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
     let copies = || match value.parse() {
         Ok(Bounded::<1, { REPLICAS_MAX as u32 }>(count)) => Ok(count as u8),
         Err(_) => Err(invalid("argument must be a number from 1 to 8")),
+    };
+    let seconds = || match integer(value, 0, i32::MAX.into()) {
+        Ok(seconds) => Ok(Duration::from_secs(seconds as u64)),
+        Err(reason) => Err(ConfigSetError::Invalid(reason)),
     };
     match name.to_ascii_lowercase().as_str() {
         "maxmemory" => {
@@ -67,14 +103,22 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
             cluster.replicas = replicas;
         }
         "min-copies" => config.cluster.min_copies = copies()?,
+        "timeout" => config.idle_timeout = seconds()?,
+        "tcp-keepalive" => config.tcp_keepalive = seconds()?,
+        "sentinel-name" => {
+            let names = ringdove_core::text::items(value).map(|name| name.parse().map(|Label(name)| name));
+            config.sentinel.names = names.collect::<Result<_, _>>().map_err(ConfigSetError::Invalid)?;
+        }
         "hold-level" => config.hold_level = is_on()?,
         STREAM_BLOCK_LEN => {
             stream_block_len(&[(name, value)])
                 .ok_or_else(|| invalid("argument must be a number from 0 to 4294967295"))?;
         }
-        "maxclients" | "proto-max-bulk-len" | "port" | "bind" | "databases" | "timeout" | "save"
-        | "appendonly" | "appendfsync" | "dir" | "cluster-enabled" => return Err(ConfigSetError::Immutable),
-        _ => return Err(ConfigSetError::Unknown),
+        "maxclients" | "proto-max-bulk-len" | "port" | "bind" | "databases" | "unixsocket"
+        | "unixsocketperm" | "save" | "appendonly" | "appendfsync" | "dir" | "cluster-enabled" => {
+            return Err(ConfigSetError::Immutable);
+        }
+        name => tuning.set(name, value)?,
     }
     Ok(())
 }
@@ -90,7 +134,10 @@ fn password(value: &str) -> Result<Option<Password>, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Change, change_of};
+
+    fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
+        super::change(config, &mut Tuning::default(), parameters)
+    }
 
     #[test]
     fn values_are_checked_as_at_the_start() {

@@ -292,6 +292,11 @@ impl NodeCore {
         self.0.journal.get().is_some_and(|journal| journal.borrow().failure().is_some())
     }
 
+    /// Makes the journal's background work rewrite all partitions. Returns false if the journal is not open yet.
+    pub(super) fn request_compaction(&self) -> bool {
+        self.0.journal.get().map(|journal| journal.borrow_mut().request_compaction()).is_some()
+    }
+
     /// Whether this node keeps its data on disk.
     pub fn keeps_data(&self) -> bool {
         self.0.keeps_data

@@ -3,7 +3,12 @@
 //! Some clients send a whole pipeline before they read the first reply. While such a client's replies can't be written,
 //! the node keeps reading its requests and queues them without running them. Requests are usually smaller than their
 //! replies, so this takes less memory than queueing the replies.
+//!
+//! If such a pipeline exceeds the limit, neither side can continue. The node then discards the requests that have not
+//! begun, so that the client can finish sending, and reads the earlier replies followed by an error.
 
+use crate::config::ByteSize;
+use crate::process;
 use bytes::{Buf, BufMut, BytesMut};
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -12,13 +17,39 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-/// Maximum bytes of unread replies and queued requests, across all clients of a node. Beyond this limit, clients that
-/// read nothing are disconnected.
+/// Maximum bytes of unread replies, across all clients of a node. Beyond this limit, clients that read nothing are
+/// disconnected.
 pub const UNREAD_BYTES_MAX: usize = 128 << 20;
-/// Read-ahead stops at this total, so that clients that only send can't cause other clients to be disconnected.
-const AHEAD_BYTES_MAX: usize = UNREAD_BYTES_MAX / 2;
 /// Minimum and maximum size of a read-ahead buffer. Within these bounds, each new buffer doubles the total size.
 const CHUNK_BYTES: (usize, usize) = (4 << 10, 64 << 10);
+
+/// The bounds of the default limit on read-ahead, which is an eighth of the available memory.
+const AHEAD_BYTES_DEFAULT: (u64, u64) = (64 << 20, 1 << 30);
+
+/// The requests that have been read ahead for all clients of a node.
+pub struct ReadAhead {
+    bytes: Cell<usize>,
+    bytes_max: usize,
+}
+
+impl ReadAhead {
+    /// Without `bytes_max`, the limit depends on the available memory.
+    pub fn new(bytes_max: Option<u64>) -> ReadAhead {
+        let (least, most) = AHEAD_BYTES_DEFAULT;
+        let default = || (process::memory_max().unwrap_or(most) / 8).clamp(least, most);
+        let bytes_max = bytes_max.unwrap_or_else(default).try_into().unwrap_or(usize::MAX);
+        ReadAhead { bytes: Cell::new(0), bytes_max }
+    }
+
+    /// The error for a client whose pipeline exceeds the limit.
+    pub fn refusal(&self) -> String {
+        format!(
+            "the pipelines of clients that don't read their replies exceed --max-pipeline-size ({}): the remaining \
+             commands were not run. Send fewer commands at a time, or read replies while sending",
+            ByteSize(self.bytes_max as u64)
+        )
+    }
+}
 
 /// One connection's contribution to a node-wide counter. Dropping it subtracts the contribution.
 pub struct Share<'a> {
@@ -50,41 +81,84 @@ pub struct Requests<'a, R> {
     /// Buffers that were read ahead. They are consumed before the socket is read again.
     ahead: VecDeque<BytesMut>,
     ahead_bytes: Share<'a>,
+    bytes_max: usize,
     has_ended: bool,
+    /// Whether the pipeline has exceeded the limit, so that all further requests are dropped.
+    is_discarding: bool,
 }
 
 impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
-    /// The requests that arrive at a socket. `unread_bytes` counts the unread replies and queued requests of all
-    /// clients.
-    pub fn new(socket: R, unread_bytes: &'a Cell<usize>) -> Requests<'a, R> {
-        let ahead_bytes = Share::new(unread_bytes, 0);
-        Requests { socket, ahead: VecDeque::new(), ahead_bytes, has_ended: false }
+    /// The requests that arrive at a socket.
+    pub fn new(socket: R, all: &'a ReadAhead) -> Requests<'a, R> {
+        let (ahead_bytes, bytes_max) = (Share::new(&all.bytes, 0), all.bytes_max);
+        Requests {
+            socket,
+            ahead: VecDeque::new(),
+            ahead_bytes,
+            bytes_max,
+            has_ended: false,
+            is_discarding: false,
+        }
     }
 
     /// Reads ahead once, if input is available and the limit allows it, and wakes the task to read more. Returns
     /// whether the client has closed its side of the connection.
     pub fn read_ahead(&mut self, context: &mut Context<'_>) -> bool {
-        if self.has_ended || self.ahead_bytes.all.get() >= AHEAD_BYTES_MAX {
-            return self.has_ended;
+        if self.is_discarding || self.ahead_bytes.all.get() < self.bytes_max {
+            self.read_chunk(context);
+        }
+        self.has_ended
+    }
+
+    /// Returns true, and begins to discard the client's requests, if the client is still sending although the limit has
+    /// been reached.
+    pub fn overflows(&mut self, context: &mut Context<'_>) -> bool {
+        let so_far = self.ahead_bytes.own;
+        if self.is_discarding || self.ahead_bytes.all.get() < self.bytes_max {
+            return false;
+        }
+        self.read_chunk(context);
+        self.is_discarding = self.ahead_bytes.own > so_far;
+        if self.is_discarding {
+            self.ahead.clear();
+            self.ahead_bytes.set(0);
+        }
+        self.is_discarding
+    }
+
+    /// Whether requests have been discarded.
+    pub fn is_discarding(&self) -> bool {
+        self.is_discarding
+    }
+
+    fn read_chunk(&mut self, context: &mut Context<'_>) {
+        if self.has_ended {
+            return;
         }
         let so_far = self.ahead_bytes.own;
         if self.ahead.back().is_none_or(|chunk| chunk.len() == chunk.capacity()) {
             let (least, most) = CHUNK_BYTES;
-            self.ahead.push_back(BytesMut::with_capacity(so_far.clamp(least, most)));
+            self.ahead.push_back(BytesMut::with_capacity(if self.is_discarding {
+                most
+            } else {
+                so_far.clamp(least, most)
+            }));
         }
-        let Some(chunk) = self.ahead.back_mut() else { return false };
+        let Some(chunk) = self.ahead.back_mut() else { return };
         let free_bytes = chunk.capacity() - chunk.len();
         match pin!(self.socket.read_buf(&mut chunk.limit(free_bytes))).poll(context) {
             Poll::Pending => {}
             Poll::Ready(Ok(count)) if count > 0 => {
-                self.ahead_bytes.set(so_far + count);
+                match self.is_discarding {
+                    true => chunk.clear(),
+                    false => self.ahead_bytes.set(so_far + count),
+                }
                 // Wake the task instead of looping, so that other connections can run between reads.
                 context.waker().wake_by_ref();
             }
             // End of input, or an error. The first socket read after the buffered data will report it.
             Poll::Ready(_) => self.has_ended = true,
         }
-        self.has_ended
     }
 }
 
@@ -120,9 +194,9 @@ mod tests {
 
     #[test]
     fn requests_read_ahead_come_first_and_in_order() {
-        let unread_bytes = Cell::new(0);
+        let all = ReadAhead::new(None);
         let (ours, mut theirs) = duplex(1 << 20);
-        let mut requests = Requests::new(ours, &unread_bytes);
+        let mut requests = Requests::new(ours, &all);
         let sent: Vec<u8> = (0..200_000u32).map(|number| (number % 251) as u8).collect();
         let (early, late) = sent.split_at(150_000);
         let mut context = Context::from_waker(Waker::noop());
@@ -130,23 +204,23 @@ mod tests {
         for _ in 0..100 {
             requests.read_ahead(&mut context);
         }
-        assert_eq!(unread_bytes.get(), early.len());
+        assert_eq!(all.bytes.get(), early.len());
         theirs.write_all(late).now_or_never().expect("room").expect("a pipe");
         drop(theirs);
         let mut got = Vec::new();
         requests.read_to_end(&mut got).now_or_never().expect("all is there").expect("a pipe");
         assert!(got == sent);
-        assert_eq!(unread_bytes.get(), 0);
+        assert_eq!(all.bytes.get(), 0);
     }
 
     #[test]
     fn read_ahead_stops_at_the_memory_limit() {
-        let unread_bytes = Cell::new(AHEAD_BYTES_MAX);
+        let all = ReadAhead { bytes: Cell::new(100), bytes_max: 100 };
         let (ours, mut theirs) = duplex(16);
-        let mut requests = Requests::new(ours, &unread_bytes);
+        let mut requests = Requests::new(ours, &all);
         theirs.write_all(b"request").now_or_never().expect("room").expect("a pipe");
         requests.read_ahead(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(unread_bytes.get(), AHEAD_BYTES_MAX);
+        assert_eq!(all.bytes.get(), 100);
         // The client's request can still be read.
         let mut got = [0; 7];
         requests.read_exact(&mut got).now_or_never().expect("it is there").expect("a pipe");

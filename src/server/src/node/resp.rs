@@ -1,29 +1,38 @@
-//! The RESP listener: TCP (or TLS) connections of Redis clients.
+//! The connections of Redis clients. `listener` accepts them, `supervisor` watches over them, and `tasks` performs the
+//! commands that need the disk or other members.
 //!
 //! Each connection has one task, which drives the I/O-free [`Connection`] state machine. Whenever the task wakes, it
 //! reads the available input, runs all complete commands against the engine, and sends the pending output in one write.
 
 mod host;
+mod listener;
 mod metrics;
+mod supervisor;
+mod tasks;
+mod unix_socket;
+
+pub use unix_socket::UnixSocket;
 
 use super::handshakes::Handshakes;
 use super::messages::Messages;
-use super::requests::{Requests, Share, UNREAD_BYTES_MAX};
+use super::requests::{ReadAhead, Requests, Share, UNREAD_BYTES_MAX};
 use super::{Journaling, NodeCore, ReplySink};
 use crate::buffers::SpareBuffer;
+use crate::config::tuning::Tuning;
 use crate::config::{NodeConfig, Password};
 use crate::log_throttle::LogThrottle;
 use crate::process;
 use crate::wake::Wake;
 use bytes::BufMut;
 use host::RespHost;
-use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, OpId, Telemetry};
+use ringdove_commands::session::{
+    Connection, ConnectionId, ConnectionLimits, Host, OpId, StoredParameters, Telemetry,
+};
 use ringdove_core::clients::{Query, Question};
 use ringdove_core::pubsub::{Delivery, Registry};
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
 use ringdove_engine::partition::primary::ReplyBytes;
 use ringdove_engine::sink::EngineSink;
-use socket2::{SockRef, TcpKeepalive};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -35,7 +44,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 
@@ -50,13 +58,14 @@ const TURN_BYTES: usize = 32 << 10;
 /// even if it sent only one byte.
 const SPARE_INPUT_BYTES_MAX: usize = 64 << 10;
 const SPARE_OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// Idle time before the first of three TCP keepalive probes.
-const KEEPALIVE: Duration = Duration::from_secs(300);
 /// Period of the checks on a client that doesn't read its replies.
 const STALL: Duration = Duration::from_secs(1);
 /// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
 /// bytes](UNREAD_BYTES_MAX) are pending on the node, one period is enough.
 const STALLS_MAX: u32 = 60;
+/// A client that has read nothing for this many [`STALL`] periods, and has more to send than the node may hold, is
+/// waiting for the node while the node waits for it.
+const DEADLOCK_STALLS: u32 = 3;
 /// Maximum time to deliver the remaining replies after a client has ended its input, or when the node stops. A
 /// half-closed connection looks the same as a closed one, so the client may already be gone.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,6 +77,15 @@ pub struct RespServer {
     core: NodeCore,
     /// The configuration, including changes by `CONFIG SET` and by the password file.
     config: RefCell<NodeConfig>,
+    tuning: RefCell<Tuning>,
+    stored: RefCell<StoredParameters>,
+    /// Whether `CONFIG SET requirepass` has replaced the password with which the node would restart.
+    has_temporary_password: Cell<bool>,
+    /// Whether any client has sent `SENTINEL`.
+    has_sentinel_clients: Cell<bool>,
+    is_stopping: Cell<bool>,
+    tasks: Rc<tasks::Tasks>,
+    read_ahead: ReadAhead,
     clients_max: u32,
     password: RefCell<Option<Rc<Password>>>,
     redirect: Cell<bool>,
@@ -103,6 +121,7 @@ struct Counters {
     /// The number of clients that were disconnected because they did not read their replies.
     slow_closed: Cell<u64>,
     slow: LogThrottle,
+    overflowing: LogThrottle,
     http: LogThrottle,
     unaccepted: LogThrottle,
     /// The engine's counters at the last `CONFIG RESETSTAT`.
@@ -126,6 +145,11 @@ struct RespSink {
     messages: Messages,
     wake: Wake,
     killed: Cell<bool>,
+    /// If set, no more commands are read, and the connection ends by this time.
+    ends_at: Cell<Option<Instant>>,
+    opened_at: Instant,
+    /// Until when the connection may have been waiting for a reply, on the monotonic clock.
+    busy_at_us: Cell<u64>,
     /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
     has_changed: Cell<bool>,
     /// The connection's state machine. It is never borrowed across an `await`.
@@ -169,6 +193,12 @@ impl ReplySink for RespSink {
 }
 
 impl RespSink {
+    /// Stops reading commands. The connection ends when those already read have their replies, or at `deadline`.
+    fn end_by(&self, deadline: Instant) {
+        self.ends_at.set(Some(self.ends_at.get().map_or(deadline, |earlier| earlier.min(deadline))));
+        self.wake.notify();
+    }
+
     /// Whether replies or messages have arrived that the connection hasn't processed yet.
     fn has_pending(&self) -> bool {
         !self.replies.borrow().is_empty()
@@ -194,7 +224,14 @@ impl RespServer {
         let splits_transactions = Cell::new(config.split_transactions);
         Rc::new(RespServer {
             core,
+            read_ahead: ReadAhead::new(config.pipeline_bytes_max),
             config: RefCell::new(config),
+            tuning: RefCell::default(),
+            stored: RefCell::default(),
+            has_temporary_password: Cell::new(false),
+            has_sentinel_clients: Cell::new(false),
+            is_stopping: Cell::new(false),
+            tasks: Rc::default(),
             clients_max,
             password,
             redirect,
@@ -222,40 +259,7 @@ impl RespServer {
     pub fn set_password(&self, password: Option<Password>) {
         self.config.borrow_mut().require_pass.clone_from(&password);
         self.password.replace(password.map(Rc::new));
-    }
-
-    /// Accepts connections while the node runs.
-    pub async fn accept(self: Rc<Self>, listener: TcpListener) {
-        loop {
-            let (stream, remote) = match listener.accept().await {
-                Ok(accepted) => accepted,
-                // The client is gone already.
-                Err(error)
-                    if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) =>
-                {
-                    continue;
-                }
-                Err(error) => {
-                    // Out of file descriptors, most likely: give connections time to end.
-                    if let Some(count) = self.counters.unaccepted.note(self.core.now().mono_us) {
-                        let files_max = process::files_max();
-                        tracing::warn!(count, last_error = %error, files_max, "cannot accept RESP connections");
-                    }
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            };
-            add(&self.counters.accepted, 1);
-            let connections = &self.counters.connections;
-            if connections.get() >= self.clients_max as usize {
-                add(&self.counters.rejected, 1);
-                let _ = SockRef::from(&stream).send(b"-ERR max number of clients reached\r\n");
-                continue;
-            }
-            connections.set(connections.get() + 1);
-            let tls = self.tls.borrow().clone();
-            tokio::task::spawn_local(ConnectionPermit(self.clone()).serve(stream, remote, tls));
-        }
+        self.has_temporary_password.set(false);
     }
 
     async fn serve(&self, read: impl AsyncRead + Unpin, write: impl AsyncWrite + Unpin, remote: SocketAddr) {
@@ -279,6 +283,9 @@ impl RespServer {
                 messages: Messages::default(),
                 wake: Wake::default(),
                 killed: Cell::new(false),
+                ends_at: Cell::new(self.ends_at.get()),
+                opened_at: Instant::now(),
+                busy_at_us: Cell::new(0),
                 has_changed: Cell::new(false),
                 connection: RefCell::new(connection.with_telemetry(self.telemetry.clone())),
             });
@@ -316,7 +323,7 @@ impl RespServer {
         mut write: impl AsyncWrite + Unpin,
         sink: &RespSink,
     ) -> std::io::Result<()> {
-        let mut read = Requests::new(read, &self.counters.unread_bytes);
+        let mut read = Requests::new(read, &self.read_ahead);
         // Since when output has been held back.
         let mut held_since: Option<Instant> = None;
         // Set when the client has ended its input: replies are still delivered, until this time.
@@ -346,7 +353,7 @@ impl RespServer {
                 self.yield_and_resume(sink).await;
                 continue;
             }
-            let ends = ends_at.or(self.ends_at.get());
+            let ends = ends_at.or(sink.ends_at.get());
             let (wants_input, runs_long, receives_large, holds_output) = {
                 let connection = sink.connection.borrow();
                 let is_over = |at| !connection.is_waiting() || Instant::now() >= at;
@@ -468,6 +475,9 @@ impl RespServer {
         self.write(read, write, sink, whole).await?;
         let mut connection = sink.connection.borrow_mut();
         connection.output_written();
+        if read.is_discarding() {
+            connection.refuse_rest(&self.read_ahead.refusal());
+        }
         self.spare_output.take_back(connection.output());
         Ok(())
     }
@@ -494,7 +504,7 @@ impl RespServer {
                 let piece = connection.output_chunk(written);
                 let piece = &piece[..piece.len().min(turn_bytes)];
                 let delivered = poll_deliver(Pin::new(&mut *write), piece, context);
-                if delivered.is_pending() {
+                if delivered.is_pending() && connection.session().is_authenticated() {
                     read.read_ahead(context);
                 }
                 delivered
@@ -530,6 +540,12 @@ impl RespServer {
                         return Err(ErrorKind::ConnectionAborted.into());
                     }
                     stalls += 1;
+                    if stalls >= DEADLOCK_STALLS
+                        && poll_fn(|context| Poll::Ready(read.overflows(context))).await
+                    {
+                        stalls = 0;
+                        self.refuse_pipeline(sink);
+                    }
                     if let Some(unread) = &mut unread {
                         unread.set(whole - written);
                         queued_messages.set(sink.messages.bytes());
@@ -543,6 +559,15 @@ impl RespServer {
                     }
                 }
             }
+        }
+    }
+
+    /// Counts a client whose pipeline exceeds the limit, and logs it at most once a minute.
+    fn refuse_pipeline(&self, sink: &RespSink) {
+        add(&self.counters.slow_closed, 1);
+        if let Some(closed) = self.counters.overflowing.note(self.core.now().mono_us) {
+            let last_from = sink.connection.borrow().info().remote;
+            tracing::warn!(closed, %last_from, "closed Redis connections: {}", self.read_ahead.refusal());
         }
     }
 
@@ -606,7 +631,7 @@ impl RespServer {
         let ends_at = Instant::now() + CLOSE_TIMEOUT;
         self.ends_at.set(Some(ends_at));
         for sink in self.sinks.borrow().values() {
-            sink.wake.notify();
+            sink.end_by(ends_at);
         }
         let closed = async {
             while !self.sinks.borrow().is_empty() {
@@ -614,38 +639,6 @@ impl RespServer {
             }
         };
         let _too_slow = tokio::time::timeout_at(ends_at, closed).await;
-    }
-}
-
-/// A permit that counts one connection against the connection limit. Dropping it releases the permit.
-struct ConnectionPermit(Rc<RespServer>);
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        let connections = &self.0.counters.connections;
-        connections.set(connections.get() - 1);
-    }
-}
-
-impl ConnectionPermit {
-    async fn serve(self, mut stream: TcpStream, remote: SocketAddr, tls: Option<TlsAcceptor>) {
-        // Disable Nagle's algorithm: replies are written whole, so waiting for more data would only delay them.
-        let _best_effort = stream.set_nodelay(true);
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 3).with_retries(3);
-        let _best_effort = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
-        match tls {
-            None => {
-                let (read, write) = stream.split();
-                self.0.serve(read, write, remote).await;
-            }
-            Some(acceptor) => {
-                let now_us = || self.0.core.now().mono_us;
-                if let Some(stream) = self.0.handshakes.accept(acceptor, stream, remote, now_us).await {
-                    let (read, write) = tokio::io::split(stream);
-                    self.0.serve(read, write, remote).await;
-                }
-            }
-        }
     }
 }
 

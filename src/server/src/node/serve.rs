@@ -3,11 +3,11 @@
 use super::certificates::Certificates;
 use super::links::NodeLinks;
 use super::persistence::LoadOptions;
-use super::resp::RespServer;
+use super::resp::{RespServer, UnixSocket};
 use super::{NodeCore, admin, advertise, clients, leave_waiter, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
-use crate::config::{CredentialsError, NodeConfig};
+use crate::config::{CredentialsError, NodeConfig, UnixSocketConfig};
 use crate::journal::{Directory, DirectoryError};
 use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
 use crate::raft::{self, LogConfig, RaftLog};
@@ -58,7 +58,7 @@ pub enum StartError {
     /// The advertised host has no address, or none at which the node listens.
     #[error("--advertise {0}")]
     Advertise(String),
-    /// The data directory can't be used.
+    /// The data directory can't be used, or the file of the Unix socket can't be created.
     #[error(transparent)]
     Data(#[from] DirectoryError),
     /// The Raft log refused its settings.
@@ -90,7 +90,8 @@ pub struct RunningNode {
     drain_timeout: Duration,
     front: Rc<RespServer>,
     certificates: Rc<Certificates>,
-    accepting: JoinHandle<()>,
+    /// The tasks that accept Redis clients.
+    accepting: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -112,6 +113,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
 
     let resp_listener = bind("RESP", config.resp).await?;
     let admin_listener = bind("admin", config.admin).await?;
+    let unix_socket = config.unix_socket.as_ref().map(bind_unix).transpose()?;
     let advertised = match &config.advertise {
         Some(host) => Some(advertise::resolve(host, config.quic).await?),
         None => None,
@@ -147,7 +149,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
         node: me,
         name,
         quic,
-        resp,
+        resp: config.advertise_resp.unwrap_or(resp),
         admin,
         zone: config.zone.clone(),
         weight: config.weight,
@@ -176,7 +178,9 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     let front = RespServer::new(core.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
-    let accepting = tokio::task::spawn_local(front.clone().accept(resp_listener));
+    tasks.push(tokio::task::spawn_local(front.clone().supervise()));
+    let mut accepting = vec![tokio::task::spawn_local(front.clone().accept(resp_listener))];
+    accepting.extend(unix_socket.map(|socket| tokio::task::spawn_local(front.clone().accept_unix(socket))));
     let (admin_source, admin_requests) = mpsc::channel(64);
     tasks.push(tokio::task::spawn_local(admin::answer(
         core.clone(),
@@ -220,6 +224,11 @@ async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, directory: Option
 
 async fn bind(what: &'static str, addr: SocketAddr) -> Result<TcpListener, StartError> {
     TcpListener::bind(addr).await.map_err(|error| StartError::Bind { what, addr, error })
+}
+
+fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixSocket, DirectoryError> {
+    let what = "listen on this Unix socket";
+    UnixSocket::bind(path, mode.0).map_err(|error| DirectoryError::Io { path: path.clone(), what, error })
 }
 
 fn engine_config(config: &NodeConfig) -> EngineConfig {
@@ -267,6 +276,7 @@ impl RunningNode {
     /// A node with a data directory only hands over its primary roles and stays a member. In that case the result is
     /// always true.
     pub async fn drain(&self, mut progress: impl FnMut(usize)) -> bool {
+        self.front.begin_stopping();
         if self.core.keeps_data() {
             // The node will return with its data, so its replicas don't need to move.
             self.hand_over_primaries().await;
@@ -324,7 +334,12 @@ impl RunningNode {
     /// data directory, data that only this node holds is lost. Returns false if the last writes may be missing from the
     /// data directory.
     pub async fn stop(self) -> bool {
-        self.accepting.abort();
+        self.front.begin_stopping();
+        for task in self.accepting {
+            task.abort();
+            // Wait until the listener is dropped, which removes the file of a Unix socket.
+            let _cancelled = task.await;
+        }
         leave_waiter::deliver(&self.core).await;
         match self.core.has_failed() {
             // The journal has failed, so no reply can be sent. Let the other nodes take over immediately.

@@ -97,8 +97,11 @@ const CONFIG: &[CommandSpec] = &[
     CommandSpec::session(S, "config|get", -3, ADMIN, Op::ConfigGet, "2.0.0", "Get the values of configuration parameters"),
     help("config|help", "5.0.0"),
     CommandSpec::session(S, "config|resetstat", 2, ADMIN, Op::ConfigResetStat, "2.0.0", "Reset the stats returned by INFO"),
+    CommandSpec::session(S, "config|rewrite", 2, ADMIN, Op::ConfigRewrite, "2.8.0", "Store the parameters that were changed on this node for the whole cluster"),
     CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Set configuration parameters to the given values")
         .with_secrets(secrets::config_set),
+    CommandSpec::session(S, "config|stored", 2, ADMIN, Op::ConfigStored, "0.2.0", "Get the parameters that CONFIG REWRITE has stored for the whole cluster"),
+    CommandSpec::session(S, "config|unset", -3, ADMIN, Op::ConfigUnset, "0.2.0", "Remove parameters that CONFIG REWRITE has stored"),
 ];
 
 #[rustfmt::skip] // One row per line.

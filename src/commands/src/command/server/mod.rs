@@ -3,6 +3,7 @@
 //!
 //! `introspection.rs` describes the command table to clients.
 
+pub(super) mod administration;
 pub(super) mod basic;
 pub(super) mod introspection;
 pub(super) mod monitor;
@@ -10,3 +11,4 @@ pub(super) mod monitoring;
 pub(super) mod olric;
 pub(super) mod pubsub;
 mod secrets;
+pub(super) mod sentinel;

@@ -16,7 +16,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "acl", -2, Flags::NONE, Op::Help, "6.0.0", "A container for Access List Control commands")
         .with_subcommands(ACL)
         .with_secrets(secrets::acl),
-    CommandSpec::session(S, "lastsave", 1, STALE.and(Flags::FAST).and(Flags::ADMIN), Op::LastSave, "1.0.0", "Return the start time of the node, which takes no RDB snapshots"),
+    CommandSpec::session(S, "lastsave", 1, STALE.and(Flags::FAST).and(Flags::ADMIN), Op::LastSave, "1.0.0", "Return the time of the last successful SAVE or BGSAVE on this node, or else the node's start time"),
     CommandSpec::session(S, "latency", -2, Flags::NONE, Op::Help, "2.8.13", "A container for latency diagnostics commands").with_subcommands(LATENCY),
     CommandSpec::session(S, "module", -2, Flags::NONE, Op::Help, "4.0.0", "A container for module commands").with_subcommands(&[
         help("module|help", "5.0.0"),

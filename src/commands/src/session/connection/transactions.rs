@@ -103,6 +103,9 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<bool, CommandError> {
+        if crate::session::sentinel::admits(&self.session, spec, args, host) {
+            return Ok(false);
+        }
         self.session.check_access(spec)?;
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
             self.observe(spec, args, host);

@@ -6,9 +6,10 @@ use crate::config::{Password, ServerMode};
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
 use crate::process;
 use ringdove_client::error::Error;
+use ringdove_commands::session::sentinel::Condition;
 use ringdove_commands::session::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica,
-    NodeInfo, OpId, Stats,
+    NodeInfo, NodeTask, OpId, Stats, StoredParameters,
 };
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -147,6 +148,10 @@ impl NodeInfo for RespHost<'_> {
             keys: databases.iter().sum(),
             databases,
             expiring: self.sink.engine.expiring_of_databases(),
+            subexpiring: self.sink.engine.subexpiring_of_databases(),
+            saves: self.front.tasks.saves.get(),
+            system: process::system(),
+            system_memory_bytes: process::memory_max().unwrap_or(0),
         }
     }
 
@@ -165,7 +170,14 @@ impl NodeInfo for RespHost<'_> {
         visit("port", &self.front.local.port().to_string());
         visit("bind", &self.front.local.ip().to_string());
         visit("databases", &DATABASES.to_string());
-        visit("timeout", "0");
+        let node = self.front.config.borrow();
+        visit("timeout", &node.idle_timeout.as_secs().to_string());
+        visit("tcp-keepalive", &node.tcp_keepalive.as_secs().to_string());
+        visit("sentinel-name", &node.sentinel.names.join(","));
+        let socket = node.unix_socket.as_ref();
+        visit("unixsocket", &socket.map(|socket| socket.path.to_string_lossy()).unwrap_or_default());
+        visit("unixsocketperm", &format!("{:o}", socket.map_or(0, |socket| socket.mode.0)));
+        self.front.tuning.borrow().visit(visit);
         visit("save", "");
         visit("appendonly", yes_or_no(config.keeps_journal));
         if let Some(data) = &self.front.config.borrow().data {
@@ -232,6 +244,34 @@ impl NodeInfo for RespHost<'_> {
         self.front.redirect.get()
     }
 
+    fn condition(&self) -> Condition {
+        self.front.condition(self.sink.engine)
+    }
+
+    fn master_names(&self) -> Vec<String> {
+        self.front.config.borrow().sentinel.names.clone()
+    }
+
+    fn is_sentinel_open(&self) -> bool {
+        self.front.config.borrow().sentinel.is_open
+    }
+
+    fn is_sentinel_password(&self, given: &[u8]) -> bool {
+        self.front.config.borrow().sentinel.password.as_ref().is_some_and(|password| password.matches(given))
+    }
+
+    fn keeps_data(&self) -> bool {
+        self.front.core.keeps_data()
+    }
+
+    fn has_temporary_password(&self) -> bool {
+        self.front.has_temporary_password.get()
+    }
+
+    fn stored_parameters(&self) -> StoredParameters {
+        self.front.stored.borrow().clone()
+    }
+
     fn debug_allowed(&self) -> bool {
         self.front.config.borrow().enable_debug_command
     }
@@ -269,7 +309,8 @@ impl Host for RespHost<'_> {
         let warnings = config.warnings();
         config.cluster = self.cluster_settings();
         let before = config.cluster;
-        parameters::change(&mut config, parameters)?;
+        let mut tuning = self.front.tuning.borrow().clone();
+        parameters::change(&mut config, &mut tuning, parameters)?;
         for warning in config.warnings().iter().filter(|warning| !warnings.contains(warning)) {
             tracing::warn!("{warning}");
         }
@@ -294,8 +335,10 @@ impl Host for RespHost<'_> {
         if parameters.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
             self.front.password.replace(config.require_pass.clone().map(Rc::new));
             self.password = self.front.password.borrow().clone();
+            self.front.has_temporary_password.set(self.password.is_some());
         }
         self.front.config.replace(config);
+        self.front.tuning.replace(tuning);
         Ok(())
     }
 
@@ -337,6 +380,20 @@ impl Host for RespHost<'_> {
             }
             sink.complete(request_id.0, ReplyBytes::from_slice(b"+OK\r\n"));
         });
+    }
+
+    fn perform(&mut self, request_id: OpId, task: NodeTask) {
+        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
+        tokio::task::spawn_local(self.front.tasks.clone().perform(
+            self.front.core.clone(),
+            sink,
+            request_id,
+            task,
+        ));
+    }
+
+    fn note_sentinel_client(&mut self) {
+        self.front.has_sentinel_clients.set(true);
     }
 
     fn await_agreement(&mut self, request_id: OpId) {

@@ -1,0 +1,276 @@
+//! SENTINEL: every node tells clients of Redis Sentinel which node to use.
+//!
+//! Any member can serve any command, so the "master" is only a recommendation, and a stale answer cannot lose a write.
+//! [`master`] chooses it. A node that cannot vouch for a master refuses in the way that makes each client ask the next
+//! sentinel.
+
+use super::cluster::redis_id;
+use super::host::{Host, NodeInfo};
+use super::mode::ServerMode;
+use super::state::Session;
+use crate::command::{CommandError, CommandSpec, Route, SentinelOp, SessionOp};
+use ringdove_core::ids::NodeId;
+use ringdove_core::pubsub::Kind;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::table::{Member, MemberStatus, Table};
+use std::fmt;
+
+/// The events of Redis Sentinel that clients subscribe to, without the sign that precedes them in a channel's name.
+const EVENTS: [&str; 16] = [
+    "switch-master",
+    "sdown",
+    "odown",
+    "slave",
+    "sentinel",
+    "slave-reconf-done",
+    "convert-to-slave",
+    "failover-end",
+    "failover-end-for-timeout",
+    "try-failover",
+    "elected-leader",
+    "reboot",
+    "reset-master",
+    "role-change",
+    "fix-slave-config",
+    "sentinel-address-switch",
+];
+
+/// Whether a node can serve clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// The node serves clients.
+    #[default]
+    Serving,
+    /// The node still serves clients, but is about to stop.
+    Stopping,
+    /// The node reads its data directory, or is not a member of a running cluster yet.
+    Starting,
+    /// The node reaches no majority of the members, or has been declared down.
+    CutOff,
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Condition::Serving => "serving",
+            Condition::Stopping => "stopping",
+            Condition::Starting => "starting",
+            Condition::CutOff => "cut off from its cluster",
+        })
+    }
+}
+
+/// The member that node `me` names as the master; `None` if it can name none.
+///
+/// In standalone mode all nodes name the primary of the first partition, which usually holds all keys. Clients then
+/// save a hop, and don't notice the failure of any other node. In cluster mode a node names itself.
+pub fn master(table: &Table, me: NodeId, mode: ServerMode, condition: Condition) -> Option<&Member> {
+    let primary = table.partitions.first().map(|assignment| assignment.primary);
+    let named = primary.filter(|&node| mode == ServerMode::Standalone && table.is_live(node)).unwrap_or(me);
+    match condition {
+        Condition::Starting | Condition::CutOff => None,
+        Condition::Stopping if named == me => None,
+        Condition::Serving | Condition::Stopping => table.members.get(&named),
+    }
+}
+
+/// The host and the port of a member's data port.
+fn address(member: &Member) -> [String; 2] {
+    [member.resp.ip().to_canonical().to_string(), member.resp.port().to_string()]
+}
+
+/// The channels and messages that announce a new master under `name`. `table` is the table in which `new` is the master.
+pub fn switch_events(name: &str, old: &Member, new: &Member, table: &Table) -> Vec<(&'static str, String)> {
+    let (from, to) = (address(old).join(" "), address(new).join(" "));
+    // Some clients only listen for the first of these events.
+    let down = (!table.is_live(old.node)).then(|| ("+sdown", format!("master {name} {from}")));
+    down.into_iter().chain([("+switch-master", format!("{name} {from} {to}"))]).collect()
+}
+
+/// Answers a subcommand of SENTINEL.
+pub(super) fn sentinel(
+    op: SentinelOp,
+    args: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    host.note_sentinel_client();
+    let (table, names, condition) = (host.table(), host.master_names(), host.condition());
+    let master = master(table, host.me(), host.mode(), condition);
+    let name = args.get(2).and_then(|given| names.iter().find(|name| name.as_bytes() == *given));
+    let others = || table.live_members().filter(|member| member.node != host.me());
+    match (op, name, master) {
+        (SentinelOp::MyId, ..) => reply.bulk(redis_id(host.me()).as_bytes()),
+        // redis-py asks the next sentinel if the name is missing here, but not after an error.
+        (SentinelOp::Masters, _, None) => reply.array(0),
+        (SentinelOp::Masters, _, Some(master)) => {
+            reply.array(names.len());
+            names.iter().for_each(|name| describe_master(name, master, host, reply));
+        }
+        (SentinelOp::MasterAddress, None, _) => reply.null_array(),
+        (_, None, _) => return Err(CommandError::err("No such master with that name")),
+        (SentinelOp::CheckQuorum, ..) if matches!(condition, Condition::Starting | Condition::CutOff) => {
+            return Err(CommandError::Text(format!("NOQUORUM This node is {condition}")));
+        }
+        (SentinelOp::CheckQuorum, ..) => reply.simple(&format!(
+            "OK {} usable Sentinels. Quorum and failover authorization can be reached",
+            others().count() + 1
+        )),
+        (.., None) => {
+            return Err(CommandError::Text(format!("IDONTKNOW This node is {condition}: ask another node")));
+        }
+        (SentinelOp::MasterAddress, _, Some(master)) => {
+            reply.array(2);
+            address(master).iter().for_each(|part| reply.bulk(part.as_bytes()));
+        }
+        (SentinelOp::Master, Some(name), Some(master)) => describe_master(name, master, host, reply),
+        (SentinelOp::Replicas, ..) => reply.array(0),
+        (SentinelOp::Sentinels, ..) => {
+            reply.array(others().count());
+            others().for_each(|member| describe(&redis_id(member.node), member, "sentinel", &[], reply));
+        }
+    }
+    Ok(())
+}
+
+fn describe_master(name: &str, master: &Member, node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let table = node_info.table();
+    let members = table.members.values().filter(|member| member.status != MemberStatus::Down).count();
+    let epoch = table.partitions.first().map_or(0, |assignment| assignment.epoch.0);
+    let fields = [
+        ("role-reported", "master".to_owned()),
+        ("config-epoch", epoch.to_string()),
+        ("num-slaves", "0".to_owned()),
+        // Clients compare this with a configured minimum, so it counts members that are down, as Sentinel does.
+        ("num-other-sentinels", table.members.len().saturating_sub(1).to_string()),
+        ("quorum", (members / 2 + 1).to_string()),
+    ];
+    describe(name, master, "master", &fields, reply);
+}
+
+fn describe(name: &str, member: &Member, flags: &str, more: &[(&str, String)], reply: &mut ReplyWriter<'_>) {
+    let ([ip, port], id) = (address(member), redis_id(member.node));
+    let fields = [("name", name), ("ip", &ip), ("port", &port), ("runid", &id), ("flags", flags)];
+    reply.map(fields.len() + more.len());
+    for (field, value) in fields.into_iter().chain(more.iter().map(|(field, value)| (*field, &**value))) {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
+
+/// Whether a client that has not authenticated may use the node as a sentinel.
+pub(super) fn is_admitted(session: &Session, node_info: &impl NodeInfo) -> bool {
+    session.has_sentinel_password || node_info.is_sentinel_open()
+}
+
+/// Whether a client that has not authenticated may run this command, because it only uses the node as a sentinel.
+pub(super) fn admits(
+    session: &Session,
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    node_info: &impl NodeInfo,
+) -> bool {
+    use SessionOp as Op;
+    let is_of_sentinel = match spec.route {
+        Route::Session(Op::Subscribe(Kind::Channel | Kind::Pattern)) => {
+            args[1..].iter().all(|name| is_event(name))
+        }
+        Route::Session(Op::Sentinel(_) | Op::Unsubscribe(_) | Op::Ping) => true,
+        _ => matches!(spec.name, "client|setname" | "client|setinfo" | "client|id"),
+    };
+    is_of_sentinel && !session.is_authenticated() && is_admitted(session, node_info)
+}
+
+/// Whether a channel or a pattern matches only events of Sentinel, and none of the application's channels.
+fn is_event(name: &[u8]) -> bool {
+    let signs = ["+", "-", "[-+]", "[+-]"];
+    let event = signs.iter().find_map(|sign| name.strip_prefix(sign.as_bytes()));
+    // node-redis omits the sign of this one event.
+    name == b"switch-master"
+        || event.is_some_and(|event| EVENTS.iter().any(|known| known.as_bytes() == event))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::testing::{TestNode, script_on, sent};
+    use std::sync::Arc;
+
+    fn reply(node: &mut TestNode, command: &str) -> String {
+        let mut connection = node.connect();
+        connection.receive(format!("{command}\r\n").as_bytes(), node);
+        sent(&mut connection)
+    }
+
+    #[test]
+    fn a_node_names_a_usable_master_or_refuses() {
+        use Condition::{CutOff, Serving, Starting, Stopping};
+        use ServerMode::{Cluster, Standalone};
+        for (mode, primary, condition, named) in [
+            (Standalone, 1, Serving, Some(1)),
+            (Standalone, 2, Serving, Some(2)),
+            (Standalone, 2, Stopping, Some(2)),
+            (Standalone, 1, Stopping, None),
+            (Standalone, 2, CutOff, None),
+            (Standalone, 2, Starting, None),
+            // The primary is no longer a member.
+            (Standalone, 3, Serving, Some(1)),
+            (Cluster, 2, Serving, Some(1)),
+            (Cluster, 2, Stopping, None),
+        ] {
+            let mut node = TestNode::new(1);
+            (node.mode, node.condition) = (mode, condition);
+            Arc::make_mut(&mut node.table.partitions[0]).primary = NodeId(primary);
+            let address = reply(&mut node, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+            let masters = reply(&mut node, "SENTINEL MASTERS");
+            match named {
+                Some(number) => {
+                    assert_eq!(address, format!("*2 $9 127.0.0.{number} $4 6379"));
+                    assert!(masters.contains(&format!("mymaster $2 ip $9 127.0.0.{number} ")), "{masters}");
+                }
+                None => assert!(address.starts_with("-IDONTKNOW") && masters == "*0", "{address}, {masters}"),
+            }
+        }
+    }
+
+    #[test]
+    fn other_members_are_sentinels_and_other_names_are_unknown() {
+        let mut node = TestNode::new(1);
+        let sentinels = reply(&mut node, "SENTINEL SENTINELS mymaster");
+        assert!(sentinels.starts_with("*1 ") && sentinels.contains("127.0.0.2"), "{sentinels}");
+        assert_eq!(reply(&mut node, "SENTINEL REPLICAS mymaster"), "*0");
+        assert_eq!(reply(&mut node, "SENTINEL GET-MASTER-ADDR-BY-NAME other"), "*-1");
+        assert_eq!(reply(&mut node, "SENTINEL MASTER other"), "-ERR No such master with that name");
+    }
+
+    #[test]
+    fn access_to_the_sentinel_opens_nothing_else() {
+        let mut node = TestNode::new(1);
+        node.password = Some(b"data".to_vec());
+        node.sentinel_password = Some(b"watch".to_vec());
+        assert!(reply(&mut node, "SENTINEL MASTERS").starts_with("-NOAUTH"));
+        assert!(reply(&mut node, "AUTH wrong\r\nSENTINEL MASTERS").contains("-NOAUTH"));
+        assert!(reply(&mut node, "AUTH watch\r\nRESET\r\nSENTINEL MASTERS").contains("-NOAUTH"));
+        for (is_open, greeting) in
+            [(false, "AUTH watch"), (false, "HELLO 2 AUTH default watch"), (true, "HELLO 2")]
+        {
+            node.is_sentinel_open = is_open;
+            let mut connection = node.connect();
+            connection.receive(format!("{greeting}\r\n").as_bytes(), &mut node);
+            assert!(!sent(&mut connection).starts_with('-'), "{greeting}");
+            let lines = "
+                SENTINEL REPLICAS mymaster => *0
+                SUBSCRIBE +switch-master => *3 $9 subscribe $14 +switch-master :1
+                PING => *2 $4 pong $0
+                SUBSCRIBE +sdown +4930123 => -NOAUTH Authentication required.
+                PSUBSCRIBE * => -NOAUTH Authentication required.
+                UNSUBSCRIBE => *3 $11 unsubscribe $14 +switch-master :0
+                GET k => -NOAUTH Authentication required.
+                PUBLISH +switch-master x => -NOAUTH Authentication required.
+                INFO => -NOAUTH Authentication required.
+                AUTH data => +OK
+                GET k => $-1";
+            script_on(&mut node, &mut connection, lines);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Performs the commands of Redis clients that need the disk or other members: SAVE and its relatives, and INFO for the
+//! whole dataset.
+
+use super::RespSink;
+use crate::node::surveys::{Durability, Surveys};
+use crate::node::{NodeCore, ReplySink};
+use ringdove_commands::session::{NodeTask, OpId, SaveStats};
+use ringdove_engine::partition::primary::ReplyBytes;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often a task checks whether the earlier commands of its connection have replied.
+const ORDER_CHECK_PERIOD: Duration = Duration::from_millis(1);
+
+/// The state that the tasks of all connections share.
+#[derive(Default)]
+pub(super) struct Tasks {
+    surveys: Surveys,
+    pub(super) saves: Cell<SaveStats>,
+}
+
+impl Tasks {
+    /// Performs `task` once the earlier commands of the connection have replied, and completes the operation.
+    pub(super) async fn perform(
+        self: Rc<Self>,
+        core: NodeCore,
+        sink: Rc<RespSink>,
+        op_id: OpId,
+        task: NodeTask,
+    ) {
+        while sink.connection.borrow().waits_before(op_id) {
+            if core.sink(sink.number).is_none() {
+                return;
+            }
+            tokio::time::sleep(ORDER_CHECK_PERIOD).await;
+        }
+        let reply = match task {
+            NodeTask::FinishInfo(info) => info.finish(&self.surveys.count_keys(&core).await),
+            NodeTask::Save => match self.save(&core).await {
+                Ok(()) => b"+OK\r\n".into(),
+                Err(reason) => format!("-ERR {reason}\r\n").into(),
+            },
+            NodeTask::BackgroundSave => self.save_in_background(core).into(),
+            NodeTask::Compact => match core.request_compaction() {
+                true => b"+Background append only file rewriting started\r\n".into(),
+                false => b"-LOADING this node is reading its data directory\r\n".into(),
+            },
+            NodeTask::WaitForDisks { timeout_ms, .. } => {
+                // The survey is a task of its own, because it must go on for other clients after the timeout.
+                let survey = tokio::task::spawn_local(async move { self.surveys.sync_journals(&core).await });
+                let timeout = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms) };
+                let result = tokio::time::timeout(timeout, survey).await.ok().and_then(Result::ok);
+                let Durability { on_primaries, replicas, .. } = result.unwrap_or_default();
+                format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(on_primaries)).into()
+            }
+        };
+        sink.complete(op_id.0, ReplyBytes::from_slice(&reply));
+    }
+
+    /// Syncs the journals of all replicas, and records the result for INFO and LASTSAVE.
+    async fn save(&self, core: &NodeCore) -> Result<(), String> {
+        let began_s = core.inspect(|_, now| now.wall_ms / 1_000);
+        let Durability { on_primaries, unconfirmed, .. } = self.surveys.sync_journals(core).await;
+        let is_saved = on_primaries && unconfirmed.is_empty();
+        self.saves.update(|saves| SaveStats {
+            last_s: if is_saved { saves.last_s.max(Some(began_s)) } else { saves.last_s },
+            count: saves.count + u64::from(is_saved),
+            has_failed: !is_saved,
+            ..saves
+        });
+        match unconfirmed.join(", ") {
+            _ if is_saved => Ok(()),
+            names if names.is_empty() => {
+                Err("the data may not be on disk: some partitions have no primary".to_owned())
+            }
+            names => Err(format!(
+                "the data may not be on all disks: these members have no data directory, run an older version or \
+                 don't answer: {names}"
+            )),
+        }
+    }
+
+    fn save_in_background(self: Rc<Self>, core: NodeCore) -> &'static str {
+        if self.saves.get().is_running {
+            return "-ERR Background save already in progress\r\n";
+        }
+        self.saves.update(|saves| SaveStats { is_running: true, ..saves });
+        tokio::task::spawn_local(async move {
+            if let Err(reason) = self.save(&core).await {
+                tracing::warn!("BGSAVE has failed: {reason}");
+            }
+            self.saves.update(|saves| SaveStats { is_running: false, ..saves });
+        });
+        "+Background saving started\r\n"
+    }
+}
