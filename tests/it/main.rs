@@ -41,6 +41,7 @@ mod leaving;
 mod levels;
 mod long_scripts;
 mod manual;
+mod memory_of_results;
 mod model;
 mod monitoring;
 mod notifications;

@@ -103,15 +103,20 @@ impl CommandStream {
         let kind = self.pick(&["u1", "u8", "i5", "i16", "u63", "i64", "u64", "i0", "x"]);
         let place = self.pick(&["0", "3", "#1", "#2", "17", "-1", "#x"]);
         let bit = self.pick(&["0", "1", "1", "2"]);
+        // Redis 7.0 accepts an invalid range if the key is absent, so `next_recent` generates those.
+        let [start, end] = [0; 2].map(|_| self.pick(&INTEGERS)).map(|text| match text.parse::<i64>() {
+            Ok(number) if number.to_string() == text => text,
+            _ => "-1",
+        });
         match self.below(12) {
             0 => vec!["GETBIT", key, offset],
             1..3 => vec!["SETBIT", key, offset, bit],
             3 => vec!["BITCOUNT", key],
-            4 => vec!["BITCOUNT", key, integer, self.pick(&INTEGERS)],
-            5 => vec!["BITCOUNT", key, integer, self.pick(&INTEGERS), self.pick(&["BIT", "byte", "x"])],
+            4 => vec!["BITCOUNT", key, start, end],
+            5 => vec!["BITCOUNT", key, start, end, self.pick(&["BIT", "byte"])],
             6 => vec!["BITPOS", key, bit],
-            7 => vec!["BITPOS", key, bit, integer],
-            8 => vec!["BITPOS", key, bit, integer, self.pick(&INTEGERS), self.pick(&["BIT", "byte", "x"])],
+            7 => vec!["BITPOS", key, bit, start],
+            8 => vec!["BITPOS", key, bit, start, end, self.pick(&["BIT", "byte"])],
             9 => vec!["BITOP", self.pick(&["AND", "or", "XOR", "NOT", "x"]), key, other],
             10 => vec!["BITOP", self.pick(&["AND", "or", "XOR", "NOT"]), key, other, self.pick(&KEYS)],
             _ => {
@@ -432,7 +437,7 @@ impl CommandStream {
             false => [self.pick(&["IFDEQ", "IFDNE"]), self.pick(&DIGESTS)],
         };
         let [low, high] = [0; 2].map(|_| self.pick(&["-", "+", "[a", "(b", "[ab", "(", "[c"]));
-        let (mut args, options): (_, &[_]) = match self.below(20) {
+        let (mut args, options): (_, &[_]) = match self.below(22) {
             0..3 => (vec!["SET", key, value, condition[0], condition[1]], &["GET", "KEEPTTL", "EX 1000"]),
             3 => (vec!["DELEX", key, condition[0], condition[1]], &["x"]),
             4 => (vec![self.pick(&["DELEX", "DIGEST", "GET", "PERSIST"]), key], &[]),
@@ -470,6 +475,8 @@ impl CommandStream {
             }
             17 => (vec![self.pick(&["ZRANGEBYLEX", "ZREVRANGEBYLEX", "ZLEXCOUNT"]), "{t}y", low, high], &[]),
             18 => (vec![self.pick(&["SADD", "SADD", "SREM"]), "{t}s", self.pick(&["42", "-7", "3"])], &[]),
+            19 => (vec!["BITCOUNT", key], &["0 -1", "-3 -9", "3 21 BIT", "1", "x", "BYTE"]),
+            20 => (vec!["BITPOS", key, "1"], &["0 -1", "-3 -9", "3 21 BIT", "1", "x", "BYTE"]),
             _ => (vec!["ZUNIONSTORE", "{t}z", "1", "{t}y"], &["AGGREGATE COUNT"]),
         };
         for _ in 0..if options.is_empty() { 0 } else { self.below(4) } {
@@ -592,7 +599,7 @@ impl Iterator for CommandStream {
         };
         // Occasionally remove or add an argument.
         let is_random = ["SPOP", "SRANDMEMBER", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].contains(&args[0]);
-        if self.one_in(50) && !is_random {
+        if self.one_in(50) && !is_random && args[0] != "BITCOUNT" {
             args.pop();
         } else if self.one_in(50) && !args[0].starts_with('B') && !args[0].ends_with("RANK") {
             // An additional key must be in the same slot, because ringdove may refuse what a standalone Redis

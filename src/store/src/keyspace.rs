@@ -105,6 +105,8 @@ pub struct Keyspace<'a> {
     pub mutation: Mutation,
     /// The most entries in a new block of a stream (`stream-node-max-entries`); 0 means no limit.
     pub stream_block_len_max: u32,
+    /// The bytes that the arena may use once a command has stored a large result.
+    pub arena_bytes_max: u64,
 }
 
 impl<'a> Keyspace<'a> {
@@ -133,6 +135,7 @@ impl<'a> Keyspace<'a> {
             notifications: None,
             mutation: Mutation::default(),
             stream_block_len_max: BLOCK_LEN_DEFAULT,
+            arena_bytes_max: u64::MAX,
         }
     }
 
@@ -163,6 +166,11 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn retry_at_ms(&self) -> u64 {
         self.retry_at_ms
+    }
+
+    /// The bytes by which a command may grow the stored data.
+    pub fn room_bytes(&self) -> u64 {
+        self.arena_bytes_max.saturating_sub(self.arena.bytes_used()).min(self.arena.bytes_left())
     }
 
     /// Whether keyspace notifications are enabled.

@@ -1,22 +1,20 @@
 //! Code shared by the commands on hashes, lists, sets and sorted sets.
 
+use super::budget::{LOOKUP_STEPS, VISIT_STEPS};
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::Execution;
 use super::keys::scan::ScanArgs;
 use super::set::order::{ascending, is_small_integer_set};
 use super::spec::CollectionRead;
 use arrayvec::ArrayVec;
-use ringdove_core::glob::glob_matches;
+use ringdove_core::glob::Glob;
 use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::number::parse_integer;
-use ringdove_core::random::next_random;
-use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::resp::ReplyWriter;
 use ringdove_store::elements::{Change, Changed, Element, Elements, packed};
 use ringdove_store::value::collection::Collection;
-use ringdove_store::value::sorted_set::Score;
-use ringdove_store::{EntryKind, Keyspace};
-use std::collections::HashSet;
+use ringdove_store::{EntryKind, Keyspace, Value};
 use std::ops::Range;
 
 /// The minimum number of sorted set members for a range delete, which removes a whole range with one record. Shorter
@@ -203,8 +201,12 @@ pub(super) fn replace(
     changes: Changes,
 ) -> Result<usize, CommandError> {
     changes.check(e)?;
+    let bytes = changes.bytes().len();
+    e.reserve(to, bytes)?;
     e.keys.delete(to);
-    Ok(changes.apply(e, to, kind)?.count)
+    let count = changes.apply(e, to, kind)?.count;
+    e.budget.add(bytes as u64 + count as u64 * LOOKUP_STEPS);
+    Ok(count)
 }
 
 /// Replaces any value at a key by a collection, and replies with its length.
@@ -234,6 +236,8 @@ pub(super) fn store_shared(
     let Some(value) = value.filter(|_| len > 0 && 2 * kept.len() >= len).map(|value| value.to_buf()) else {
         return Ok(false);
     };
+    e.reserve(to, Value::from(&value).len())?;
+    e.budget.add(len as u64 * VISIT_STEPS);
     let expire_at_ms = e.default_expiry();
     e.keys.put_copy(to, from, &value, expire_at_ms);
     remove_range(e, to, kind, kept.end..len)?;
@@ -265,8 +269,10 @@ pub(super) fn scan(
             return Err(CommandError::Syntax);
         };
         let mut writer = ReplyWriter::new(&mut found, e.reply.proto);
+        let glob = pattern.map(Glob::new);
         let visit = |element: Element<'_>| {
-            if pattern.is_none_or(|pattern| glob_matches(pattern, element.name)) {
+            e.budget.add(VISIT_STEPS + element.name.len() as u64);
+            if glob.as_ref().is_none_or(|glob| glob.matches(element.name)) {
                 replies += write(&mut writer, element);
             }
         };
@@ -280,150 +286,5 @@ pub(super) fn scan(
     e.reply.bulk(next.to_string().as_bytes());
     e.reply.array(replies);
     e.reply.out.extend_from_slice(&found);
-    Ok(())
-}
-
-/// A random number below a bound.
-fn below(entropy: &mut u64, bound: usize) -> usize {
-    ((u128::from(next_random(entropy)) * bound as u128) >> 64) as usize
-}
-
-/// Picks `wanted` distinct random positions below `len`, using Floyd's algorithm.
-pub(super) fn positions(entropy: &mut u64, wanted: usize, len: usize) -> Vec<usize> {
-    let mut taken = HashSet::with_capacity(wanted);
-    let positions = (len - wanted..len).map(|last| {
-        let position = below(entropy, last + 1);
-        let position = if taken.contains(&position) { last } else { position };
-        taken.insert(position);
-        position
-    });
-    positions.collect()
-}
-
-/// The maximum number of random draws per wanted element. A draw fails if it hits an element that has expired but has
-/// not been removed yet.
-const DRAWS_MAX: usize = 32;
-
-/// A random element.
-fn draw<'c>(collection: &Collection<'c>, entropy: &mut u64) -> Option<Element<'c>> {
-    let positions = collection.positions();
-    let mut drawn = (0..DRAWS_MAX).map(|_| collection.at(below(entropy, positions)));
-    drawn.find_map(|element| element).or_else(|| collection.iter().next())
-}
-
-/// Picks `wanted` distinct random elements. `len` is the number of live elements, and must exceed `wanted`.
-fn draw_different<'c>(
-    collection: &Collection<'c>,
-    entropy: &mut u64,
-    wanted: usize,
-    len: usize,
-) -> Vec<Element<'c>> {
-    if collection.positions() == len {
-        let positions = positions(entropy, wanted, len);
-        return positions.into_iter().filter_map(|position| collection.at(position)).collect();
-    }
-    // Some positions hold expired elements, but usually only a few.
-    if wanted <= len / 4 {
-        let (mut found, mut taken) = (Vec::with_capacity(wanted), HashSet::new());
-        for _ in 0..wanted * DRAWS_MAX {
-            let position = below(entropy, collection.positions());
-            if taken.insert(position) {
-                found.extend(collection.at(position));
-            }
-            if found.len() == wanted {
-                return found;
-            }
-        }
-    }
-    let (mut left, mut others) = (wanted, len);
-    let mut is_drawn = |_: &Element<'_>| {
-        let is_drawn = below(entropy, others) < left;
-        others -= 1;
-        left -= usize::from(is_drawn);
-        is_drawn
-    };
-    collection.iter().filter(|element| is_drawn(element)).collect()
-}
-
-/// `HRANDFIELD key [count [WITHVALUES]]` and `ZRANDMEMBER key [count [WITHSCORES]]`. `word` is the name of the option
-/// that asks for the values.
-pub(super) fn random_with_values(
-    e: &mut Execution<'_, '_>,
-    kind: EntryKind,
-    word: &str,
-) -> Result<(), CommandError> {
-    let count = match e.args.get(2) {
-        Some(count) => Some(parse_integer(count).ok_or(CommandError::NotInteger)?),
-        None => None,
-    };
-    let with_values = match e.args.get(3..).unwrap_or_default() {
-        [] => false,
-        [given] if given.eq_ignore_ascii_case(word.as_bytes()) => true,
-        _ => return Err(CommandError::Syntax),
-    };
-    random(e, kind, count, with_values)
-}
-
-/// The most elements that one command of a script may draw with repeats.
-const SCRIPT_DRAWS_MAX: i64 = 1_000_000;
-
-/// Replies with random elements. A positive `count` asks for that many distinct elements. A negative `count` asks for
-/// as many elements as its absolute value, and allows repeats.
-pub(super) fn random(
-    e: &mut Execution<'_, '_>,
-    kind: EntryKind,
-    count: Option<i64>,
-    with_values: bool,
-) -> Result<(), CommandError> {
-    if count.is_some_and(|count| count.unsigned_abs() > (i64::MAX / 2) as u64) {
-        return Err(CommandError::err("value is out of range"));
-    }
-    // Scripts run with an undo log, and cannot pause inside a command.
-    if e.keys.has_undo_log() && count.is_some_and(|count| count < -SCRIPT_DRAWS_MAX) {
-        return Err(CommandError::err(format_args!(
-            "a script can draw at most {SCRIPT_DRAWS_MAX} elements at a time"
-        )));
-    }
-    let (key, mut entropy, start) = (e.key(1), e.keys.context().entropy, e.reply.out.len());
-    let collection = collection_at(e.keys, key, kind)?;
-    let (Some(collection), Some(count)) = (collection, count) else {
-        match collection.and_then(|collection| draw(&collection, &mut entropy)) {
-            Some(element) => e.reply.bulk(element.name),
-            None if count.is_some() => e.reply.array(0),
-            None => e.reply.null(),
-        }
-        return Ok(());
-    };
-    let (wanted, len) = (count.unsigned_abs() as usize, collection.len());
-    let replies = if count < 0 { wanted } else { wanted.min(len) };
-    if replies > REPLY_BYTES_MAX / b"$0\r\n\r\n".len() {
-        return Err(CommandError::ReplyTooLong);
-    }
-    let reply = &mut e.reply;
-    let in_pairs = with_values && reply.proto == Proto::Resp3;
-    reply.array(if with_values && !in_pairs { replies * 2 } else { replies });
-    let mut write = |element: Element<'_>| {
-        if in_pairs {
-            reply.array(2);
-        }
-        reply.bulk(element.name);
-        match with_values {
-            true if kind == EntryKind::SortedSet => reply.double(Score::of_member(&element).number()),
-            true => reply.bulk(element.value),
-            false => {}
-        }
-        check_reply_len(reply, start)
-    };
-    if count < 0 {
-        for _ in 0..wanted {
-            draw(&collection, &mut entropy).map_or(Ok(()), &mut write)?;
-        }
-    } else if wanted >= len && kind == EntryKind::Set {
-        ascending(collection.iter()).try_for_each(write)?;
-    } else if wanted >= len {
-        collection.iter().try_for_each(write)?;
-    } else {
-        draw_different(&collection, &mut entropy, wanted, len).into_iter().try_for_each(write)?;
-    }
     Ok(())
 }

@@ -19,6 +19,7 @@ use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{self, Effect, Limits, RecordLog};
 use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
+use std::collections::HashSet;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
@@ -56,10 +57,8 @@ fn records(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 #[derive(Debug)]
 pub(super) struct Copies {
     map: MapId,
-    /// The index of the first key among the arguments. The others follow it.
-    first: usize,
-    /// How many keys there are.
-    count: u32,
+    /// The indices of the distinct keys among the arguments.
+    keys: Vec<usize>,
     /// The indices of the keys whose values were too long for the first request, and must be requested again.
     large_keys: Vec<u32>,
     /// The number of bytes that may still be copied. The next field holds the same number as text.
@@ -79,10 +78,11 @@ impl Copies {
             Movable::Counted(at) => at + 1,
             Movable::No | Movable::CountedPairs(_) | Movable::Streams | Movable::Stored(_) => spec.keys.first,
         };
+        let mut seen = HashSet::new();
+        let distinct = (usize::from(first)..).zip(spec.keys.of(args)).filter(|(_, key)| seen.insert(*key));
         Copies {
             map,
-            first: usize::from(first),
-            count: spec.keys.of(args).count() as u32,
+            keys: distinct.map(|(at, _)| at).collect(),
             large_keys: Vec::new(),
             bytes_left: BYTES_MAX,
             bytes_left_text: BYTES_MAX.to_string(),
@@ -96,20 +96,25 @@ impl Copies {
     /// The number of parts (requests for a value) known so far: one per key, and another for each value that turned out
     /// to be large.
     pub fn parts(&self) -> u32 {
-        self.count + self.large_keys.len() as u32
+        self.count() + self.large_keys.len() as u32
+    }
+
+    /// The number of distinct keys.
+    fn count(&self) -> u32 {
+        self.keys.len() as u32
     }
 
     /// The maximum number of parts that may be in flight once `part` has been submitted.
     pub fn window(&self, part: u32) -> usize {
-        if part < self.count { IN_FLIGHT_MAX } else { 1 }
+        if part < self.count() { IN_FLIGHT_MAX } else { 1 }
     }
 
     /// The index of a part's key among the arguments, and the maximum length of the value.
     pub fn key_and_limit(&self, part: u32) -> (usize, &[u8]) {
-        match part.checked_sub(self.count) {
-            None => (self.first + part as usize, SMALL_BYTES_MAX.as_bytes()),
+        match part.checked_sub(self.count()) {
+            None => (self.keys[part as usize], SMALL_BYTES_MAX.as_bytes()),
             Some(again) => {
-                (self.first + self.large_keys[again as usize] as usize, self.bytes_left_text.as_bytes())
+                (self.keys[self.large_keys[again as usize] as usize], self.bytes_left_text.as_bytes())
             }
         }
     }
@@ -117,7 +122,7 @@ impl Copies {
     /// Handles the reply to a part. Stores the value, or schedules a second request if the value was too long.
     pub fn take(&mut self, part: u32, reply: &[u8]) -> Result<(), CommandError> {
         if reply.starts_with(b":") {
-            if part >= self.count {
+            if part >= self.count() {
                 return Err(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
             }
             self.large_keys.push(part);

@@ -1,5 +1,6 @@
 //! The errors with which commands are refused, and their RESP error texts.
 
+use super::budget::REPEATED_BYTES_MAX;
 use ringdove_core::pubsub::SubscribeError;
 use thiserror::Error;
 
@@ -102,6 +103,17 @@ pub enum CommandError {
     /// A reply exceeds the maximum length.
     #[error("ERR reply exceeds maximum allowed size ({} bytes)", REPLY_BYTES_MAX)]
     ReplyTooLong,
+    /// A result repeats too many bytes of stored values.
+    #[error("ERR the result repeats more than {} MiB of values", REPEATED_BYTES_MAX >> 20)]
+    TooManyRepeats,
+    /// The work of a command would be far larger than its data.
+    #[error("ERR the command repeats too much work on its data; name each key once, or split the command")]
+    TooMuchWork,
+    /// A result that is to be stored does not fit within the memory limit.
+    #[error(
+        "OOM command not allowed when used memory > 'maxmemory'. The result does not fit, so nothing was written."
+    )]
+    ResultExceedsMemory,
     /// One part of a command that spans several partitions returned a reply of an unexpected type.
     #[error("ERR unexpected reply from a part of the command")]
     UnexpectedReply,

@@ -6,6 +6,7 @@
 //! Each row of the command table states its [`Events`] and its [`Misses`]. If the events of a command follow no common
 //! pattern, its row names a function in the `events.rs` of its family. That function sends them through a [`Notifier`].
 
+use super::budget::Budget;
 use super::execution::{Request, run};
 use super::spec::{CommandSpec, Flags};
 use ringdove_core::ids::Version;
@@ -108,6 +109,7 @@ pub(super) struct Notifier<'a, 'k> {
 #[cold]
 #[inline(never)]
 pub(super) fn run_observed(
+    budget: &Budget<'_>,
     spec: &'static CommandSpec,
     request: Request<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -122,7 +124,7 @@ pub(super) fn run_observed(
         keys.push(ObservedKey { key, before: Entry::of(keyspace, key), after: None, is_first: true });
     }
     keyspace.set_lookups_and_hits(counted);
-    run(spec, request, keyspace, out);
+    run(budget, spec, request, keyspace, out);
     let (count, mut seen) = (keys.len(), HashSet::new());
     for observed in &mut keys {
         observed.after = Entry::of(keyspace, observed.key);

@@ -1,6 +1,7 @@
 //! Running one command at the primary of one partition.
 
 use super::blocking::Sources;
+use super::budget::{Budget, Repeats};
 use super::error::CommandError;
 use super::events::run_observed;
 use super::spec::CommandSpec;
@@ -48,6 +49,8 @@ pub struct Execution<'a, 'k> {
     pub large: Option<&'a LargeArgs>,
     /// The keys that a blocking pop may take from.
     pub(super) sources: Sources,
+    /// The work that the command, or its transaction, has done.
+    pub(super) budget: &'a Budget<'a>,
     /// The hash of the first key, if it is already known.
     key_hash: Option<u64>,
 }
@@ -56,14 +59,27 @@ pub struct Execution<'a, 'k> {
 /// one reply to `out`: an error if the command was refused.
 #[inline]
 pub fn execute(spec: &'static CommandSpec, request: Request<'_>, keys: &mut Keyspace<'_>, out: &mut Vec<u8>) {
+    execute_within(&Budget::default(), spec, request, keys, out);
+}
+
+/// Like [`execute`], with a budget that other commands may share.
+#[inline]
+pub(super) fn execute_within(
+    budget: &Budget<'_>,
+    spec: &'static CommandSpec,
+    request: Request<'_>,
+    keys: &mut Keyspace<'_>,
+    out: &mut Vec<u8>,
+) {
     match keys.has_notifications() {
-        false => run(spec, request, keys, out),
-        true => run_observed(spec, request, keys, out),
+        false => run(budget, spec, request, keys, out),
+        true => run_observed(budget, spec, request, keys, out),
     }
 }
 
 #[inline]
 pub(super) fn run(
+    budget: &Budget<'_>,
     spec: &'static CommandSpec,
     request: Request<'_>,
     keys: &mut Keyspace<'_>,
@@ -78,11 +94,12 @@ pub(super) fn run(
         Err(CommandError::KeyTooLong { bytes_max })
     } else {
         let reply = ReplyWriter::new(out, proto);
-        (spec.exec)(&mut Execution { spec, keys, args, map, reply, large, sources, key_hash })
+        (spec.exec)(&mut Execution { spec, keys, args, map, reply, large, sources, budget, key_hash })
     };
     if let Err(error) = outcome {
         debug_assert_eq!(out.len(), start, "{} wrote a reply and then refused", spec.name);
         out.truncate(start);
+        budget.note(&error);
         ReplyWriter::new(out, proto).error(&error.to_string());
     }
 }
@@ -180,6 +197,17 @@ fn reply_large(reply: &mut ReplyWriter<'_>, large: Option<&LargeArgs>, bytes: &B
     if !is_shared {
         reply.bulk(bytes);
     }
+}
+
+/// Adds a stored value to the reply that begins at `start`. Removes that reply if it repeats too many values.
+#[inline]
+pub(super) fn check_repeats(
+    repeats: &mut Repeats,
+    value: &[u8],
+    reply: &mut ReplyWriter<'_>,
+    start: usize,
+) -> Result<(), CommandError> {
+    repeats.add(value).inspect_err(|_| reply.out.truncate(start))
 }
 
 /// The string at `key`, if there is one.

@@ -19,11 +19,15 @@
 //! | Keyspace events, which every write must state | `with_events`, `with_misses` | `events.rs` |
 //! | Timeout and awaited keys | `blocking` | `blocking.rs` |
 //! | Size in a transaction | `with_size`, `with_elements` | `size.rs` |
+//! | Work or memory beyond the size of the arguments | `Flags::METERED` | `budget.rs` |
 //! | Arguments that the slow log redacts | `with_secrets` | `server/secrets.rs` |
 //!
 //! Add every write command to `undo_tests.rs`, which checks that the command stays within the size that its row states.
 
 mod blocking;
+mod budget;
+#[cfg(test)]
+mod budget_tests;
 mod collections;
 mod cross_slot;
 mod error;
@@ -37,6 +41,7 @@ mod list;
 mod lock;
 mod number;
 mod plan;
+mod random;
 mod script;
 mod server;
 mod set;

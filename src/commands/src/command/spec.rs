@@ -143,6 +143,9 @@ impl Flags {
     /// The size of the reply is predictable, but the command may write more than a transaction estimates. For example,
     /// LINSERT may renumber other items.
     pub const UNBOUNDED_WRITES: Flags = Flags(1 << 20);
+    /// The command counts its work, or checks that its result fits into memory. It may fail at these limits, so a
+    /// transaction that contains the command runs with an undo log.
+    pub const METERED: Flags = Flags(1 << 30);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),

@@ -69,10 +69,6 @@ fn a_reply_of_many_values_is_bounded_whatever_their_slots() {
         connection.receive(format!("MGET {}\r\n", keys.repeat(7)).as_bytes(), &mut node);
         assert!(sent(&mut connection).len() > 14 << 20);
         connection.receive(format!("MGET {}\r\n", keys.repeat(60)).as_bytes(), &mut node);
-        assert_eq!(
-            sent(&mut connection),
-            "-ERR reply exceeds maximum allowed size (100663296 bytes)",
-            "{keys}"
-        );
+        assert_eq!(sent(&mut connection), "-ERR the result repeats more than 64 MiB of values", "{keys}");
     }
 }

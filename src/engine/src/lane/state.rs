@@ -215,6 +215,17 @@ impl LaneState {
             && self.memory.arena.bytes_left() > bytes
     }
 
+    /// The bytes that this lane's arena may use after an operation whose result is larger than its arguments. With
+    /// eviction, the result only has to fit by itself, because the next writes evict other entries.
+    pub fn arena_bytes_max(&self) -> u64 {
+        let writable = self.view.bytes_writable(self.view.config.bytes_max);
+        match self.view.config.eviction {
+            _ if self.view.config.bytes_max == 0 => u64::MAX,
+            EvictionPolicy::NoEviction => writable.saturating_sub(self.memory.elsewhere_bytes),
+            _ => self.memory.arena.bytes_used().saturating_add(writable),
+        }
+    }
+
     /// Like [`LaneState::fits_in_memory`], but also counts cleared entries that are not freed yet.
     #[inline]
     pub fn fits_without_freeing(&self, bytes: usize) -> bool {

@@ -10,7 +10,7 @@ use crate::router::Forwarded;
 use crate::router::script_tags::own_number;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
-use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
@@ -28,6 +28,10 @@ const ANSWERED_LATELY_US: u64 = 1_000_000;
 
 /// The table version that a relay puts in a `Stale` reply to say that it has no link to the primary.
 pub(crate) const NO_LINK: TableVersion = TableVersion(0);
+
+/// The error for a command that the primary's older build does not have.
+const NEEDS_UPGRADE: &[u8] =
+    b"-ERR This command is not available until all nodes of the cluster run ringdove 0.2.0 or later\r\n";
 
 impl Node {
     /// Sends an operation of a local client to its primary.
@@ -261,6 +265,10 @@ impl Node {
         match outcome {
             ForwardOutcome::Done => {
                 self.router.script_tags.close(self.view.me, &forwarded.op);
+                // A release before this level calls an operation malformed if it does not know the command.
+                let is_unknown =
+                    self.view.table.level < Level::SCRIPTS && reply == b"-ERR malformed operation\r\n";
+                let reply = if is_unknown { NEEDS_UPGRADE } else { reply };
                 self.queues.complete(request_id, ReplyBytes::from_node(reply));
             }
             // Don't retry: the next primary would pop an element for a client that is gone.

@@ -460,7 +460,10 @@ impl Primary {
             }
         }
         cx.lane.stats.operations += 1;
+        let is_metered = op.spec.flags.has_any(Flags::METERED.and(Flags::TRANSACTION));
+        let arena_bytes_max = if is_metered { cx.lane.arena_bytes_max() } else { u64::MAX };
         let (logged, ((lookups, hits), at_ms)) = self.with_keyspace(cx, |keys| {
+            keys.arena_bytes_max = arena_bytes_max;
             let Op { args, map, proto, key_hash, large, .. } = *op;
             command::execute(op.spec, Request { args, map, proto, key_hash, large, sources }, keys, out);
             (keys.lookups_and_hits(), keys.retry_at_ms())

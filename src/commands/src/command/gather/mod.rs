@@ -4,20 +4,26 @@
 
 mod waves;
 
+use super::budget::{REPEATED_BYTES_MAX, Repeats};
 use super::cross_slot::Copies;
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::keys::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering};
 use ringdove_core::database::Spread;
+use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use waves::{CURSOR_BITS, Scan, WAVE_MAX, Wave};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of parts in progress.
 const WINDOW: usize = 1_024;
+/// The maximum number of parts in progress that fetch the value of the same key. Without this limit, a short command
+/// could request gigabytes before the first reply shows how large the value is.
+const SAME_KEY_MAX: u32 = 16;
 
 /// One part of a command, to be run at the primary of its partition.
 #[derive(Debug)]
@@ -63,6 +69,10 @@ pub struct Gather {
     replied: u32,
     error: Option<Vec<u8>>,
     parts: Parts,
+    /// Measures the replies that are concatenated.
+    repeats: Repeats,
+    /// The number of parts for each key's hash, since the last time that no part was in progress.
+    fetching: HashedMap<u32>,
 }
 
 #[derive(Debug)]
@@ -118,6 +128,8 @@ impl Gather {
             replied: 0,
             error: None,
             parts,
+            repeats: Repeats::default(),
+            fetching: HashedMap::default(),
         }
     }
 
@@ -231,6 +243,15 @@ impl Gather {
         if in_flight >= window || self.error.is_some() || index >= self.submit_end() {
             return None;
         }
+        if index >= SAME_KEY_MAX
+            && let Some(key) = self.fetched_key(index)
+        {
+            let count = self.fetching.entry(xxh3_64(&self.text[key])).or_default();
+            if *count == SAME_KEY_MAX {
+                return None;
+            }
+            *count += 1;
+        }
         self.submitted += 1;
         let arg = |at: usize| &self.text[self.args[at].clone()];
         let (mut args, mut spec) = (SmallVec::new(), self.spec);
@@ -273,6 +294,22 @@ impl Gather {
         Some(PartRequest { index, spec, partition, args })
     }
 
+    /// The position in `text` of the key whose value a part fetches, if the command is a read such as MGET.
+    fn fetched_key(&self, index: u32) -> Option<Range<usize>> {
+        let Parts::Fixed { per_key: true, aggregate: Aggregate::Concat { .. }, .. } = self.parts else {
+            return None;
+        };
+        let (first, step) = (usize::from(self.spec.keys.first), usize::from(self.spec.keys.step));
+        self.args.get(first + index as usize * step).cloned()
+    }
+
+    /// Refuses a part's reply if it makes the combined reply too long. The part may still wait for earlier parts.
+    fn measure(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
+        let Some(key) = self.fetched_key(index) else { return Ok(()) };
+        self.repeats.add_with(reply.len(), || xxh3_64(&self.text[key]))?;
+        if self.repeats.total_bytes() > REPLY_BYTES_MAX { Err(CommandError::ReplyTooLong) } else { Ok(()) }
+    }
+
     /// The index after the last part that may be submitted now.
     fn submit_end(&self) -> u32 {
         match &self.parts {
@@ -307,7 +344,7 @@ impl Gather {
             self.error.get_or_insert_with(|| reply.to_vec());
         }
         if self.error.is_none() {
-            let taken = match &mut self.parts {
+            let taken = self.measure(index, reply).and_then(|()| match &mut self.parts {
                 Parts::Fixed { aggregate, .. } => aggregate.take(index, reply),
                 Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => {
                     let stored =
@@ -315,12 +352,13 @@ impl Gather {
                     stored.map(|stored| *stored = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
                 }
                 Parts::Copies(copies) => copies.take(index, reply),
-            };
+            });
             self.error = taken.err().map(|error| format!("-{error}\r\n").into_bytes());
         }
         if self.replied < self.submitted {
             return Step::Wait;
         }
+        self.fetching.clear();
         if self.error.is_none() && self.submitted >= self.submit_end() {
             self.end_wave();
         }
@@ -422,8 +460,9 @@ impl InlineGather {
                 out.truncate(at);
                 true
             }
+            // A long reply is left to a `Gather`, which checks its limits.
             Gathering::Concat
-                if reply.starts_with(ONE_ENTRY) && out.len() - self.body_at <= REPLY_BYTES_MAX =>
+                if reply.starts_with(ONE_ENTRY) && out.len() - self.body_at <= REPEATED_BYTES_MAX / 4 =>
             {
                 out.drain(at..at + ONE_ENTRY.len());
                 true

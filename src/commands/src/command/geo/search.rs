@@ -2,6 +2,7 @@
 
 use super::basic::{G, parse_point, parse_unit, point_of, write_distance, write_point};
 use super::geohash::{GeoPoint, Shape};
+use crate::command::budget::{Budget, LOOKUP_STEPS};
 use crate::command::collections::{Changes, check_reply_len, collection_at, store};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
@@ -17,13 +18,14 @@ use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::sorted_set::Score;
 
-const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
-const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED).and(Flags::METERED);
+const WRITE: Flags =
+    Flags::WRITE.and(Flags::DENYOOM).and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED).and(Flags::METERED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle."),
-    CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
+    CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_size(stored_and_arguments)
@@ -221,7 +223,7 @@ struct Hit<'a> {
 }
 
 /// The members in the area, in the requested order.
-fn hits<'a>(set: &Collection<'a>, query: &Query<'_>) -> Vec<Hit<'a>> {
+fn hits<'a>(set: &Collection<'a>, query: &Query<'_>, budget: &Budget<'_>) -> Vec<Hit<'a>> {
     let (Some(center), Some(shape)) = (query.center, query.shape) else { return Vec::new() };
     let count_max = if query.count == 0 { usize::MAX } else { query.count };
     let in_range = |scores: std::ops::Range<f64>| {
@@ -229,6 +231,7 @@ fn hits<'a>(set: &Collection<'a>, query: &Query<'_>) -> Vec<Hit<'a>> {
         set.iter_from(first).take_while(move |member| Score::of_member(member) < end)
     };
     let hit = |member: Element<'a>| {
+        budget.add(LOOKUP_STEPS);
         let score = Score::of_member(&member);
         let point = GeoPoint::of_score(score.number());
         let distance_m = shape.distance_m(center, point)?;
@@ -251,7 +254,7 @@ fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), CommandError> {
     let (key, start) = (e.key(if form == Form::SearchStore { 2 } else { 1 }), e.reply.out.len());
     let set = collection_at(e.keys, key, SortedSet)?;
     let query = Query::parse(form, e.args, set.as_ref())?;
-    let hits = set.map_or_else(Vec::new, |set| hits(&set, &query));
+    let hits = set.map_or_else(Vec::new, |set| hits(&set, &query, e.budget));
     if let Some(to) = query.to {
         let mut changes = Changes::default();
         for hit in hits {

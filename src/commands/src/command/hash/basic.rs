@@ -1,12 +1,13 @@
 //! The commands that read and write the fields of hashes: HSET, HGET and their variants.
 
+use crate::command::budget::Repeats;
 use crate::command::collections::{
-    Changes, check_reply_len, collection_at, contains, len, random_with_values, read, remove,
-    scan as scan_elements,
+    Changes, check_reply_len, collection_at, contains, len, read, remove, scan as scan_elements,
 };
 use crate::command::error::CommandError;
 use crate::command::events::Events;
-use crate::command::execution::Execution;
+use crate::command::execution::{Execution, check_repeats};
+use crate::command::random::random_with_values;
 use crate::command::size::{ElementBound, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::string::counters::float;
@@ -54,8 +55,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_size(float)
         .with_events(Events::Changed("hincrbyfloat"))
         .with_elements(ElementBound::Named),
-    CommandSpec::key(H, "hscan", -3, READ, hscan, "2.8.0", "Incrementally iterate hash fields and associated values"),
-    CommandSpec::key(H, "hrandfield", -2, READ, |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
+    CommandSpec::key(H, "hscan", -3, READ.and(Flags::METERED), hscan, "2.8.0", "Incrementally iterate hash fields and associated values"),
+    CommandSpec::key(H, "hrandfield", -2, READ.and(Flags::METERED), |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
 ];
 
 /// An upper bound on the bytes that HINCRBY writes. Its result has at most 20 characters.
@@ -115,10 +116,14 @@ fn hget(hash: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> R
 fn hmget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, start) = (e.key(1), e.reply.out.len());
     let hash = collection_at(e.keys, key, Hash)?;
+    let mut repeats = Repeats::default();
     e.reply.array(e.args.len() - 2);
     for field in &e.args[2..] {
         match hash.and_then(|hash| hash.get(field)) {
-            Some(field) => e.reply.bulk(field.value),
+            Some(field) => {
+                check_repeats(&mut repeats, field.value, &mut e.reply, start)?;
+                e.reply.bulk(field.value);
+            }
             None => e.reply.null(),
         }
         check_reply_len(&mut e.reply, start)?;

@@ -1,10 +1,11 @@
 //! Commands for the expiry of hash fields (HEXPIRE, HTTL and their variants), and HGETDEL, HGETEX and HSETEX.
 
 use super::events;
+use crate::command::budget::Repeats;
 use crate::command::collections::{Changes, check_reply_len, collection_at};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
-use crate::command::execution::Execution;
+use crate::command::execution::{Execution, check_repeats};
 use crate::command::keys::expiry::{Conditions, shown};
 use crate::command::size::{ElementBound, arguments, stored_and_arguments};
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -326,12 +327,16 @@ fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     collection_at(e.keys, key, Hash)?;
     let options = Options::parse(e, 1)?;
     let mut fields = Fields::new(collection_at(e.keys, key, Hash)?);
+    let mut repeats = Repeats::default();
     e.reply.array(options.fields.len());
     for name in options.fields {
         let field = fields.get(name);
         match field {
             None => e.reply.null(),
-            Some(field) => e.reply.bulk(field.value),
+            Some(field) => {
+                check_repeats(&mut repeats, field.value, &mut e.reply, start)?;
+                e.reply.bulk(field.value);
+            }
         }
         check_reply_len(&mut e.reply, start)?;
         let expire_at_ms = options.expire_at_ms.or(options.keeps.then_some(0));

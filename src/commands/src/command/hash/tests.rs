@@ -173,7 +173,7 @@ fn small_and_large_hashes_are_iterated() {
         HSCAN h 0 TYPE hash => -ERR syntax error
         HRANDFIELD none 5 WITH => -ERR syntax error
         HRANDFIELD none x => -ERR value is not an integer or out of range
-        HRANDFIELD none -9223372036854775808 => -ERR value is out of range
+        HRANDFIELD none -9223372036854775807 WITHVALUES => -ERR value is out of range
         ",
     );
 }

@@ -11,7 +11,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes, KeySpec};
 use ringdove_core::number::parse_integer;
-use ringdove_store::{EntryView, EvictionPolicy, ValueBuf};
+use ringdove_store::{EntryView, EvictionPolicy, Value, ValueBuf};
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const G: Group = Group::GENERIC;
@@ -44,7 +44,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
-    CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM), copy, "6.2.0", "Copy a key")
+    CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Copy a key")
         .with_keys(KeySpec::TWO)
         .with_changes(Changes::Last)
         .with_size(stored_and_arguments)
@@ -154,6 +154,7 @@ fn copy(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let copied = match movable(e, from)? {
         Some((value, expire_at_ms)) if replace || e.keys.peek(to).is_none() => {
             check_unguarded(e.keys, to)?;
+            e.reserve(to, Value::from(&value).len())?;
             e.keys.put_copy(to, from, &value, expire_at_ms);
             true
         }

@@ -2,12 +2,13 @@
 //!
 //! These functions see one partition. [`Gather`](crate::command::Gather) combines their replies.
 
+use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use ringdove_core::database::DATABASES;
-use ringdove_core::glob::glob_matches;
+use ringdove_core::glob::{Glob, WILDCARD_BYTES_MAX, wildcard_len};
 use ringdove_core::ids::{MapId, SLOT_COUNT, Slot};
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
@@ -24,8 +25,8 @@ const STEP_ENTRIES: usize = 1_024;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    per_partition(G, "scan", -2, Flags::READONLY, scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
-    per_partition(G, "keys", 2, LIST, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
+    per_partition(G, "scan", -2, Flags::READONLY.and(Flags::METERED), scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
+    per_partition(G, "keys", 2, LIST.and(Flags::METERED), keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
     per_partition(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
     per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
     per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
@@ -68,6 +69,7 @@ impl<'a> ScanArgs<'a> {
         for option in args[2..].chunks(2) {
             let [name, value] = option else { return Err(CommandError::Syntax) };
             if name.eq_ignore_ascii_case(b"MATCH") {
+                check_pattern(value)?;
                 parsed.pattern = Some(value).filter(|pattern| **pattern != b"*").copied();
             } else if name.eq_ignore_ascii_case(b"COUNT") {
                 let count = parse_integer(value).ok_or(CommandError::NotInteger)?;
@@ -83,10 +85,21 @@ impl<'a> ScanArgs<'a> {
     }
 }
 
+/// Refuses a pattern that is too slow to match against every key or element.
+fn check_pattern(pattern: &[u8]) -> Result<(), CommandError> {
+    if wildcard_len(pattern) <= WILDCARD_BYTES_MAX {
+        return Ok(());
+    }
+    Err(CommandError::err(format_args!(
+        "a pattern may have at most {WILDCARD_BYTES_MAX} bytes from its first wildcard on"
+    )))
+}
+
 /// Runs SCAN on one partition, and replies with `[next cursor, entries visited, keys]`. The cursor is local to the
 /// partition: it lacks the high bits that identify the partition in a client's cursor.
 fn scan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let page = Page::read(e.keys, e.map, ScanArgs::parse(e.args)?);
+    e.budget.add_unnamed(page.seen as u64 * LOOKUP_STEPS);
     reply_page(e, page.next, page.seen, page.matching, &page.found);
     Ok(())
 }
@@ -124,13 +137,13 @@ impl Page {
         map: MapId,
         ScanArgs { cursor, pattern, count, kind }: ScanArgs<'_>,
     ) -> Page {
-        let mut page = Page::default();
+        let (mut page, glob) = (Page::default(), pattern.map(Glob::new));
         let mut writer = ReplyWriter::new(&mut page.found, Proto::default());
         page.next = keys.scan(cursor, count, |view| {
             page.seen += 1;
             let right_kind = view.map == map
                 && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(view.value.type_name().as_bytes()));
-            if right_kind && pattern.is_none_or(|pattern| glob_matches(pattern, view.key)) {
+            if right_kind && glob.as_ref().is_none_or(|glob| glob.matches(view.key)) {
                 page.matching += 1;
                 writer.bulk(view.key);
             }
@@ -150,10 +163,11 @@ pub(super) fn reply_page(e: &mut Execution<'_, '_>, next: u64, seen: usize, coun
 
 /// Replies with an array of the keys for which `select` is true, at most `count_max`.
 fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -> bool) {
-    let (map, mut found, mut count, mut cursor) = (e.map, Vec::new(), 0, 0);
+    let (map, mut found, mut count, mut cursor, mut steps) = (e.map, Vec::new(), 0, 0, 0);
     let mut writer = ReplyWriter::new(&mut found, e.reply.proto);
     loop {
         cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
+            steps += LOOKUP_STEPS + view.key.len() as u64;
             if view.map == map && count < count_max && select(view.key) {
                 count += 1;
                 writer.bulk(view.key);
@@ -163,13 +177,15 @@ fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -
             break;
         }
     }
+    e.budget.add_unnamed(steps);
     e.reply.array(count);
     e.reply.out.extend_from_slice(&found);
 }
 
 fn keys(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let pattern = e.args[1];
-    collect(e, usize::MAX, |key| glob_matches(pattern, key));
+    check_pattern(e.args[1])?;
+    let glob = Glob::new(e.args[1]);
+    collect(e, usize::MAX, |key| glob.matches(key));
     Ok(())
 }
 

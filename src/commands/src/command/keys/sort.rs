@@ -1,5 +1,6 @@
 //! SORT and SORT_RO: the elements of a list, set or sorted set, ordered by their own or by other keys' values.
 
+use crate::command::budget::{LOOKUP_STEPS, Repeats};
 use crate::command::collections::{check_reply_len, store};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
@@ -20,7 +21,7 @@ use ringdove_store::value::sorted_set::Score;
 use std::ops::Range;
 
 const G: Group = Group::GENERIC;
-const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUNDED);
+const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUNDED).and(Flags::METERED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -71,6 +72,16 @@ impl<'a> Pattern<'a> {
         let has_tag =
             tag.and_then(|tag| tag.iter().position(|&byte| byte == b'}')).is_some_and(|len| len > 0);
         spread.together().is_some() || (has_tag && Slot::of(before) == spread.slot(key))
+    }
+
+    /// The steps for mapping an element of `len` bytes.
+    fn steps(&self, len: usize) -> u64 {
+        match self {
+            Pattern::Element | Pattern::Nothing => LOOKUP_STEPS / 2,
+            Pattern::Key { before, after, field } => {
+                LOOKUP_STEPS + (before.len() + len + after.len() + field.map_or(0, <[u8]>::len)) as u64 / 4
+            }
+        }
     }
 
     fn value<'k>(&self, element: &'k [u8], keys: &'k Keyspace<'_>, map: MapId) -> Option<&'k [u8]> {
@@ -154,26 +165,29 @@ impl<'a> Options<'a> {
         &self,
         elements: Vec<&'k [u8]>,
         keys: &'k Keyspace<'_>,
-        map: MapId,
+        e: &Execution<'_, '_>,
     ) -> Result<Vec<&'k [u8]>, CommandError> {
+        let map = e.map;
+        e.spend(elements.len() as u64 * LOOKUP_STEPS + steps(self.by.as_slice(), &elements))?;
+        // Equal elements share one weight, which is read again for each of them.
+        let mut repeats = Repeats::default();
         // The sort key is the numeric weight, with the element as a tiebreaker. With ALPHA, it is only the weight's
         // text.
-        let rank = |element: &'k [u8]| {
-            let weight = match &self.by {
-                Some(by) => by.value(element, keys, map),
-                None => Some(element),
-            };
+        let mut rank = |element: &'k [u8]| {
+            let weight = self.by.as_ref().map_or(Some(element), |by| by.value(element, keys, map));
+            repeats.add(weight.unwrap_or_default())?;
             if self.is_alphabetic {
                 let weight = if self.to.is_some() { weight } else { weight.map(c_text) };
-                return Some((Score::of(0.0), weight));
+                return Ok((Score::of(0.0), weight));
             }
-            let number = weight.map_or(Some(0.0), parse_weight)?;
-            Some((Score::of(number), Some(element)))
+            let number = weight.map_or(Some(0.0), parse_weight);
+            let number = number
+                .ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
+            Ok((Score::of(number), Some(element)))
         };
-        let ranked: Option<Vec<_>> =
-            elements.into_iter().map(|element| Some((rank(element)?, element))).collect();
-        let mut ranked =
-            ranked.ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
+        let ranked = elements.into_iter().map(|element| rank(element).map(|rank| (rank, element)));
+        let mut ranked = ranked.collect::<Result<Vec<_>, CommandError>>()?;
+        e.budget.add_unnamed(repeats.total_bytes() as u64);
         ranked.sort_by(|(a, _), (b, _)| if self.is_descending { b.cmp(a) } else { a.cmp(b) });
         Ok(ranked.into_iter().map(|(_, element)| element).collect())
     }
@@ -183,6 +197,12 @@ impl<'a> Options<'a> {
         let from = usize::try_from(self.offset.max(0)).unwrap_or(usize::MAX).min(len);
         from..from + usize::try_from(self.count).unwrap_or(usize::MAX).min(len - from)
     }
+}
+
+/// The steps for applying each of the patterns to each of the elements.
+fn steps(patterns: &[Pattern<'_>], elements: &[&[u8]]) -> u64 {
+    let mean_len = elements.iter().map(|element| element.len()).sum::<usize>() / elements.len().max(1);
+    patterns.iter().map(|pattern| pattern.steps(mean_len)).sum::<u64>().saturating_mul(elements.len() as u64)
 }
 
 /// The bytes before the first zero byte, where a C string ends. Redis compares only these bytes, unless it stores the
@@ -231,7 +251,7 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
     let len = collection.map_or(0, |all| all.len());
     let selected = options.limit(len);
     let elements = if options.is_ordered {
-        options.order(read(0..len), keys, e.map)?.drain(selected).collect()
+        options.order(read(0..len), keys, e)?.drain(selected).collect()
     } else if options.is_descending && kind != Set {
         read(len - selected.end..len - selected.start).into_iter().rev().collect()
     } else {
@@ -240,11 +260,19 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
     if options.get.is_empty() {
         options.get.push(Pattern::Element);
     }
+    e.spend(steps(&options.get, &elements))?;
     let values = elements.iter().flat_map(|element| options.get.iter().map(move |get| (get, *element)));
     let values = values.map(|(get, element)| get.value(element, keys, e.map));
-    if let Some(to) = options.to {
-        let list = list_of(values.map(Option::unwrap_or_default));
-        let to = KeyRef::new(e.map, to);
+    // Measure the result before building it.
+    let (values, mut repeats) = (values.collect::<Vec<_>>(), Repeats::default());
+    let to = options.to.map(|to| KeyRef::new(e.map, to));
+    if let Some(to) = to {
+        e.reserve(to, values.iter().flatten().map(|value| value.len()).sum())?;
+    }
+    values.iter().flatten().try_for_each(|value| repeats.add(value))?;
+    e.budget.add_unnamed(repeats.total_bytes() as u64);
+    if let Some(to) = to {
+        let list = list_of(values.into_iter().map(Option::unwrap_or_default));
         check_unguarded(e.keys, to)?;
         return store(e, to, List, list);
     }

@@ -5,6 +5,7 @@
 
 use super::events;
 use crate::command::blocking::{AwaitedKeys, Sources, Until, timeout_ms};
+use crate::command::budget::{Budget, VISIT_STEPS};
 use crate::command::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
@@ -50,14 +51,14 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
         .with_read(&CollectionRead { kind: List, reply: |list, args, reply| write_range(list, limits(args)?, reply) }),
-    CommandSpec::key(L, "lpos", -3, Flags::READONLY, lpos, "6.0.6", "Return the index of matching elements on a list"),
+    CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Return the index of matching elements on a list"),
     CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index")
         .with_events(Events::Changed("lset")),
-    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::UNBOUNDED_WRITES), linsert, "2.2.0", "Insert an element before or after another element in a list")
+    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::UNBOUNDED_WRITES).and(Flags::METERED), linsert, "2.2.0", "Insert an element before or after another element in a list")
         .with_size(stored_and_arguments)
         .with_events(Events::Changed("linsert"))
         .with_elements(ElementBound::Zero),
-    CommandSpec::key(L, "lrem", 4, Flags::WRITE, lrem, "1.0.0", "Remove elements from a list")
+    CommandSpec::key(L, "lrem", 4, Flags::WRITE.and(Flags::METERED), lrem, "1.0.0", "Remove elements from a list")
         .with_events(Events::Changed("lrem")),
     CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range")
         .with_events(Events::Custom(events::ltrim)),
@@ -170,6 +171,13 @@ impl End {
 
 fn ordinal(item: &Element<'_>) -> u64 {
     item.name.first_chunk().map_or(0, |name| u64::from_be_bytes(*name))
+}
+
+/// Compares an item in a search, and counts that work.
+#[inline]
+fn has_value(item: &Element<'_>, value: &[u8], budget: &Budget<'_>) -> bool {
+    budget.add(VISIT_STEPS);
+    item.value == value
 }
 
 /// The changes that make a new list of these items.
@@ -380,7 +388,8 @@ fn lpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             Some(count) => count,
         };
         let end = if rank > 0 { End::Left } else { End::Right };
-        let hits = end.items(list).take(compared_max).filter(|(_, item)| item.value == e.args[2]);
+        let hits =
+            end.items(list).take(compared_max).filter(|(_, item)| has_value(item, e.args[2], e.budget));
         found = hits.map(|(at, _)| at).skip((rank.unsigned_abs() - 1) as usize).take(wanted).collect();
     }
     match (count, found.first()) {
@@ -419,7 +428,7 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         e.reply.integer(0);
         return Ok(());
     };
-    let Some(at) = list.iter_from(0).position(|item| item.value == pivot) else {
+    let Some(at) = list.iter_from(0).position(|item| has_value(&item, pivot, e.budget)) else {
         e.reply.integer(-1);
         return Ok(());
     };
@@ -460,7 +469,7 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if let Some(list) = collection_at(e.keys, key, List)? {
         let end = if count < 0 { End::Right } else { End::Left };
         let wanted = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-        let found = end.items(list).filter(|(_, item)| item.value == e.args[3]).take(wanted);
+        let found = end.items(list).filter(|(_, item)| has_value(item, e.args[3], e.budget)).take(wanted);
         let mut names: Vec<&[u8]> = found.map(|(_, item)| item.name).collect();
         // Sort the items' ordinals, so that adjacent items are removed together.
         names.sort_unstable();
@@ -475,6 +484,12 @@ fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let ((from, to), key) = (limits(e.args)?, e.key(1));
     let len = collection_at(e.keys, key, List)?.as_ref().map_or(0, Collection::len);
     let kept = range_of(from, to, len);
+    if kept.len() == len
+        && let Some(expire_at_ms) = e.keys.look(key).map(|entry| entry.expire_at_ms)
+    {
+        // As in Redis, WATCH must notice the command even though it removes nothing, so give the list a new version.
+        e.keys.set_expiry(key, expire_at_ms);
+    }
     remove_range(e, key, List, kept.end..len)?;
     remove_range(e, key, List, 0..kept.start)?;
     e.reply.ok();

@@ -1,6 +1,7 @@
 //! Iterates over the members of unions, intersections and differences of sets. No operation costs more than reading all
 //! of its sets once, and an intersection iterates over only the smallest set.
 
+use crate::command::budget::{Budget, LOOKUP_STEPS};
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use std::collections::HashSet;
@@ -37,7 +38,39 @@ fn has(set: &Source<'_>, member: &Element<'_>) -> bool {
     set.is_some_and(|set| set.get(member.name).is_some())
 }
 
+/// The steps for looking up one member of this set in any set.
+fn member_steps(set: &Source<'_>) -> u64 {
+    let large = set.and_then(|set| set.large());
+    LOOKUP_STEPS + large.map_or(0, |large| large.bytes() / large.len().max(1) as u64)
+}
+
+/// Counts the members that are in all sets, up to `limit` unless that is 0. The sets must be distinct, so that this
+/// takes at most one pass over each.
+pub(in crate::command) fn count_common(sets: &[Source<'_>], limit: usize, budget: &Budget<'_>) -> usize {
+    let Some(smallest) = (0..sets.len()).min_by_key(|&at| len_of(&sets[at])) else { return 0 };
+    let (steps, others) =
+        (member_steps(&sets[smallest]), sets[..smallest].iter().chain(&sets[smallest + 1..]));
+    let common = members(&sets[smallest]).filter(|member| {
+        budget.add(steps * sets.len() as u64 / 2);
+        others.clone().all(|set| has(set, member))
+    });
+    common.take(if limit == 0 { usize::MAX } else { limit }).count()
+}
+
 impl Combination {
+    /// An estimate of the steps for combining these sets, which may include the same set many times.
+    pub(in crate::command) fn steps(self, sets: &[Source<'_>]) -> u64 {
+        let pass = |set: &Source<'_>| len_of(set) as u64 * member_steps(set);
+        let passes = sets.iter().map(pass);
+        // No set is searched for more members than the set that the iteration follows has.
+        let followed = match self {
+            Combination::Inter => passes.clone().min(),
+            Combination::Diff => passes.clone().next(),
+            Combination::Union => None,
+        };
+        passes.map(|pass| pass.min(followed.unwrap_or(u64::MAX))).fold(0, u64::saturating_add)
+    }
+
     /// Iterates over the distinct members of the combined sets. For a difference, the elements come from the first set.
     pub(in crate::command) fn of<'s, 'k>(
         self,

@@ -1,15 +1,16 @@
 //! The commands that add, read, remove and combine the members of sets.
 
-use super::algebra::{Combination, Source};
+use super::algebra::{Combination, Source, count_common};
 use super::events;
 use super::order::{INTEGERS_MAX, ascending};
 use crate::command::collections::{
-    Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
+    Changes, check_reply_len, collection_at, contains, len, pop_count, read, remove, scan,
     store as store_changes, store_shared,
 };
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
+use crate::command::random::{parse_count, positions, random};
 use crate::command::size::{ElementBound, all_stored, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Route};
 use ringdove_core::key::KeyRef;
@@ -42,16 +43,16 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Remove and return one or multiple random members from a set")
         .with_events(Events::Changed("spop"))
         .with_elements(ElementBound::Count),
-    CommandSpec::key(S, "srandmember", -2, READ, srandmember, "1.0.0", "Get one or multiple random members from a set"),
+    CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set"),
     CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
         .with_keys(KeySpec::TWO)
         .with_size(arguments)
         .with_events(Events::Custom(events::smove)),
-    CommandSpec::key(S, "sscan", -3, READ, sscan, "2.8.0", "Incrementally iterate Set elements"),
+    CommandSpec::key(S, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Incrementally iterate Set elements"),
     combine("sinter", READ, inter, "Intersect multiple sets"),
     combine("sunion", READ, union, "Add multiple sets"),
     combine("sdiff", READ, diff, "Subtract multiple sets"),
-    CommandSpec::key(S, "sintercard", -3, Flags::READONLY, sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
+    CommandSpec::key(S, "sintercard", -3, Flags::READONLY.and(Flags::METERED), sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
     store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")
@@ -63,13 +64,13 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 ];
 
 const fn combine(name: &'static str, flags: Flags, exec: Exec, summary: &'static str) -> CommandSpec {
-    CommandSpec::key(S, name, -2, flags, exec, "1.0.0", summary)
+    CommandSpec::key(S, name, -2, flags.and(Flags::METERED), exec, "1.0.0", summary)
         .with_keys(KeySpec::ALL)
         .with_route(Route::Copies)
 }
 
 const fn store(name: &'static str, exec: Exec, summary: &'static str) -> CommandSpec {
-    CommandSpec::key(S, name, -3, WRITE, exec, "1.0.0", summary)
+    CommandSpec::key(S, name, -3, WRITE.and(Flags::METERED), exec, "1.0.0", summary)
         .with_keys(KeySpec::ALL)
         .with_changes(Changed::First)
         .with_size(all_stored)
@@ -164,7 +165,7 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn srandmember(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let count = match &e.args[2..] {
         [] => None,
-        [count] => Some(parse_integer(count).ok_or(CommandError::NotInteger)?),
+        [count] => Some(parse_count(count)?),
         _ => return Err(CommandError::Syntax),
     };
     random(e, Set, count, false)
@@ -202,14 +203,14 @@ fn sscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     })
 }
 
-/// The sets at these keys.
-fn sets_at<'k>(keyspace: &'k mut Keyspace<'_>, keys: &[KeyRef<'_>]) -> Result<Vec<Source<'k>>, CommandError> {
-    // First check the types and delete expired sets, so that all sets can then be borrowed at the same time.
-    for &key in keys {
-        collection_at(keyspace, key, Set)?;
-    }
-    let keyspace = &*keyspace;
-    Ok(keys.iter().map(|key| keyspace.look(*key).and_then(|entry| entry.value.collection(Set))).collect())
+/// Checks the types of the keys and deletes expired sets, so that all sets can then be borrowed at the same time.
+fn check_sets(e: &mut Execution<'_, '_>, keys: &[KeyRef<'_>]) -> Result<(), CommandError> {
+    keys.iter().try_for_each(|&key| collection_at(e.keys, key, Set).map(drop))
+}
+
+/// The sets at keys that have been checked.
+fn sets_at<'k>(keyspace: &'k Keyspace<'_>, keys: &[KeyRef<'_>]) -> Vec<Source<'k>> {
+    keys.iter().map(|key| keyspace.look(*key).and_then(|entry| entry.value.collection(Set))).collect()
 }
 
 fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<'a>> {
@@ -218,7 +219,9 @@ fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<
 
 fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let keys = keys_from(e, 1, e.args.len());
-    let (sets, mut members) = (sets_at(e.keys, &keys)?, Vec::new());
+    check_sets(e, &keys)?;
+    let (sets, mut members) = (sets_at(e.keys, &keys), Vec::new());
+    e.spend(combination.steps(&sets))?;
     let count = write_members(&mut ReplyWriter::new(&mut members, e.reply.proto), combination.of(&sets), 0)?;
     e.reply.set(count);
     e.reply.out.extend_from_slice(&members);
@@ -236,7 +239,9 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
         return Ok(());
     }
     let mut changes = Changes::default();
-    let sets = sets_at(e.keys, &keys)?;
+    check_sets(e, &keys)?;
+    let sets = sets_at(e.keys, &keys);
+    e.spend(combination.steps(&sets))?;
     combination.of(&sets).for_each(|member| changes.put_unchecked(Element::new(member.name, b"")));
     store_changes(e, to, Set, changes)
 }
@@ -281,9 +286,11 @@ fn sintercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             _ => return Err(CommandError::Syntax),
         }
     }
-    let keys = keys_from(e, 2, 2 + key_count);
-    let sets = sets_at(e.keys, &keys)?;
-    let count = Combination::Inter.of(&sets).take(if limit == 0 { usize::MAX } else { limit }).count();
+    let mut keys = keys_from(e, 2, 2 + key_count);
+    check_sets(e, &keys)?;
+    keys.sort_unstable_by_key(|key| key.key);
+    keys.dedup_by_key(|key| key.key);
+    let count = count_common(&sets_at(e.keys, &keys), limit, e.budget);
     e.reply.count(count as u64);
     Ok(())
 }

@@ -3,13 +3,12 @@
 
 use super::events;
 use crate::command::blocking::{AwaitedKeys, Until, timeout_ms};
-use crate::command::collections::{
-    Changes, collection_at, len, pop_count, random_with_values, read, remove, remove_range, scan,
-};
+use crate::command::collections::{Changes, collection_at, len, pop_count, read, remove, remove_range, scan};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::list::basic::pop_arguments;
+use crate::command::random::random_with_values;
 use crate::command::size::ElementBound;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use ringdove_core::key::KeyRef;
@@ -67,8 +66,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Custom(events::zmpop))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::Seconds(1), AwaitedKeys::All, Until::Elements(SortedSet)),
-    CommandSpec::key(Z, "zscan", -3, READ, zscan, "2.8.0", "Incrementally iterate sorted sets elements and associated scores"),
-    CommandSpec::key(Z, "zrandmember", -2, READ, |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Get one or multiple random elements from a sorted set"),
+    CommandSpec::key(Z, "zscan", -3, READ.and(Flags::METERED), zscan, "2.8.0", "Incrementally iterate sorted sets elements and associated scores"),
+    CommandSpec::key(Z, "zrandmember", -2, READ.and(Flags::METERED), |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Get one or multiple random elements from a sorted set"),
 ];
 
 /// Parses a score from a client. Hexadecimal numbers are not supported.

@@ -6,7 +6,7 @@ use crate::command::collections::{Changes, check_reply_len, store, store_shared}
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
-use crate::command::set::algebra::{Combination, Source, len_of, members};
+use crate::command::set::algebra::{Combination, Source, count_common, len_of, members};
 use crate::command::size::all_stored;
 use crate::command::spec::{CommandSpec, Exec, Flags, Route};
 use ringdove_core::key::KeyRef;
@@ -33,13 +33,13 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 ];
 
 const fn read(name: &'static str, exec: Exec, since: &'static str, summary: &'static str) -> CommandSpec {
-    CommandSpec::key(Z, name, -3, READ, exec, since, summary)
+    CommandSpec::key(Z, name, -3, READ.and(Flags::METERED), exec, since, summary)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies)
 }
 
 const fn write(name: &'static str, exec: Exec, since: &'static str, summary: &'static str) -> CommandSpec {
-    CommandSpec::key(Z, name, -4, Flags::WRITE.and(Flags::DENYOOM), exec, since, summary)
+    CommandSpec::key(Z, name, -4, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), exec, since, summary)
         .with_keys(KeySpec::FIRST.and(Movable::Counted(2)))
         .with_changes(Changed::First)
         .with_size(all_stored)
@@ -156,6 +156,12 @@ fn options<'a>(
     Ok(Options { keys, weights, aggregate, with_scores })
 }
 
+/// Refuses if combining the sets would exceed the command's budget.
+fn spend(e: &Execution<'_, '_>, options: &Options<'_>, combination: Combination) -> Result<(), CommandError> {
+    let sets: Vec<Source<'_>> = options.keys.iter().map(|&key| Weighted::at(e.keys, key, 1.0).set).collect();
+    e.spend(combination.steps(&sets))
+}
+
 /// The combined members.
 fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combination) -> Ranked<'k> {
     let weighted = options.keys.iter().zip(&options.weights);
@@ -200,6 +206,7 @@ fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combi
 
 fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let options = options(e, 1, combination)?;
+    spend(e, &options, combination)?;
     let (members, start) = (combine(e.keys, &options, combination), e.reply.out.len());
     let len = array_len(&e.reply, members.len(), options.with_scores);
     e.reply.array(len);
@@ -220,6 +227,7 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
     {
         return Ok(());
     }
+    spend(e, &options, combination)?;
     let mut changes = Changes::default();
     for (score, name) in combine(e.keys, &options, combination) {
         changes.put_unchecked(Element::new(name, score.as_bytes()));
@@ -228,7 +236,7 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
 }
 
 fn intercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (keys, rest) = keys_at(e, 1)?;
+    let (mut keys, rest) = keys_at(e, 1)?;
     let mut limit = 0;
     for option in rest.chunks(2) {
         match option {
@@ -240,8 +248,10 @@ fn intercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         }
     }
     keys.iter().for_each(|&key| _ = e.keys.get(key));
+    keys.sort_unstable_by_key(|key| key.key);
+    keys.dedup_by_key(|key| key.key);
     let sets: Vec<Source<'_>> = keys.iter().map(|&key| Weighted::at(e.keys, key, 1.0).set).collect();
-    let count = Combination::Inter.of(&sets).take(if limit == 0 { usize::MAX } else { limit }).count();
+    let count = count_common(&sets, limit, e.budget);
     e.reply.count(count as u64);
     Ok(())
 }

@@ -25,7 +25,7 @@ const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| RangeQuery::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
-    CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
+    CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_size(stored_and_arguments)
@@ -306,10 +306,10 @@ fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Resu
 }
 
 fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let options = Options::default().parse(&e.args[5..], true)?;
-    if options.with_scores {
+    if e.args[5..].iter().any(|option| option.eq_ignore_ascii_case(b"WITHSCORES")) {
         return Err(CommandError::Syntax);
     }
+    let options = Options::default().parse(&e.args[5..], true)?;
     let (min, max) = bounds(&e.args[3..], &options)?;
     let (to, from) = (e.key(1), e.key(2));
     check_unguarded(e.keys, to)?;

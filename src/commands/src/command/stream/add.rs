@@ -19,7 +19,7 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Append an entry to a stream")
         .with_size(added_bytes).with_elements(ElementBound::Zero).with_events(Events::Direct),
-    CommandSpec::key(G, "xtrim", -4, WRITE, xtrim, "5.0.0", "Remove the oldest entries of a stream")
+    CommandSpec::key(G, "xtrim", -4, WRITE.and(Flags::METERED), xtrim, "5.0.0", "Remove the oldest entries of a stream")
         .changing_groups().with_events(Events::Direct),
     CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Set the last ID and the counters of a stream")
         .with_events(Events::Changed("xsetid")),

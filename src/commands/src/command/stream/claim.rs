@@ -5,6 +5,7 @@ use super::delivery::{Delivery, Names, redelivered};
 use super::pending::is_idle;
 use super::reply::{self, DELIVERY_BYTES_MAX, List};
 use super::{G, WRITE_AND_READ, check_name, group_at, quoted};
+use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
@@ -16,9 +17,9 @@ use std::collections::BTreeMap;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xclaim", -6, WRITE_AND_READ.and(Flags::FAST), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
+    CommandSpec::key(G, "xclaim", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
         .changing_groups().with_events(Events::Direct),
-    CommandSpec::key(G, "xautoclaim", -6, WRITE_AND_READ.and(Flags::FAST), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
+    CommandSpec::key(G, "xautoclaim", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
         .changing_groups().with_events(Events::Direct),
 ];
 
@@ -118,6 +119,7 @@ fn xclaim(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             claimed.insert(id, delivery.assign(id, old.as_ref(), delivered_ms, options.deliveries(&pending)));
         }
     }
+    e.budget.add(list.len as u64 * LOOKUP_STEPS + list.written_bytes as u64);
     list.finish(&mut e.reply);
     delivery.apply(e, key);
     Ok(())
@@ -149,6 +151,7 @@ fn xautoclaim(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let out = &mut ReplyWriter::new(&mut claimed, e.reply.proto);
     let (mut list, mut delivery) = (List::array(out, 0), Delivery::new(&stream, group, names, now_ms));
     for (attempt, old) in stream.pending_in(group.id, ids).enumerate() {
+        e.budget.add(LOOKUP_STEPS);
         let is_done = attempt == count * ATTEMPTS_PER_ENTRY || list.len + deleted.len() == count;
         match stream.entry(old.id) {
             None if !is_done && deleted.len() < DELETED_MAX => {
@@ -165,6 +168,7 @@ fn xautoclaim(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             }
         }
     }
+    e.budget.add(list.written_bytes as u64);
     list.finish(out);
     delivery.apply(e, key);
     e.reply.array(3);

@@ -2,6 +2,7 @@
 
 use super::args::{self, RefPolicy, is};
 use super::{G, WRITE, WRITE_AND_READ, apply, find_group, notify, stream_at};
+use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
@@ -14,9 +15,9 @@ use std::collections::BTreeSet;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xdel", -3, WRITE.and(Flags::FAST), xdel, "5.0.0", "Delete entries of a stream")
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xdelex", -5, WRITE_AND_READ.and(Flags::FAST), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
+    CommandSpec::key(G, "xdelex", -5, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
         .changing_groups().with_events(Events::Direct),
-    CommandSpec::key(G, "xackdel", -6, WRITE_AND_READ.and(Flags::FAST), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
+    CommandSpec::key(G, "xackdel", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
         .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];
 
@@ -108,6 +109,13 @@ fn parse<'a>(mut rest: &'a [&'a [u8]]) -> Result<(RefPolicy, &'a [&'a [u8]]), Co
     Ok((policy.unwrap_or_default(), ids.ok_or_else(|| CommandError::err("IDS option is required"))?))
 }
 
+/// Refuses if looking up each ID in each group of the stream would exceed the command's budget.
+fn spend(e: &Execution<'_, '_>, policy: RefPolicy, ids: usize) -> Result<(), CommandError> {
+    let entry = (policy != RefPolicy::Keep).then(|| e.keys.look(e.key(1))).flatten();
+    let groups = entry.and_then(|entry| entry.value.as_stream()).map_or(0, |stream| stream.group_count());
+    e.spend(groups as u64 * ids as u64 * LOOKUP_STEPS)
+}
+
 fn reply_all_missing(e: &mut Execution<'_, '_>, count: usize) -> Result<(), CommandError> {
     e.reply.array(count);
     (0..count).for_each(|_| e.reply.integer(Outcome::Missing as i64));
@@ -116,7 +124,9 @@ fn reply_all_missing(e: &mut Execution<'_, '_>, count: usize) -> Result<(), Comm
 
 fn xdelex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
-    let (found, (policy, ids)) = (stream_at(e.keys, key)?, parse(&e.args[2..])?);
+    let parsed = parse(&e.args[2..]);
+    parsed.iter().try_for_each(|(policy, ids)| spend(e, *policy, ids.len()))?;
+    let (found, (policy, ids)) = (stream_at(e.keys, key)?, parsed?);
     let Some(stream) = found else { return reply_all_missing(e, ids.len()) };
     let (ids, mut deletion) = (args::ids(ids)?, Deletion::new(&stream, policy));
     e.reply.array(ids.len());
@@ -127,7 +137,9 @@ fn xdelex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn xackdel(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
-    let (found, (policy, ids)) = (find_group(e.keys, key, e.args[2])?, parse(&e.args[3..])?);
+    let parsed = parse(&e.args[3..]);
+    parsed.iter().try_for_each(|(policy, ids)| spend(e, *policy, ids.len()))?;
+    let (found, (policy, ids)) = (find_group(e.keys, key, e.args[2])?, parsed?);
     let Some((stream, group)) = found else { return reply_all_missing(e, ids.len()) };
     let (ids, mut deletion, mut acked) = (args::ids(ids)?, Deletion::new(&stream, policy), BTreeSet::new());
     e.reply.array(ids.len());

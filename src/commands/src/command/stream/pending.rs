@@ -3,6 +3,7 @@
 use super::args::{self, is};
 use super::delivery::DELIVERIES_MAX;
 use super::{G, READ, WRITE, WRITE_AND_READ, apply, find_group, group_at, quoted, reply};
+use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
@@ -16,7 +17,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .changing_groups().with_events(Events::Silent).with_misses(Misses::AllKeys),
     CommandSpec::key(G, "xnack", -7, WRITE_AND_READ.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
         .changing_groups().with_events(Events::Silent),
-    CommandSpec::key(G, "xpending", -3, READ, xpending, "5.0.0", "Summarize or list the pending entries of a group"),
+    CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED), xpending, "5.0.0", "Summarize or list the pending entries of a group"),
 ];
 
 fn xack(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
@@ -107,7 +108,9 @@ fn xpending(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             Some(Some(consumer)) => &mut stream.pending_of(group.id, consumer.id, ids),
             Some(None) => &mut std::iter::empty(),
         };
-    let idle = listed.filter(|pending| is_idle(pending, idle_ms_min, now_ms));
+    let idle = listed
+        .inspect(|_| e.budget.add(LOOKUP_STEPS / 4))
+        .filter(|pending| is_idle(pending, idle_ms_min, now_ms));
     reply::all(&mut e.reply, start, idle.take(count), |out, pending| {
         out.array(4);
         reply::id(out, pending.id);
@@ -132,6 +135,7 @@ fn summary(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     };
     reply::id(out, first.id);
     reply::id(out, last);
+    e.budget.add(stream.consumer_count(group.id) as u64 * LOOKUP_STEPS);
     let counts =
         stream.consumers(group.id).map(|(name, it)| (name, stream.consumer_positions(group.id, it.id).len()));
     reply::all(

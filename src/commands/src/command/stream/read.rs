@@ -6,10 +6,11 @@ use super::reply::{self, List};
 use super::waiting;
 use super::{G, READ, WRITE_AND_READ, check_name, group_at, no_key_or_group, stream_at};
 use crate::command::blocking::{AwaitedKeys, Blocking, Sources, Until};
+use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
-use crate::command::spec::{CommandSpec, Route};
+use crate::command::spec::{CommandSpec, Flags, Route};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::number::parse_integer;
@@ -19,10 +20,10 @@ use ringdove_store::value::stream::{Group, Stream, StreamId};
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xread", -4, READ, read, "5.0.0", "Get the entries after given IDs from one or more streams")
+    CommandSpec::key(G, "xread", -4, READ.and(Flags::METERED), read, "5.0.0", "Get the entries after given IDs from one or more streams")
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Entries),
-    CommandSpec::key(G, "xreadgroup", -7, WRITE_AND_READ, read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
+    CommandSpec::key(G, "xreadgroup", -7, WRITE_AND_READ.and(Flags::METERED), read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Deliverable)
         .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
@@ -168,6 +169,7 @@ fn read(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     options.names.map_or(Ok(()), |names| check_name(e, names.consumer))?;
     let streams = options.keys.iter().map(|key| KeyRef::new(map, key)).zip(options.ids);
     if options.keys.len() > 1 {
+        e.spend_on_repeated_keys()?;
         // An error for a later stream must not follow a delivery from an earlier stream.
         for (key, id) in streams.clone() {
             let stream = e.keys.look(key).map_or(Some(Stream::EMPTY), |entry| entry.value.as_stream());
@@ -182,7 +184,9 @@ fn read(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         }
         e.reply.bulk(key.key);
         let mut entries = List::array(&mut e.reply, start);
-        if read_stream(e, key, id, &options, &mut entries).inspect_err(|_| e.reply.out.truncate(start))? {
+        let is_served = read_stream(e, key, id, &options, &mut entries);
+        e.budget.add(entries.len as u64 * LOOKUP_STEPS + entries.written_bytes as u64);
+        if is_served.inspect_err(|_| e.reply.out.truncate(start))? {
             entries.finish(&mut e.reply);
             served.len += 1;
         } else {

@@ -56,6 +56,8 @@ pub(super) struct List {
     len_at: usize,
     /// The number of items so far.
     pub len: usize,
+    /// The bytes that [`List::try_push`] has written, including those of items that did not fit.
+    pub written_bytes: usize,
 }
 
 impl List {
@@ -63,14 +65,14 @@ impl List {
     pub fn array(reply: &mut ReplyWriter<'_>, start: usize) -> List {
         let len_at = reply.out.len() + 1;
         reply.array(0);
-        List { start, len_at, len: 0 }
+        List { start, len_at, len: 0, written_bytes: 0 }
     }
 
     /// Begins a reply that is a map in RESP3, and an array of pairs in RESP2.
     pub fn map(reply: &mut ReplyWriter<'_>) -> List {
         let start = reply.out.len();
         reply.map(0);
-        List { start, len_at: start + 1, len: 0 }
+        List { start, len_at: start + 1, len: 0, written_bytes: 0 }
     }
 
     /// Adds an item, unless the reply would then exceed [`DELIVERY_BYTES_MAX`]. Returns whether the item was added.
@@ -81,6 +83,7 @@ impl List {
     ) -> bool {
         let before = reply.out.len();
         write(reply);
+        self.written_bytes += reply.out.len() - before;
         let fits = reply.out.len() - self.start <= DELIVERY_BYTES_MAX;
         match fits {
             true => self.len += 1,

@@ -3,6 +3,7 @@
 
 use super::args::{self, RefPolicy, is};
 use super::{apply, notify, stream_at};
+use crate::command::budget::{Budget, LOOKUP_STEPS};
 use crate::command::collections::remove_range;
 use crate::command::error::CommandError;
 use crate::command::execution::Execution;
@@ -10,6 +11,8 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_store::EntryKind;
 use ringdove_store::value::stream::{Stream, StreamId, Update};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ops::Range;
 
 /// Without LIMIT, approximate trimming removes at most the entries of this many full blocks.
@@ -119,7 +122,7 @@ impl Trim {
         }
         let mut update = Update::default();
         if self.policy == Some(RefPolicy::Acked) && stream.group_count() > 0 {
-            count = remove_acked(&stream, threshold, count, &mut update);
+            count = remove_acked(&stream, threshold, count, &mut update, e.budget);
         } else {
             if self.policy == Some(RefPolicy::Delete) {
                 remove_references(&stream, count, &mut update);
@@ -159,7 +162,13 @@ fn remove_references(stream: &Stream<'_>, count: usize, update: &mut Update) {
 }
 
 /// Removes up to `count_max` entries that all groups have read and acknowledged. Returns how many were removed.
-fn remove_acked(stream: &Stream<'_>, threshold: Threshold, count_max: usize, update: &mut Update) -> usize {
+fn remove_acked(
+    stream: &Stream<'_>,
+    threshold: Threshold,
+    count_max: usize,
+    update: &mut Update,
+    budget: &Budget<'_>,
+) -> usize {
     let groups: Vec<_> = stream.groups().map(|(_, group)| group).collect();
     let last = match threshold {
         Threshold::MaxLen(_) => StreamId::MAX,
@@ -167,6 +176,20 @@ fn remove_acked(stream: &Stream<'_>, threshold: Threshold, count_max: usize, upd
     };
     let last = groups.iter().map(|group| group.last_delivered_id).fold(last, StreamId::min);
     let read = stream.entries(StreamId::MIN..=last).map(|entry| entry.id);
-    let acked = read.filter(|&id| groups.iter().all(|group| stream.pending(group.id, id).is_none()));
+    // Merge the groups' pending lists, because looking up each entry in each group could take far longer.
+    let mut lists: Vec<_> =
+        groups.iter().map(|group| stream.pending_in(group.id, StreamId::MIN..=last)).collect();
+    let mut next_of = |list: usize| Some(Reverse((lists[list].next()?.id, list)));
+    let mut pending: BinaryHeap<_> = (0..groups.len()).filter_map(&mut next_of).collect();
+    let acked = read.filter(|&id| {
+        let mut is_acked = true;
+        while let Some(&Reverse((first, list))) = pending.peek().filter(|first| first.0.0 <= id) {
+            budget.add(LOOKUP_STEPS);
+            is_acked &= first != id;
+            pending.pop();
+            pending.extend(next_of(list));
+        }
+        is_acked
+    });
     acked.take(count_max).inspect(|&id| update.remove_entry(id)).count()
 }

@@ -2,6 +2,7 @@
 
 use super::events;
 use super::options::{ExpiryUnit, Grammar, SetOptions, positive_expiry};
+use crate::command::budget::Repeats;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
@@ -184,12 +185,17 @@ fn getex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn mget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let start = e.reply.out.len();
+    let (start, mut repeats) = (e.reply.out.len(), Repeats::default());
     e.reply.array(e.args.len() - 1);
     for index in 1..e.args.len() {
         let key = e.key(index);
         match e.keys.get(key).and_then(|view| view.value.as_string()) {
-            Some(string) => e.reply.bulk(string.bytes),
+            Some(string) => {
+                repeats
+                    .add_with(string.bytes.len(), || key.hash)
+                    .inspect_err(|_| e.reply.out.truncate(start))?;
+                e.reply.bulk(string.bytes);
+            }
             None => e.reply.null(),
         }
         if e.reply.out.len() - start > REPLY_BYTES_MAX {

@@ -13,7 +13,7 @@ use ringdove_store::Value;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
+    CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
         .with_size(up_to_last)
         .with_events(Events::Custom(events::bitfield)),
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),
@@ -164,6 +164,7 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if needed > bytes_max {
         return Err(CommandError::ValueTooLong);
     }
+    e.reserve(key, needed)?;
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
     let old = view.map_or(&[][..], |view| view.value);

@@ -18,12 +18,12 @@ pub(super) const B: Group = Group::of_strings("bitmap", "@bitmap");
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
-    CommandSpec::key(B, "setbit", 4, WRITE, setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
+    CommandSpec::key(B, "setbit", 4, WRITE.and(Flags::METERED), setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
         .with_size(up_to_offset)
         .with_events(Events::Changed("setbit")),
-    CommandSpec::key(B, "bitcount", -2, READ, bitcount, "2.6.0", "Count set bits in a string"),
-    CommandSpec::key(B, "bitpos", -3, READ, bitpos, "2.8.7", "Find first bit set or clear in a string"),
-    CommandSpec::key(B, "bitop", -4, WRITE, bitop, "2.6.0", "Perform bitwise operations between strings")
+    CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count set bits in a string"),
+    CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string"),
+    CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Perform bitwise operations between strings")
         .with_keys(KeySpec::of_range(2, -1, 1))
         .with_changes(Changed::First)
         .with_size(stored_and_arguments)
@@ -69,6 +69,7 @@ fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         Some(1) => true,
         _ => return Err(CommandError::err("bit is not an integer or out of range")),
     };
+    e.reserve(key, offset / 8 + 1)?;
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
     let old = view.map_or(&[][..], |view| view.value);
@@ -85,13 +86,6 @@ fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Which argument of a range is validated first: the end (BITCOUNT) or the unit (BITPOS).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum First {
-    End,
-    Unit,
-}
-
 /// The bits from `start` up to, but not including, `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Range {
@@ -99,41 +93,46 @@ struct Range {
     end: usize,
 }
 
-impl Range {
-    /// The range that the arguments `start [end [BYTE | BIT]]` mean in a string of this length; negative numbers
-    /// count from the end. `None` if it is empty.
-    fn parse(args: &[&[u8]], length: usize, checked: First) -> Result<Option<Range>, CommandError> {
-        let integer = |at: usize| parse_integer(args[at]).ok_or(CommandError::NotInteger);
-        let start = if args.is_empty() { 0 } else { integer(0)? };
-        let end = || if args.len() < 2 { Ok(-1) } else { integer(1) };
-        let unit = match args.get(2) {
-            None => Ok(8),
-            Some(unit) if unit.eq_ignore_ascii_case(b"BYTE") => Ok(8),
-            Some(unit) if unit.eq_ignore_ascii_case(b"BIT") => Ok(1),
-            Some(_) => Err(CommandError::Syntax),
+/// The arguments `start [end [BYTE | BIT]]`. Negative numbers count from the end of the string.
+struct Bounds {
+    start: i64,
+    end: i64,
+    unit_bits: usize,
+}
+
+impl Bounds {
+    /// If several arguments are invalid, Redis reports the unit before the end in BITPOS, but not in BITCOUNT.
+    fn parse(args: &[&[u8]], checks_unit_first: bool) -> Result<Bounds, CommandError> {
+        let integer = |at: usize, default: i64| {
+            args.get(at).map_or(Ok(default), |text| parse_integer(text).ok_or(CommandError::NotInteger))
         };
-        // If several arguments are invalid, report the same error as Redis.
-        let (end, unit) = match checked {
-            First::End => {
-                let end = end()?;
-                if start < 0 && end < 0 && start > end {
-                    return Ok(None);
-                }
-                (end, unit?)
-            }
-            First::Unit => {
-                let unit = unit?;
-                (end()?, unit)
-            }
+        let unit_bits = match args.get(2..).unwrap_or_default() {
+            [] => Ok(8),
+            [unit] if unit.eq_ignore_ascii_case(b"BYTE") => Ok(8),
+            [unit] if unit.eq_ignore_ascii_case(b"BIT") => Ok(1),
+            [_] => Err(CommandError::Syntax),
+            _ => return Err(CommandError::Syntax),
         };
+        let start = integer(0, 0)?;
+        if checks_unit_first {
+            unit_bits.clone()?;
+        }
+        Ok(Bounds { start, end: integer(1, -1)?, unit_bits: unit_bits? })
+    }
+
+    /// The range in a string of this length; `None` if the range is empty.
+    fn range(&self, length: usize) -> Option<Range> {
+        let Bounds { start, end, unit_bits: unit } = *self;
         let total = (length * 8 / unit) as i64;
         let from_front = |index: i64| if index < 0 { total.saturating_add(index).max(0) } else { index };
         let (start, end) = (from_front(start), from_front(end).min(total - 1));
         let of =
             |start: i64, end: i64| Range { start: start as usize * unit, end: (end as usize + 1) * unit };
-        Ok((start <= end).then(|| of(start, end)))
+        (start <= end).then(|| of(start, end))
     }
+}
 
+impl Range {
     /// Visits the bytes of the range, with the bits outside of it set to those of `filling`.
     fn bytes(self, bytes: &[u8], filling: u8) -> impl Iterator<Item = u8> + '_ {
         let Range { start, end } = self;
@@ -153,21 +152,17 @@ impl Range {
 
 fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, args) = (e.key(1), e.args);
-    // As in Redis, the range is validated only if the key exists.
-    let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
-        e.reply.integer(0);
-        return Ok(());
-    };
-    if args.len() == 3 || args.len() > 5 {
+    if args.len() == 3 {
         return Err(CommandError::Syntax);
     }
-    let count = match Range::parse(&args[2..], bytes.len(), First::End)? {
-        Some(range) if range.start % 8 == 0 && range.end % 8 == 0 => {
-            ones(&bytes[range.start / 8..range.end / 8])
-        }
-        Some(range) => range.bytes(bytes, 0).map(|byte| u64::from(byte.count_ones())).sum(),
-        None => 0,
-    };
+    let (bounds, bytes) = (Bounds::parse(&args[2..], false)?, bytes_at(e.keys, key)?);
+    let is_reversed = bounds.end < bounds.start && bounds.start < 0;
+    let count = bounds.range(bytes.len()).filter(|_| !is_reversed).map_or(0, |Range { start, end }| {
+        let covering = &bytes[start / 8..end.div_ceil(8)];
+        e.budget.add(covering.len() as u64 / 4);
+        let outside = (start / 8 * 8..start).chain(end..end.next_multiple_of(8));
+        ones(covering) - outside.filter(|&offset| bit(bytes, offset)).count() as u64
+    });
     e.reply.count(count);
     Ok(())
 }
@@ -185,14 +180,12 @@ fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         1 => true,
         _ => return Err(CommandError::err("The bit argument must be 1 or 0.")),
     };
+    let bounds = Bounds::parse(&args[3..], true)?;
     let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
         e.reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
-    if args.len() > 6 {
-        return Err(CommandError::Syntax);
-    }
-    let Some(range) = Range::parse(&args[3..], bytes.len(), First::Unit)? else {
+    let Some(range) = bounds.range(bytes.len()) else {
         e.reply.integer(-1);
         return Ok(());
     };
@@ -203,6 +196,7 @@ fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         let within = if wanted { byte.leading_zeros() } else { byte.leading_ones() };
         (range.start / 8 + at) * 8 + within as usize
     });
+    e.budget.add((position.unwrap_or(range.end) - range.start) as u64 / 8);
     // Without an end argument, the string counts as padded with zeros on the right.
     let after = (!wanted && args.len() < 5).then_some(range.end);
     e.reply.integer(position.or(after).map_or(-1, |position| position as i64));
@@ -307,6 +301,8 @@ fn bitop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let string = |key: &KeyRef<'_>| Some(e.keys.look(*key)?.value.as_string()?.bytes);
     let sources: Vec<&[u8]> = keys.iter().map(|key| string(key).unwrap_or_default()).collect();
     let len = sources.iter().map(|source| source.len()).max().unwrap_or_default();
+    e.spend(sources.iter().map(|source| source.len() as u64).sum::<u64>() / 4 + len as u64)?;
+    e.reserve(target, len)?;
     let result = operation.apply(&sources, len);
     check_unguarded(e.keys, target)?;
     if result.is_empty() {

@@ -1,6 +1,7 @@
 //! Conditions on the current value of a string, and the commands DELEX, DELIFEQ and DIGEST. SET accepts the same
 //! conditions as DELEX.
 
+use crate::command::budget::Budget;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
@@ -12,12 +13,12 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "delex", -2, DELETE, delex, "8.4.0", "Delete a key, optionally only if its value or its digest meets a condition")
+    CommandSpec::key(S, "delex", -2, DELETE.and(Flags::METERED), delex, "8.4.0", "Delete a key, optionally only if its value or its digest meets a condition")
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "delifeq", 3, DELETE, delifeq, "9.0.0", "Delete a key if it has the given value")
         .with_events(Events::Deleted),
-    CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST), digest, "8.4.0", "Get the XXH3 hash of the value of a key"),
+    CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Get the XXH3 hash of the value of a key"),
 ];
 
 /// The length of a digest, in hexadecimal digits.
@@ -64,20 +65,21 @@ impl Comparison<'_> {
                     "must be exactly {DIGEST_LEN} hexadecimal characters"
                 )));
             }
-            Some(entry) => digest_of(entry.value).as_bytes().eq_ignore_ascii_case(self.operand),
+            Some(entry) => digest_of(entry.value, e.budget).as_bytes().eq_ignore_ascii_case(self.operand),
         };
         Ok(is_equal == self.operator.wants_equal)
     }
 }
 
-fn digest_of(value: &[u8]) -> String {
+fn digest_of(value: &[u8], budget: &Budget<'_>) -> String {
+    budget.add(value.len() as u64 / 4);
     format!("{:0DIGEST_LEN$x}", xxh3_64(value))
 }
 
 fn digest(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
-        Some(entry) => e.reply.bulk(digest_of(entry.value).as_bytes()),
+        Some(entry) => e.reply.bulk(digest_of(entry.value, e.budget).as_bytes()),
         None => e.reply.null(),
     }
     Ok(())

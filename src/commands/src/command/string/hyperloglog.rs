@@ -3,6 +3,7 @@
 //!
 //! Sketches are strings in Redis's format, so they can be moved between ringdove and Redis.
 
+use crate::command::budget::KEY_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
@@ -18,8 +19,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
         .with_size(sketch)
         .with_events(Events::Changed("pfadd")),
-    CommandSpec::key(H, "pfcount", -2, Flags::READONLY, pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies),
-    CommandSpec::key(H, "pfmerge", -2, WRITE, pfmerge, "2.8.9", "Merge N different HyperLogLogs into a single one.")
+    CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies),
+    CommandSpec::key(H, "pfmerge", -2, WRITE.and(Flags::METERED), pfmerge, "2.8.9", "Merge N different HyperLogLogs into a single one.")
         .with_keys(KeySpec::ALL)
         .with_changes(Changed::First)
         .with_size(sketch)
@@ -253,6 +254,9 @@ fn merged(e: &mut Execution<'_, '_>, first: usize) -> Result<Registers, CommandE
         let key = e.key(at);
         if let Some(view) = string_at(e.keys, key)? {
             all.merge(&Registers::parse(view.value)?);
+            if at > first {
+                e.spend(KEY_STEPS)?;
+            }
         }
     }
     Ok(all)

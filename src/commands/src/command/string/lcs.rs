@@ -10,7 +10,7 @@ const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUN
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::STRING, "lcs", -3, READ, lcs, "7.0.0", "Find longest common substring").with_keys(KeySpec::TWO).with_route(Route::Copies),
+    CommandSpec::key(Group::STRING, "lcs", -3, READ.and(Flags::METERED), lcs, "7.0.0", "Find longest common substring").with_keys(KeySpec::TWO).with_route(Route::Copies),
 ];
 
 /// For each pair of prefixes, the length of their longest common subsequence.
@@ -109,6 +109,7 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));
     }
+    e.spend(table_bytes as u64)?;
     let lengths = Lengths::of(a, b);
     let len = lengths.at(a.len(), b.len());
     if len_only {

@@ -10,8 +10,12 @@ use std::cmp::Ordering;
 const DECIMALS: u32 = 17;
 /// Longer texts are not parsed as numbers.
 const TEXT_BYTES_MAX: usize = 5 * 1024;
-/// Numbers with a decimal exponent beyond this are infinite or zero, whatever their digits.
-const DECIMAL_EXPONENT_MAX: i64 = 20_000;
+/// Numbers above 10 to this power are infinite, and numbers below its reciprocal are zero.
+const DECIMAL_EXPONENT_MAX: i64 = 5_000;
+/// Exponents in a text are capped at this value, at which no digits can make the number finite and nonzero.
+const TEXT_EXPONENT_MAX: i64 = 80_000;
+/// The highest power of 5 that fits into 32 bits is 5 to this power.
+const FIVES_PER_STEP: u32 = 13;
 /// Values of 2^16384 and more are infinite.
 const BINARY_EXPONENT_MAX: i64 = 16_384;
 /// The least positive value is 2^-16445.
@@ -214,9 +218,9 @@ impl Literal {
                 if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
                     return None;
                 }
-                let magnitude = digits.iter().fold(0i64, |value, digit| {
-                    (value * 10 + i64::from(digit - b'0')).min(4 * DECIMAL_EXPONENT_MAX)
-                });
+                let magnitude = digits
+                    .iter()
+                    .fold(0i64, |value, digit| (value * 10 + i64::from(digit - b'0')).min(TEXT_EXPONENT_MAX));
                 literal.exponent = if negative { -magnitude } else { magnitude };
                 Some(literal)
             }
@@ -234,23 +238,24 @@ impl Literal {
         if self.digits.is_zero() {
             return Some(Extended::ZERO);
         }
-        if exponent.abs() > DECIMAL_EXPONENT_MAX {
+        // Each 32 bits hold at most 10 digits.
+        if exponent > DECIMAL_EXPONENT_MAX
+            || exponent + 10 * (self.digits.0.len() as i64) < -DECIMAL_EXPONENT_MAX
+        {
             return None;
         }
-        let mut binary_exponent = 0;
-        let mut inexact = false;
+        // A power of 10 is the product of the same powers of 2 and 5, and only the power of 5 changes the digits.
+        let (mut binary_exponent, mut inexact, fives) = (exponent, false, exponent.unsigned_abs() as u32);
+        let factors = std::iter::repeat_n(5u32.pow(FIVES_PER_STEP), (fives / FIVES_PER_STEP) as usize)
+            .chain([5u32.pow(fives % FIVES_PER_STEP)]);
         if exponent >= 0 {
-            for _ in 0..exponent {
-                self.digits.multiply_add(10, 0);
-            }
+            factors.for_each(|factor| self.digits.multiply_add(factor, 0));
         } else {
-            // Room for 10^-exponent (3.33 bits per digit), and for the 64 bits of the result with guard bits.
-            let extra_bits = (exponent.unsigned_abs() * 333 / 100 + 70) as u32;
+            // Room for the power of 5 (2.33 bits per factor), and for the 64 bits of the result with guard bits.
+            let extra_bits = fives * 233 / 100 + 70;
             self.digits.shift_left(extra_bits);
-            binary_exponent = -i64::from(extra_bits);
-            for _ in 0..exponent.unsigned_abs() {
-                inexact |= self.digits.divide(10) != 0;
-            }
+            binary_exponent -= i64::from(extra_bits);
+            factors.for_each(|factor| inexact |= self.digits.divide(factor) != 0);
         }
         let (value, is_truncated, shift) = self.digits.leading_bits();
         round(value, inexact || is_truncated, binary_exponent + i64::from(shift))

@@ -21,7 +21,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key"),
     CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "Get a substring of the string stored at a key"),
-    CommandSpec::key(S, "setrange", 4, WRITE, setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
+    CommandSpec::key(S, "setrange", 4, WRITE.and(Flags::METERED), setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
         .with_size(patched)
         .with_events(Events::Changed("setrange")),
 ];
@@ -81,6 +81,9 @@ fn setrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let offset = usize::try_from(offset).map_err(|_| CommandError::Offset)?;
     let default_expiry = e.default_expiry();
     let bytes_max = e.keys.context().limits.value_bytes_max as usize;
+    if !patch.is_empty() && offset <= bytes_max {
+        e.reserve(key, offset + patch.len())?;
+    }
     let view = string_at(e.keys, key)?;
     let old = view.map_or(&b""[..], |view| view.value);
     if patch.is_empty() {

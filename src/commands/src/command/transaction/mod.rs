@@ -8,6 +8,7 @@
 //! whole transaction is therefore validated before any command runs. A transaction that contains scripts travels as
 //! `RD.EVAL` instead, and runs in `script/run.rs`.
 
+mod guard;
 mod list;
 pub(super) mod size;
 
@@ -15,9 +16,10 @@ pub use list::CommandList;
 pub(super) use list::next_command;
 
 use super::blocking::Sources;
+use super::budget::Budget;
 use super::error::CommandError;
 use super::events::Events;
-use super::execution::{Execution, Request, execute};
+use super::execution::{Execution, Request, execute_within};
 use super::keys::scan::slot_argument;
 use super::number::database;
 use super::plan::common_slot;
@@ -25,6 +27,7 @@ use super::script::ScriptCall;
 use super::server::basic::{answer_anywhere, is_answered_anywhere};
 use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use super::table::resolve;
+use guard::Guard;
 use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::key::KeyRef;
@@ -161,11 +164,13 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let parts = validate(watched, commands, Some(slot), e.spec, spread, context.places)?;
     let size = size::check(watched.iter().step_by(2).copied(), &parts, e.keys, e.map)?;
 
-    let (start, logged_bytes) = (e.reply.out.len(), e.keys.logged_bytes());
+    let start = e.reply.out.len();
     if has_changed(watched, e.keys, e.map)? {
         e.reply.null_array();
         return Ok(());
     }
+    let guard = Guard::begin(e, &parts, start);
+    let logged_bytes = e.keys.logged_bytes();
     e.reply.array(parts.len());
     let (mut unbounded, mut is_full) = (Size::default(), false);
     for part in parts {
@@ -174,7 +179,9 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         // replies would probably be discarded too.
         let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
         if !is_skipped {
-            run_part(e.keys, e.map, part.spec, part.args, &mut e.reply);
+            run_part_within(&guard.budget, e.keys, e.map, part.spec, part.args, &mut e.reply);
+            guard.check(e)?;
+            is_full |= guard.has_long_reply();
         }
         if part.is_measured() {
             let replied = e.reply.out.len() - before.0;
@@ -192,6 +199,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     debug_assert!(e.reply.out.len() - start - unbounded.replied <= size.replied, "{size:?}");
     debug_assert!(e.keys.logged_bytes() - logged_bytes - unbounded.written <= size.written, "{size:?}");
+    guard.end(e);
     Ok(())
 }
 
@@ -253,6 +261,18 @@ pub(super) fn run_part(
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) {
+    run_part_within(&Budget::default(), keys, map, spec, args, reply);
+}
+
+/// Like [`run_part`], with a budget that other commands may share.
+fn run_part_within(
+    budget: &Budget<'_>,
+    keys: &mut Keyspace<'_>,
+    map: MapId,
+    spec: &'static CommandSpec,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) {
     if let Route::Session(op) = spec.route {
         if let Err(error) = answer_anywhere(op, args, keys.context().now, reply) {
             reply.error(&error.to_string());
@@ -262,7 +282,7 @@ pub(super) fn run_part(
     let (counted, logged) = (keys.lookups_and_hits(), keys.logged());
     let request =
         Request { args, map, proto: reply.proto, key_hash: None, large: None, sources: Sources::NonBlocking };
-    execute(spec, request, keys, reply.out);
+    execute_within(budget, spec, request, keys, reply.out);
     if !spec.flags.has(Flags::READONLY) {
         keys.set_lookups_and_hits(counted);
     }

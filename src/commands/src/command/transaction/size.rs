@@ -7,6 +7,7 @@
 
 use super::Part;
 use crate::command::error::CommandError;
+use crate::command::size::ElementBound;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
@@ -15,6 +16,7 @@ use ringdove_core::key_spec::{Access, Changes};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
 use ringdove_store::{Keyspace, ReplyLen};
+use std::collections::HashSet;
 
 /// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
 /// of an error.
@@ -87,7 +89,7 @@ pub(super) fn check<'a>(
         let longest = bytes.max((spec.size)(args, longest_stored)) + OVERHEAD_BYTES;
         if part.returns_values() {
             // INCRBYFLOAT replies with the value that it writes.
-            size.replied += stored.max(longest);
+            size.replied += stored.max(longest) + part.repeated_elements() * longest_element;
         }
         if spec.is_write() {
             for (key, _) in spec.accesses(args).filter(|&(_, access)| access == Access::Write) {
@@ -152,6 +154,15 @@ impl Part<'_> {
         let returns_values = spec.flags.has(Flags::RETURNS_VALUES)
             || (has_options && spec.flags.has(Flags::OPTION_RETURNS_VALUES));
         returns_values && !is_excluded
+    }
+
+    /// An upper bound on how often the command returns an element that it has already returned, as HGETEX can.
+    fn repeated_elements(&self) -> usize {
+        let mut seen = HashSet::new();
+        match self.spec.elements {
+            ElementBound::Named => self.args.iter().skip(4).filter(|arg| !seen.insert(**arg)).count(),
+            ElementBound::All | ElementBound::Count | ElementBound::Zero => 0,
+        }
     }
 
     /// Whether the reply is measured when the command has run, and replaced by an error if it is too long.

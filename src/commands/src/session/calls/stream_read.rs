@@ -19,10 +19,13 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::timeout::with_block_option;
+use std::collections::HashSet;
 use std::ops::Range;
 
 /// The maximum number of streams in a read that spans several slots.
 const PARTS_MAX: usize = 1_024;
+/// How often a read of several slots may name a stream that it has named before.
+const REPEATED_STREAMS_MAX: usize = 8;
 /// The maximum size of the options of such a read, which each part repeats.
 const OPTION_BYTES_MAX: usize = 16 << 10;
 /// The header of an array or a map with one entry has this length.
@@ -107,6 +110,10 @@ impl StreamRead {
             return Err(CommandError::Text(format!(
                 "CROSSSLOT A read of several slots may have at most {PARTS_MAX} streams and {OPTION_BYTES_MAX} bytes of options"
             )));
+        }
+        // Each part may reply with a whole stream before any reply shows how large that stream is.
+        if is_split && count > keys.iter().collect::<HashSet<_>>().len() + REPEATED_STREAMS_MAX {
+            return Err(CommandError::TooMuchWork);
         }
         let owned = |args: &[&[u8]]| args.iter().map(|arg| arg.to_vec()).collect();
         let (per_part, wait_ms) = (if is_split { 1 } else { count }, wait_ms(spec, args));

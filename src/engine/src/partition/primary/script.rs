@@ -217,7 +217,9 @@ impl Primary {
             pause_at_us: began_us + SLICE_US,
         };
         let now = std::mem::replace(&mut cx.lane.view.now, script.started);
+        let arena_bytes_max = cx.lane.arena_bytes_max();
         let (_, (slice, written_bytes, (lookups, hits))) = self.with_keyspace(cx, |keys| {
+            keys.arena_bytes_max = arena_bytes_max;
             match script.undo_log.take() {
                 Some(undo_log) => keys.resume_transaction(undo_log),
                 None => keys.begin_transaction(),
