@@ -230,7 +230,8 @@ fn restoring_an_invalid_file_changes_nothing() {
     let mut flipped = sound.clone();
     flipped[sound.len() / 2] ^= 1;
     for (content, reason) in [
-        (&b"\x1f\x8b compressed"[..], "decompress it first"),
+        (&b"\x1f\x8b compressed"[..], "gzip data is damaged"),
+        (b"\x28\xb5\x2f\xfd with zstd", "unpack it first"),
         (&sound[..sound.len() - 9], "its end is missing"),
         (&flipped, "damaged"),
         (&[&sound[..], b"*1\r\n"].concat(), "append-only file"),

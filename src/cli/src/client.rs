@@ -4,7 +4,7 @@
 //! appended only to text that lacks one. The exit code is 0 if there was a result. It is 1 if there was none (no such
 //! key, condition not met) or if the command failed, and the reason then goes to standard error.
 
-use crate::{Failure, Outcome, accept_loss, backup, block_on, leave};
+use crate::{Failure, Outcome, accept_loss, backup, block_on, import, leave};
 use clap::{Args, Subcommand};
 use ringdove_client::pki::{Role, Trust};
 use ringdove_client::{Client, ClientConfig, Event};
@@ -143,8 +143,13 @@ pub enum DataCommand {
     /// Each key is copied consistently, but different keys are copied at different times. Do not rename keys or swap
     /// databases during a backup. Locks are not included.
     Backup(WithConnection<backup::SaveArgs>),
-    /// Load a backup, or a dump.rdb of Redis, into a running cluster of any size
+    /// Load a backup, or the dump.rdb or append-only file of Redis, into a running cluster of any size
     Restore(WithConnection<backup::LoadArgs>),
+    /// Copy a running Redis or Valkey server into a running cluster, by acting as a replica of that server
+    ///
+    /// With --follow, the command then applies the source's writes. To switch over, stop the writes to the source, press
+    /// Ctrl-C, and wait for the command to exit with 0. The cluster then has every write that the source had accepted.
+    Import(WithConnection<import::ImportArgs>),
 }
 
 #[derive(Args)]
@@ -312,6 +317,7 @@ pub fn run(command: DataCommand) -> Outcome {
         C::Leave(at) => leave::run(&at.connection, &at.what),
         C::Backup(at) => backup::save(&at.connection, &at.what),
         C::Restore(at) => backup::load(&at.connection, &at.what),
+        C::Import(at) => import::import(&at.connection, &at.what),
     }
 }
 

@@ -12,6 +12,7 @@ mod client;
 mod console;
 mod dev;
 mod http;
+mod import;
 mod leave;
 mod node;
 mod one_node;
@@ -20,6 +21,7 @@ mod ready;
 mod service_manager;
 mod signals;
 mod status;
+mod transfer;
 mod usage;
 
 use clap::{Parser, Subcommand};

@@ -1,10 +1,13 @@
 //! `ringdove backup` writes all keys and functions of a cluster to a file, and `ringdove restore` loads such a file.
+//! `ringdove restore` also reads the files of Redis: `append_only` and `manifest` convert an append-only file to a snapshot.
 
+mod append_only;
 mod directory;
-mod functions;
+pub mod functions;
 mod load;
+mod manifest;
 mod save;
-mod source;
+pub mod source;
 
 pub use load::{LoadArgs, load};
 pub use save::{SaveArgs, save};
@@ -13,17 +16,17 @@ use ringdove_client::Error;
 use std::time::{Duration, Instant};
 
 /// How long a command is retried while the cluster recovers, beyond the client's own deadline.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Whether a command has failed because a node runs an earlier release, or because the cluster's level has not risen yet.
-fn needs_upgrade(error: &Error) -> bool {
+pub fn needs_upgrade(error: &Error) -> bool {
     const PHRASES: [&str; 3] = ["unknown command", "unknown subcommand", "can be used once all nodes"];
     matches!(error, Error::Command(text) if PHRASES.iter().any(|phrase| text.contains(phrase)))
 }
 
 /// Retries a command until it succeeds, fails permanently, or `RETRY_TIMEOUT` runs out. The command must be safe to repeat.
-async fn with_retries<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+pub async fn with_retries<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
     let began = Instant::now();
     loop {
         match command().await {

@@ -20,6 +20,8 @@ const MAGIC: &[u8] = b"REDIS";
 const VALKEY_MAGIC: &[u8] = b"VALKEY";
 /// The opcodes of parts other than entries. An entry begins with the type byte of its value instead.
 mod codes {
+    /// In Redis, the data that modules have attached to the next key. In Valkey, a running import of slots.
+    pub const EXTENSION: u8 = 243;
     pub const SLOTS: u8 = 244;
     pub const FUNCTIONS: u8 = 245;
     pub const MODULE: u8 = 247;
@@ -201,7 +203,9 @@ pub enum FileError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The file doesn't start with an RDB header.
-    #[error("it is neither a backup nor a dump.rdb of Redis (if it is compressed, decompress it first)")]
+    #[error(
+        "it is neither a backup nor a dump.rdb or append-only file of Redis (if it is an archive, or compressed other than with gzip, unpack it first)"
+    )]
     Foreign,
     /// The file's format version is too new.
     #[error(
@@ -226,9 +230,7 @@ pub enum FileError {
         number: u8,
     },
     /// More data follows the end of the RDB contents.
-    #[error(
-        "it has extra data after the RDB contents, like an append-only file; run SAVE in Redis to get a dump.rdb"
-    )]
+    #[error("it has extra data after the RDB contents, but is not marked as an append-only file")]
     Trailing,
 }
 
@@ -261,8 +263,28 @@ pub enum Part {
     Map(NamedMap),
     /// The source code of a function library.
     Library(Vec<u8>),
-    /// Data that ringdove doesn't support, such as that of a module. The text describes what was skipped.
+    /// An entry of a type that ringdove doesn't support.
+    Unsupported {
+        /// The number of the entry's database.
+        database: u64,
+        /// The key.
+        key: Vec<u8>,
+        /// Describes the type.
+        what: &'static str,
+    },
+    /// Other data that ringdove doesn't support, such as that of a module. The text describes what was skipped.
     Other(&'static str),
+}
+
+/// Why Redis wrote a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The file is complete in itself.
+    Snapshot,
+    /// The file is a whole append-only file, as Redis wrote it before version 7.0. Commands may follow the RDB contents.
+    Aof,
+    /// The file is the base of an append-only file. Later writes are in other files.
+    AofBase,
 }
 
 /// Reads an RDB file part by part.
@@ -270,8 +292,16 @@ pub struct FileReader<R> {
     input: Scanner<R>,
     /// The number of bytes read so far.
     pub at: u64,
+    /// Whether other data may follow the RDB contents. The reader leaves such data unread.
+    pub allows_trailing: bool,
+    /// The purpose of the file. It is known once the first part has been read.
+    pub purpose: Purpose,
+    /// The database that is selected where a replication stream continues after this file.
+    pub stream_database: u64,
     version: u32,
     database: u64,
+    /// The expiry of the next entry.
+    expire_at_ms: u64,
 }
 
 impl<R: Read> FileReader<R> {
@@ -280,7 +310,16 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// See [`FileError`].
     pub fn new(input: R) -> Result<FileReader<R>, FileError> {
-        let mut reader = FileReader { input: Scanner::new(input), at: 0, version: 0, database: 0 };
+        let mut reader = FileReader {
+            input: Scanner::new(input),
+            at: 0,
+            allows_trailing: false,
+            purpose: Purpose::Snapshot,
+            stream_database: 0,
+            version: 0,
+            database: 0,
+            expire_at_ms: 0,
+        };
         let head = match reader.input.take(9) {
             Ok(()) => &reader.input.part,
             Err(FileError::Truncated(_)) => return Err(FileError::Foreign),
@@ -309,7 +348,6 @@ impl<R: Read> FileReader<R> {
     }
 
     fn read_part(&mut self) -> Result<Option<Part>, FileError> {
-        let mut expire_at_ms = 0;
         loop {
             self.input.part.clear();
             let at = self.input.at;
@@ -320,13 +358,38 @@ impl<R: Read> FileReader<R> {
                 codes::SLOTS => self.input.counts(3)?,
                 codes::IDLE => self.input.counts(1)?,
                 codes::FREQUENCY => self.input.take(1)?,
-                codes::EXPIRY_S => expire_at_ms = u64::from(u32::from_le_bytes(self.input.array()?)) * 1_000,
-                codes::EXPIRY_MS => expire_at_ms = u64::from_le_bytes(self.input.array()?),
+                codes::EXPIRY_S => {
+                    self.expire_at_ms = u64::from(u32::from_le_bytes(self.input.array()?)) * 1_000
+                }
+                codes::EXPIRY_MS => self.expire_at_ms = u64::from_le_bytes(self.input.array()?),
                 codes::FIELD => {
                     let (name, value) = (self.input.text()?, self.input.text()?);
-                    if name == MAP_FIELD {
-                        return Ok(Some(Part::Map(NamedMap::parse(&value).ok_or(FileError::Damaged(at))?)));
+                    match (&name[..], &value[..]) {
+                        (MAP_FIELD, _) => {
+                            return Ok(Some(Part::Map(
+                                NamedMap::parse(&value).ok_or(FileError::Damaged(at))?,
+                            )));
+                        }
+                        (b"aof-preamble", b"1") => self.purpose = Purpose::Aof,
+                        (b"aof-base", b"1") => self.purpose = Purpose::AofBase,
+                        (b"repl-stream-db", _) => {
+                            self.stream_database = String::from_utf8_lossy(&value).parse().unwrap_or(0);
+                        }
+                        _ => {}
                     }
+                }
+                codes::EXTENSION if self.version == VALKEY_VERSION.into() => {
+                    // The name of the import, and its ranges of slots.
+                    self.input.string()?;
+                    (0..self.input.count()?).try_for_each(|_| self.input.counts(2))?;
+                    return Ok(Some(Part::Other("unfinished migrations of slots")));
+                }
+                codes::EXTENSION => {
+                    for _ in 0..self.input.count()? {
+                        self.input.take(4)?;
+                        self.input.module_values()?;
+                    }
+                    return Ok(Some(Part::Other("data of modules")));
                 }
                 codes::FUNCTIONS => return Ok(Some(Part::Library(self.input.text()?))),
                 codes::MODULE => {
@@ -334,11 +397,11 @@ impl<R: Read> FileReader<R> {
                     return Ok(Some(Part::Other("data of modules")));
                 }
                 number => {
-                    let key = self.input.text()?;
+                    let (key, expire_at_ms) = (self.input.text()?, std::mem::take(&mut self.expire_at_ms));
                     self.input.part.clear();
                     self.input.part.push(number);
-                    if let Some(other) = self.value(number, at)? {
-                        return Ok(Some(Part::Other(other)));
+                    if let Some(what) = self.value(number, at)? {
+                        return Ok(Some(Part::Unsupported { database: self.database, key, what }));
                     }
                     let value = std::mem::take(&mut self.input.part);
                     return Ok(Some(Part::Entry(Entry {
@@ -361,6 +424,9 @@ impl<R: Read> FileReader<R> {
             if checksum != 0 && checksum != expected {
                 return Err(FileError::Checksum);
             }
+        }
+        if self.allows_trailing {
+            return Ok(());
         }
         match self.input.take(1) {
             Err(FileError::Truncated(_)) => Ok(()),

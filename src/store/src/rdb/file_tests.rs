@@ -54,6 +54,23 @@ fn no_change_goes_unnoticed() {
     assert!(matches!(read(&[&file[..], b"\n"].concat()), Err(FileError::Trailing)));
 }
 
+#[test]
+fn arrays_and_extensions_are_skipped() {
+    // An array with an insertion index, and with a short string, a floating-point number and an integer.
+    let array = b"\x1c\x01r\x03\x01\x00\x00\x03\x01q\x05\x02\0\0\0\0\0\0\xf8?\x06\x01\x07\0\0\0\0\0\0\0";
+    let expiry = b"\xfc\x09\0\0\0\0\0\0\0";
+    let skipped_array = Part::Unsupported { database: 0, key: b"r".into(), what: "arrays" };
+    for (head, unsupported, skipped, expire_at_ms) in [
+        (b"REDIS0014", &array[..], skipped_array, 0),
+        (b"REDIS0014", b"\xf3\x01spec\x02\x07\0", Part::Other("data of modules"), 9),
+        (b"VALKEY080", b"\xf3\x03job\x01\x05\x06", Part::Other("unfinished migrations of slots"), 9),
+    ] {
+        let file = [head, &expiry[..], unsupported, b"\0\x01k\x01v\xff", &[0; 8]].concat();
+        let entry = Entry { database: 0, key: b"k".into(), expire_at_ms, value: b"\0\x01v".into() };
+        assert_eq!(read(&file).expect("a sound file"), [skipped, Part::Entry(entry)]);
+    }
+}
+
 proptest! {
     #[test]
     fn random_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {

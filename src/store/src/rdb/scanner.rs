@@ -49,6 +49,11 @@ impl<R: Read + ?Sized> Scanner<R> {
         Ok(())
     }
 
+    /// The error for malformed data at the current offset.
+    pub fn damaged(&self) -> FileError {
+        FileError::Damaged(self.at)
+    }
+
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], FileError> {
         self.take(N as u64)?;
         Ok(*self.part.last_chunk().expect("N bytes were just read"))
@@ -113,6 +118,11 @@ impl<R: Read + ?Sized> Scanner<R> {
     /// Skips the data of a Redis module: its id, then a series of values that each begin with a type tag.
     pub fn module(&mut self) -> Result<(), FileError> {
         self.counts(1)?;
+        self.module_values()
+    }
+
+    /// Skips the values that a module has written, and the tag that ends them.
+    pub fn module_values(&mut self) -> Result<(), FileError> {
         loop {
             match self.count()? {
                 0 => return Ok(()),

@@ -1,5 +1,5 @@
 //! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all databases and named maps page by page,
-//! and RD.PIECE reads a large collection in pieces.
+//! and RD.PIECE reads a large collection in pieces. RD.LIMITS lets `ringdove restore` check data before it writes.
 
 use super::scan::{ScanArgs, per_partition, reply_page};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
@@ -22,7 +22,17 @@ const LARGE_BYTES: usize = 256 << 10;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does"),
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does"),
+    CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),
 ];
+
+/// `RD.LIMITS key` replies with the maximum bytes of a key and of a value.
+fn limits(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let limits = e.keys.context().limits;
+    e.reply.array(2);
+    e.reply.count(limits.key_bytes_max.into());
+    e.reply.count(limits.value_bytes_max.into());
+    Ok(())
+}
 
 /// Replies like [`scan`](super::scan), but with records instead of keys. A record is a database number (2 bytes),
 /// followed by an entry of that database in Redis's RDB format. Named maps get numbers above those of the databases,

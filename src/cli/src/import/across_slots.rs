@@ -1,0 +1,157 @@
+//! Applies writes that the cluster cannot run as one command, because their keys are in several partitions.
+//!
+//! The import is the only writer of these keys, so it can read them, compute the result itself, and write it back.
+//! Expiries are copied as they are stored, whether or not they are held.
+
+use super::expiry::{scan_page, strings};
+use crate::Failure;
+use crate::transfer::replay::Operand;
+use crate::transfer::scratch::Scratch;
+use crate::transfer::target::{Sink, Target};
+use crate::transfer::value::Decoded;
+use crate::transfer::{Command, borrowed, command, shown};
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
+use ringdove_core::text::visible;
+use ringdove_store::record::Limits;
+use std::collections::BTreeSet;
+
+/// The number of keys that `SWAPDB` exchanges at once.
+const SWAP_KEYS: usize = 128;
+
+/// A key in a database.
+type Place<'a> = (u16, &'a [u8]);
+
+/// The replies to `DUMP` and `PEXPIRETIME` for a key.
+struct Stored([Reply; 2]);
+
+impl Stored {
+    fn reads(key: &[u8]) -> [Command; 2] {
+        [command!["DUMP", key], command!["PEXPIRETIME", key]]
+    }
+
+    /// The commands that make `key` a copy of this key.
+    fn commands(&self, key: &[u8]) -> Result<Vec<Command>, Failure> {
+        let [Reply::Bulk(dump), Reply::Integer(expiry)] = &self.0 else {
+            return Ok(vec![command!["DEL", key]]);
+        };
+        let decoded = Decoded::new(key, dump, u64::try_from(*expiry).unwrap_or(0));
+        Ok(decoded.map_err(|_| Failure(format!("cannot decode `{}`", shown(key))))?.commands().collect())
+    }
+
+    async fn write(&self, target: &mut Target, (database, key): Place<'_>) -> Result<(), Failure> {
+        for command in self.commands(key)? {
+            target.write(MapId::of_database(database), command).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn fetch(target: &mut Target, places: &[Place<'_>]) -> Result<Vec<Stored>, Failure> {
+    let reads =
+        |&(database, key): &Place<'_>| Stored::reads(key).map(|read| (MapId::of_database(database), read));
+    let mut replies = target.call_all(&places.iter().flat_map(reads).collect::<Vec<_>>()).await?.into_iter();
+    Ok(std::iter::from_fn(|| Some(Stored([replies.next()?, replies.next()?]))).collect())
+}
+
+/// The patterns by which `SORT` looks up other keys.
+pub fn sort_patterns(command: &Command) -> impl Iterator<Item = &[u8]> {
+    let options = command.get(2..).filter(|_| command[0] == b"SORT").unwrap_or_default();
+    let is_lookup = |word: &[u8]| word.eq_ignore_ascii_case(b"BY") || word.eq_ignore_ascii_case(b"GET");
+    options
+        .windows(2)
+        .filter(move |pair| is_lookup(&pair[0]) && pair[1].contains(&b'*'))
+        .map(|pair| &pair[1][..])
+}
+
+/// The key that a pattern of `SORT` names for an element. A pattern may end with `->` and the name of a field.
+fn looked_up(pattern: &[u8], element: &[u8]) -> Vec<u8> {
+    let (prefix, rest) = pattern.split_at(pattern.iter().position(|&byte| byte == b'*').unwrap_or(0));
+    let arrow = rest.windows(3).position(|bytes| bytes.starts_with(b"->"));
+    [prefix, element, &rest[1..arrow.unwrap_or(rest.len())]].concat()
+}
+
+/// Applies a canonical command, whose keys are `operands`.
+pub async fn write(
+    target: &mut Target,
+    database: u16,
+    command: &Command,
+    operands: &[Operand],
+) -> Result<(), Failure> {
+    let map = MapId::of_database(database);
+    // Moving one element must not copy both collections.
+    match borrowed(command)[..] {
+        [b"SMOVE", from, to, member] => {
+            target.write(map, command!["SREM", from, member]).await?;
+            target.write(map, command!["SADD", to, member]).await
+        }
+        [b"LMOVE", from, to, from_end, to_end] => {
+            let is_left = |end: &[u8]| end.eq_ignore_ascii_case(b"LEFT");
+            let (index, first, last) = if is_left(from_end) { ("0", "1", "-1") } else { ("-1", "0", "-2") };
+            let Reply::Bulk(element) = target.call(map, command!["LINDEX", from, index]).await? else {
+                return Err(Failure(format!("the list `{}` is missing in the cluster", shown(from))));
+            };
+            target.write(map, command!["LTRIM", from, first, last]).await?;
+            target.write(map, command![if is_left(to_end) { "LPUSH" } else { "RPUSH" }, to, element]).await
+        }
+        _ => compute(target, database, command, operands).await,
+    }
+}
+
+async fn compute(
+    target: &mut Target,
+    database: u16,
+    command: &Command,
+    operands: &[Operand],
+) -> Result<(), Failure> {
+    let mut lookups = Vec::new();
+    if sort_patterns(command).next().is_some() {
+        let elements = target
+            .call(MapId::of_database(database), command!["SORT_RO", command[1], "BY", "nosort"])
+            .await?;
+        for pattern in sort_patterns(command) {
+            lookups.extend(strings(&elements).map(|element| looked_up(pattern, element)));
+        }
+    }
+    let named = operands.iter().map(|operand| (operand.database as u16, &operand.key[..]));
+    let places: Vec<Place<'_>> = named.chain(lookups.iter().map(|key| (database, &key[..]))).collect();
+    let mut scratch = Scratch::new(Limits::default());
+    let mut run = |database: u16, step: &Command| {
+        let failed =
+            |error: String| Failure(format!("cannot apply {}: {}", shown(&command[0]), visible(&error)));
+        scratch.run(database, step).map_err(failed)
+    };
+    for (&(database, key), stored) in places.iter().zip(fetch(target, &places).await?) {
+        stored.commands(key)?.iter().try_for_each(|step| run(database, step).map(drop))?;
+    }
+    run(database, command)?;
+    for (&(database, key), _) in places.iter().zip(operands).filter(|(_, operand)| operand.is_written) {
+        let [dump, expiry] = Stored::reads(key);
+        Stored([run(database, &dump)?, run(database, &expiry)?]).write(target, (database, key)).await?;
+    }
+    Ok(())
+}
+
+/// Exchanges two databases key by key. The cluster's own `SWAPDB` excludes database 0, and could not be repeated safely.
+pub async fn swap(target: &mut Target, [one, other]: [u16; 2]) -> Result<(), Failure> {
+    let mut keys = BTreeSet::new();
+    for database in [one, other] {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let scan = command!["SCAN", cursor, "COUNT", "1000"];
+            let (next, page) = scan_page(target.call(MapId::of_database(database), scan).await?)?;
+            keys.extend(page);
+            cursor = next;
+            if cursor == b"0" {
+                break;
+            }
+        }
+    }
+    let places: Vec<Place<'_>> = keys.iter().flat_map(|key| [(one, &key[..]), (other, &key[..])]).collect();
+    for places in places.chunks(2 * SWAP_KEYS) {
+        for (index, stored) in fetch(target, places).await?.iter().enumerate() {
+            stored.write(target, places[index ^ 1]).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! Applies the changes in a replication stream to the cluster.
+
+use super::across_slots::{self, sort_patterns};
+use super::expiry::{Expiries, items};
+use crate::Failure;
+use crate::backup::with_retries;
+use crate::transfer::replay::{Change, Operand, operands};
+use crate::transfer::rewrite::field_options;
+use crate::transfer::target::{Sink, Target};
+use crate::transfer::{Command, borrowed, command, number, shown};
+use ringdove_client::Error;
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
+use ringdove_core::text::visible;
+
+/// A cluster that follows a source.
+pub struct Applier {
+    pub target: Target,
+    pub expiries: Expiries,
+    /// Whether the cluster may have data that does not come from this source.
+    pub is_shared: bool,
+    /// Whether to skip function libraries that the cluster refuses.
+    pub skips_unsupported: bool,
+}
+
+impl Sink for Applier {
+    fn target(&mut self) -> &mut Target {
+        &mut self.target
+    }
+
+    async fn write(&mut self, map: MapId, mut command: Command) -> Result<(), Failure> {
+        self.expiries.update(&mut self.target).await?;
+        if let Some(database) = map.database() {
+            self.expiries.adjust(database, &mut command);
+        }
+        self.target.write(map, command).await
+    }
+}
+
+impl Applier {
+    /// Waits until the cluster has all changes so far.
+    pub async fn commit(&mut self) -> Result<(), Failure> {
+        self.target.flush().await?;
+        self.expiries.update(&mut self.target).await
+    }
+
+    /// Applies or queues a change.
+    pub async fn apply(&mut self, change: Change) -> Result<(), Failure> {
+        match change {
+            Change::Write(database, command) => self.apply_write(database, command).await,
+            Change::Flush(_) | Change::Swap(_) if self.is_shared => Err(Failure(
+                "the source ran FLUSHALL, FLUSHDB or SWAPDB, which would also affect keys that did not come from \
+                 this source"
+                    .to_owned(),
+            )),
+            Change::Flush(database) => {
+                self.expiries.flush(database);
+                self.target.call(MapId::of_database(database), command!["FLUSHDB"]).await.map(drop)
+            }
+            Change::Swap(databases) => {
+                across_slots::swap(&mut self.target, databases).await?;
+                self.expiries.swap(databases);
+                Ok(())
+            }
+            Change::Function(command) => self.change_libraries(command).await,
+        }
+    }
+
+    async fn apply_write(&mut self, database: u16, command: Command) -> Result<(), Failure> {
+        let (map, operands) =
+            (MapId::of_database(database), operands(database.into(), &command).unwrap_or_default());
+        if let (b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE", [from, to]) = (&command[0][..], &operands[..]) {
+            self.expiries.copy(from, to);
+        }
+        let is_here = |operand: &Operand| operand.database == u64::from(database);
+        let slot = |operand: &Operand| self.target.slot(map, &operand.key);
+        let in_one_slot =
+            operands.iter().all(|operand| is_here(operand) && slot(operand) == slot(&operands[0]));
+        let is_spread = database == 0 && !self.target.is_together();
+        if in_one_slot && !(is_spread && sort_patterns(&command).next().is_some()) {
+            // Updating the expiries between `copy` and its command would inspect a key that does not exist yet.
+            if operands.len() > 1 {
+                return self.target.write(map, command).await;
+            }
+            match self.without_comparison(map, command).await? {
+                Some(command) => self.write(map, command).await,
+                None => Ok(()),
+            }
+        } else if self.target.is_together() {
+            // The command involves two databases, whose writes are otherwise sent concurrently.
+            self.target.flush().await?;
+            self.target.write(map, command).await?;
+            self.target.flush().await
+        } else {
+            across_slots::write(&mut self.target, database, &command, &operands).await
+        }
+    }
+
+    /// Evaluates the option `GT` or `LT` of `HPEXPIREAT`, which the cluster would get wrong if only one of the two
+    /// expiries is held. Returns the command for the fields that meet the condition, if there are any.
+    async fn without_comparison(&mut self, map: MapId, command: Command) -> Result<Option<Command>, Failure> {
+        let has = |option: &[u8]| field_options(&command).any(|at| command[at].eq_ignore_ascii_case(option));
+        if command[0] != b"HPEXPIREAT" || !(has(b"GT") || has(b"LT")) {
+            return Ok(Some(command));
+        }
+        let (key, new_ms) = (&command[1], number(&command[2]).unwrap_or(0));
+        let fields = &command[2 + field_options(&command).count()..];
+        let stored = self.target.call(map, [&command!["HPEXPIRETIME", key], fields].concat()).await?;
+        let meets = |stored: &Reply| match *stored {
+            Reply::Integer(ms @ 0..) if has(b"GT") => new_ms > self.expiries.original(ms as u64),
+            Reply::Integer(ms @ 0..) => new_ms < self.expiries.original(ms as u64),
+            _ => has(b"LT") && !has(b"XX"),
+        };
+        let names = fields.iter().skip(2).zip(items(&stored)).filter(|(_, stored)| meets(stored));
+        let names: Command = names.map(|(name, _)| name.clone()).collect();
+        let head = command!["HPEXPIREAT", key, command[2], "FIELDS", names.len().to_string()];
+        Ok((!names.is_empty()).then(|| [head, names].concat()))
+    }
+
+    /// Runs a subcommand of `FUNCTION` in a form that is safe to repeat.
+    async fn change_libraries(&mut self, command: Command) -> Result<(), Failure> {
+        let command = match borrowed(&command)[1..] {
+            [b"LOAD", .., code] => command!["FUNCTION", "LOAD", "REPLACE", code],
+            [b"RESTORE", payload, policy] if policy.eq_ignore_ascii_case(b"FLUSH") => {
+                command!["FUNCTION", "RESTORE", payload, "FLUSH"]
+            }
+            [b"RESTORE", payload, ..] => command!["FUNCTION", "RESTORE", payload, "REPLACE"],
+            _ => command,
+        };
+        let why = match with_retries(async || self.target.client.command(&borrowed(&command)).await).await {
+            Ok(_) => return Ok(()),
+            Err(Error::Command(why)) if command[1] == b"DELETE" && why.contains("not found") => return Ok(()),
+            Err(Error::Command(why) | Error::TooLarge(why)) => why,
+            Err(error) => return Err(error.into()),
+        };
+        let refusal = format!("the cluster refused FUNCTION {}: {}", shown(&command[1]), visible(&why));
+        if !self.skips_unsupported {
+            return Err(Failure(refusal));
+        }
+        eprintln!("ringdove: skipped a change, because {refusal}");
+        Ok(())
+    }
+}

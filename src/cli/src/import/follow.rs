@@ -1,0 +1,141 @@
+//! The main loop of `ringdove import --follow`, which applies the replication stream until the operator stops it.
+//!
+//! **Invariant:** an offset is acknowledged to the source only after the cluster has acknowledged all writes before it.
+
+use super::apply::Applier;
+use super::link::Source;
+use super::receiver::Stream;
+use crate::Failure;
+use crate::progress::Progress;
+use crate::signals::Signals;
+use crate::transfer::log::Log;
+use crate::transfer::replay::Replay;
+use futures_util::FutureExt;
+use ringdove_server::config::ByteSize;
+use std::time::Duration;
+
+/// How often an idle import updates its progress and the expiries.
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long to wait for the source to report its final offset.
+const FINAL_OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct Follower<'a> {
+    pub source: &'a Source,
+    pub stream: Stream,
+    pub replay: Replay,
+    /// The offset of the snapshot, at which the stream begins.
+    pub start: u64,
+    /// The number of commands that have changed data.
+    pub writes: u64,
+}
+
+impl Follower<'_> {
+    /// Applies the stream until a signal arrives, and then up to the offset that the source has at that moment.
+    pub async fn run(&mut self, applier: &mut Applier, signals: &mut Signals) -> Result<(), Failure> {
+        let (mut log, mut progress) = (Log::default(), Progress::new());
+        let (mut has_caught_up, mut final_offset) = (false, None);
+        loop {
+            let status = self.stream.status.borrow_and_update().clone();
+            let bytes = self.stream.read()?;
+            log.extend(&bytes);
+            self.apply(&mut log, applier).await?;
+            let applied = self.start + log.completed();
+            self.stream.applied.send_if_modified(|offset| std::mem::replace(offset, applied) != applied);
+
+            let lag = self.stream.status.borrow().received.saturating_sub(applied);
+            let is_drained = self.start + log.received() >= status.received;
+            if final_offset.is_some_and(|offset| applied >= offset) {
+                progress.clear();
+                return Ok(());
+            } else if let Some(end) = status.end.filter(|_| is_drained) {
+                progress.clear();
+                return Err(Failure(end));
+            } else if is_drained && !has_caught_up {
+                has_caught_up = true;
+                progress.clear();
+                eprintln!(
+                    "ringdove: following the source. To switch over, stop the writes to the source, and then press \
+                     Ctrl-C or send SIGTERM"
+                );
+            }
+            progress.state(|| match status.is_reconnecting {
+                true => format!("applied {} writes; reconnecting to the source", self.writes),
+                false => {
+                    format!("applied {} writes, up to offset {applied}; lag {}", self.writes, ByteSize(lag))
+                }
+            });
+
+            // Let the runtime deliver a signal even if the stream never pauses.
+            tokio::task::yield_now().await;
+            let is_signalled = match bytes.is_empty() {
+                false => signals.next().now_or_never().is_some(),
+                true => tokio::select! {
+                    () = signals.next() => true,
+                    _ = tokio::time::timeout(IDLE_INTERVAL, self.stream.status.changed()) => false,
+                },
+            };
+            if is_signalled {
+                progress.clear();
+                if final_offset.is_some() {
+                    return Err(Failure("interrupted before the last writes were applied".to_owned()));
+                }
+                final_offset = Some(self.final_offset().await);
+            }
+        }
+    }
+
+    /// Applies all complete commands and transactions in the log.
+    async fn apply(&mut self, log: &mut Log, applier: &mut Applier) -> Result<(), Failure> {
+        let malformed = |error| Failure(format!("the replication stream is malformed: {error}"));
+        while let Some(unit) = log.next_unit().map_err(malformed)? {
+            let mut changes = Vec::new();
+            for command in unit {
+                let (before, had_skipped) = (changes.len(), !self.replay.skipped.is_empty());
+                self.replay.translate(command, &mut changes)?;
+                self.writes += u64::from(changes.len() > before);
+                if had_skipped || self.replay.skipped.is_empty() {
+                    continue;
+                }
+                let what = self.replay.skipped.describe();
+                if !applier.skips_unsupported {
+                    applier.commit().await?;
+                    return Err(Failure(format!(
+                        "the source wrote data that the cluster cannot store: {what}. --skip-unsupported leaves \
+                         such data out"
+                    )));
+                }
+                eprintln!("ringdove: skipping {what}");
+            }
+            for change in changes {
+                applier.apply(change).await?;
+            }
+        }
+        applier.commit().await
+    }
+
+    /// The offset up to which the stream must be applied before the import ends.
+    async fn final_offset(&self) -> u64 {
+        let ask = async {
+            let info = self.source.connect().await.ok()?.info().await.ok()??;
+            info.field("master_repl_offset")?.parse::<u64>().ok()
+        };
+        let reported = tokio::time::timeout(FINAL_OFFSET_TIMEOUT, ask).await.ok().flatten();
+        let status = self.stream.status.borrow();
+        match reported {
+            // A source that has been restarted reports an offset of another history. The receiver finds that out.
+            Some(offset) if status.is_reconnecting => offset.max(status.received + 1),
+            Some(offset) => {
+                eprintln!("ringdove: applying the source's writes up to its offset {offset}");
+                offset.max(status.received)
+            }
+            None => {
+                eprintln!(
+                    "ringdove: the source does not report its offset. Applying the writes that have arrived, up to \
+                     offset {}; any later writes will be missing",
+                    status.received
+                );
+                status.received
+            }
+        }
+    }
+}

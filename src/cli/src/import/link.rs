@@ -1,0 +1,195 @@
+//! A connection to the source server: TLS, authentication, and simple requests.
+
+use super::address::Address;
+use crate::Failure;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::text::{visible, visible_path};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+const LINE_BYTES_MAX: u64 = 4 << 10;
+const INFO_BYTES_MAX: usize = 1 << 20;
+const BUFFER_BYTES: usize = 256 << 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// Everything that is needed to connect to the source.
+#[derive(Clone)]
+pub struct Source {
+    pub address: Address,
+    pub tls: Option<TlsConnector>,
+    /// How long the source may be silent or unreachable.
+    pub timeout: Duration,
+}
+
+/// Configures TLS. Without `authority`, the certificate authorities of the operating system are trusted. `identity`
+/// holds the files with a client certificate and its key.
+pub fn tls_connector(
+    authority: Option<&Path>,
+    identity: Option<(&Path, &Path)>,
+) -> Result<TlsConnector, Failure> {
+    let failed = |path: &Path, why: String| Failure(format!("{}: {why}", visible_path(path)));
+    let certificates = |path: &Path| -> Result<Vec<CertificateDer<'static>>, Failure> {
+        match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+            Ok(found) if found.is_empty() => {
+                Err(failed(path, "it has no certificate in PEM format".to_owned()))
+            }
+            found => found.map_err(|error| failed(path, error.to_string())),
+        }
+    };
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(match authority {
+        Some(path) => certificates(path)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    let config = match identity {
+        Some((certificate, key)) => {
+            let key = PrivateKeyDer::from_pem_file(key).map_err(|error| failed(key, error.to_string()))?;
+            builder.with_client_auth_cert(certificates(certificate)?, key)?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    Ok(Arc::new(config).into())
+}
+
+/// The reply to `INFO`.
+pub struct Info(String);
+
+impl Info {
+    pub fn field(&self, name: &str) -> Option<&str> {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+}
+
+/// An authenticated connection.
+pub struct Link {
+    stream: BufReader<Box<dyn Stream>>,
+    timeout: Duration,
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let silent = |_| io::Error::other(format!("no answer for {} s", limit.as_secs()));
+    tokio::time::timeout(limit, work).await.map_err(silent)?
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the server closed the connection")
+}
+
+/// The error for an unwanted reply to a command.
+pub fn refusal(command: &str, reply: &str) -> io::Error {
+    io::Error::other(format!(
+        "the server answered {command} with `{}`",
+        visible(reply.trim_start_matches('-'))
+    ))
+}
+
+impl Source {
+    pub async fn connect(&self) -> io::Result<Link> {
+        within(CONNECT_TIMEOUT.min(self.timeout), async {
+            let Address { server, user, password, .. } = &self.address;
+            let tcp = TcpStream::connect((server.host.as_str(), server.port)).await?;
+            tcp.set_nodelay(true)?;
+            let stream: Box<dyn Stream> = match &self.tls {
+                Some(tls) => {
+                    let name = ServerName::try_from(server.host.clone()).map_err(io::Error::other)?;
+                    Box::new(tls.connect(name, tcp).await?)
+                }
+                None => Box::new(tcp),
+            };
+            let mut link =
+                Link { stream: BufReader::with_capacity(BUFFER_BYTES, stream), timeout: self.timeout };
+            if user.is_some() || password.is_some() {
+                let password = password.as_deref().unwrap_or_default();
+                let auth: Vec<&[u8]> =
+                    [Some(&b"AUTH"[..]), user.as_deref(), Some(password)].into_iter().flatten().collect();
+                // The reply to an unknown command quotes its arguments, and so the password.
+                let reply = link.request(&auth).await?;
+                if reply != "+OK" {
+                    return Err(refusal("AUTH", reply.split(", with args").next().unwrap_or_default()));
+                }
+            }
+            let reply = link.request(&[b"PING"]).await?;
+            if reply.starts_with('+') || reply.starts_with("-NOPERM") {
+                Ok(link)
+            } else {
+                Err(refusal("PING", &reply))
+            }
+        })
+        .await
+    }
+}
+
+impl Link {
+    pub async fn send(&mut self, command: &[&[u8]]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        let mut writer = ReplyWriter::new(&mut bytes, Proto::Resp2);
+        writer.array(command.len());
+        command.iter().for_each(|arg| writer.bulk(arg));
+        within(self.timeout, async {
+            self.stream.write_all(&bytes).await?;
+            self.stream.flush().await
+        })
+        .await
+    }
+
+    /// Sends a command, and returns the first line of its reply.
+    pub async fn request(&mut self, command: &[&[u8]]) -> io::Result<String> {
+        self.send(command).await?;
+        self.line().await
+    }
+
+    /// Reads the next line that is not empty. A server sends empty lines while it prepares a snapshot.
+    pub async fn line(&mut self) -> io::Result<String> {
+        loop {
+            let mut line = Vec::new();
+            within(self.timeout, (&mut self.stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line))
+                .await?;
+            match line.last() {
+                None => return Err(closed()),
+                Some(b'\n') if line.trim_ascii().is_empty() => {}
+                Some(b'\n') => return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned()),
+                Some(_) => return Err(io::Error::other("the server does not speak the protocol of Redis")),
+            }
+        }
+    }
+
+    /// Returns `None` if the server refuses `INFO`.
+    pub async fn info(&mut self) -> io::Result<Option<Info>> {
+        let head = self.request(&[b"INFO"]).await?;
+        if head.starts_with('-') {
+            return Ok(None);
+        }
+        let len = head
+            .strip_prefix('$')
+            .and_then(|len| len.parse::<usize>().ok())
+            .filter(|&len| len <= INFO_BYTES_MAX);
+        let mut text = vec![0; len.ok_or_else(|| refusal("INFO", &head))? + 2];
+        within(self.timeout, self.stream.read_exact(&mut text)).await?;
+        Ok(Some(Info(String::from_utf8_lossy(&text).into_owned())))
+    }
+
+    /// Waits for bytes, which stay buffered until [`Link::consume`] is called. This method is cancel safe.
+    pub async fn bytes(&mut self) -> io::Result<&[u8]> {
+        let bytes = within(self.timeout, self.stream.fill_buf()).await?;
+        if bytes.is_empty() { Err(closed()) } else { Ok(bytes) }
+    }
+
+    pub fn consume(&mut self, len: usize) {
+        self.stream.consume(len);
+    }
+}

@@ -1,0 +1,268 @@
+//! `ringdove import` copies a running Redis or Valkey server into a cluster, by acting as a replica of that server.
+//!
+//! [`address`], [`link`] and [`replication`] talk to the source. The source's snapshot is checked and loaded like the
+//! file of `ringdove restore`. With `--follow`, [`receiver`] meanwhile buffers the later writes, and [`follow`] then
+//! passes them to [`apply`]. [`expiry`] and [`across_slots`] cover the two ways in which a cluster differs from a
+//! replica: it removes expired keys by itself, and its keys may be in several partitions.
+
+mod across_slots;
+mod address;
+mod apply;
+mod expiry;
+mod follow;
+mod link;
+mod receiver;
+mod replication;
+
+use crate::backup::functions;
+use crate::backup::source::Source as Snapshot;
+use crate::client::{Connection, with_client};
+use crate::signals::Signals;
+use crate::transfer::replay::Replay;
+use crate::transfer::skipped::Skipped;
+use crate::transfer::snapshot::{Contents, Loaded};
+use crate::transfer::target::{Capabilities, Target, has_keys};
+use crate::{Failure, Outcome, block_on};
+use address::Address;
+use apply::Applier;
+use clap::Args;
+use expiry::Expiries;
+use follow::Follower;
+use link::{Link, Source};
+use receiver::{Receiver, Stream};
+use ringdove_client::Client;
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::MapId;
+use ringdove_core::text::{visible, visible_path};
+use ringdove_server::config::{Millis, path};
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::mpsc;
+
+const START_AGAIN: &str = "The copy is incomplete and cannot be resumed: remove the imported keys, for example with \
+    FLUSHALL, and start the import again";
+
+#[derive(Args)]
+pub struct ImportArgs {
+    /// The server to copy, as `redis://HOST:PORT`, or `rediss://HOST:PORT` for TLS. `USER:PASSWORD@` may precede the host
+    url: String,
+    /// After the copy, keep applying the source's writes until Ctrl-C or SIGTERM
+    #[arg(long)]
+    follow: bool,
+    /// Import even if the cluster already has keys. Keys and function libraries of the source replace those of the same
+    /// name
+    #[arg(long)]
+    over: bool,
+    /// Skip data that the cluster cannot store, such as the values of Redis modules, or keys that exceed a size limit
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// The source is one of the primaries of a Redis Cluster, each of which needs its own import. Implies --over
+    #[arg(long)]
+    shard: bool,
+    /// The user at the source, unless the URL names one
+    #[arg(long, value_name = "NAME", help_heading = "Source")]
+    user: Option<String>,
+    /// File with the source's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
+    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Source")]
+    password_file: Option<PathBuf>,
+    /// PEM file with the certificate authorities to trust, instead of those of the operating system
+    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Source")]
+    cacert: Option<PathBuf>,
+    /// PEM file with a client certificate for the source
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "key", help_heading = "Source")]
+    cert: Option<PathBuf>,
+    /// PEM file with the private key of --cert
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert", help_heading = "Source")]
+    key: Option<PathBuf>,
+    /// How long the source may be silent, and how long to keep reconnecting to it. An idle Redis sends a ping every 10 s
+    #[arg(long, value_name = "TIME", default_value = "60s", help_heading = "Source")]
+    source_timeout: Millis,
+}
+
+impl ImportArgs {
+    fn source(&self) -> Result<Source, Failure> {
+        let mut address = Address::parse(&self.url).map_err(|why| Failure(why.to_owned()))?;
+        address.user = address.user.or(self.user.clone().map(String::into_bytes));
+        let password = match &self.password_file {
+            Some(file) => {
+                let text = std::fs::read_to_string(file);
+                let text = text.map_err(|error| Failure(format!("{}: {error}", visible_path(file))))?;
+                Some(text.trim_end_matches(['\r', '\n']).into())
+            }
+            None => {
+                std::env::var_os("REDISCLI_AUTH").filter(|text| !text.is_empty()).map(OsStringExt::into_vec)
+            }
+        };
+        address.password = address.password.or(password);
+        if !address.uses_tls && (self.cacert.is_some() || self.cert.is_some()) {
+            return Err(Failure("--cacert and --cert need a URL that begins with rediss://".to_owned()));
+        }
+        let identity = self.cert.as_deref().zip(self.key.as_deref());
+        let tls =
+            address.uses_tls.then(|| link::tls_connector(self.cacert.as_deref(), identity)).transpose()?;
+        Ok(Source { address, tls, timeout: self.source_timeout.into() })
+    }
+
+    fn allows_keys(&self) -> bool {
+        self.over || self.shard
+    }
+}
+
+pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
+    let source = args.source()?;
+    let name = source.address.server.to_string();
+    let (capabilities, had_keys) =
+        with_client(connection, async |client| check_cluster(&client, args).await)?;
+    let (snapshot, following) = receive(&source, args)
+        .map_err(|why| Failure(format!("cannot copy {name}: {why}. Nothing was written")))?;
+    let mut contents = Contents::check(snapshot.reader()?, capabilities, Skipped::default())
+        .map_err(|error| Failure(format!("the snapshot of {name}: {error}. Nothing was written")))?;
+    if !args.skip_unsupported {
+        contents.require_all(&name, capabilities)?;
+    }
+    with_client(connection, async |client| {
+        let destinations = contents.destinations(&client, args.allows_keys()).await?;
+        let mut signals = Signals::catch()?;
+        let (replaces, skips) = (args.allows_keys(), args.skip_unsupported);
+        let libraries = functions::restore(&client, &contents.libraries, replaces, skips).await?;
+        let mut applier = Applier {
+            target: Target::new(client).await?,
+            expiries: Expiries::default(),
+            is_shared: had_keys || args.shard,
+            skips_unsupported: skips,
+        };
+        let copy = async {
+            let (input, mut loaded) = (snapshot.reader()?, Loaded::default());
+            eprintln!("ringdove: loading {} keys", contents.keys);
+            let load = async {
+                match args.follow {
+                    true => contents.load(input, &destinations, &mut applier, &mut loaded).await,
+                    false => contents.load(input, &destinations, &mut applier.target, &mut loaded).await,
+                }
+            };
+            tokio::select! {
+                result = load => result?,
+                () = signals.next() => return Err(Failure("interrupted".to_owned())),
+            }
+            drop(snapshot);
+            eprintln!(
+                "ringdove: imported {} keys and {libraries} function libraries from {name}",
+                loaded.keys
+            );
+            report(&contents.skipped);
+            let Some((stream, start)) = following else { return Ok(None) };
+            let skipped = std::mem::take(&mut contents.skipped);
+            let replay = Replay { database: contents.stream_database, skipped, capabilities };
+            let mut follower = Follower { source: &source, stream, replay, start, writes: 0 };
+            follower.run(&mut applier, &mut signals).await.map(|()| Some(follower))
+        };
+        let result = copy.await;
+        let released = applier.expiries.release(&mut applier.target).await;
+        let follower = result.and_then(|follower| released.map(|()| follower));
+        if let Some(follower) = follower.map_err(|why| Failure(format!("{why}. {START_AGAIN}")))? {
+            report(&follower.replay.skipped);
+            let (writes, offset) = (follower.writes, *follower.stream.applied.borrow());
+            eprintln!(
+                "ringdove: applied {writes} later writes, up to offset {offset}. The cluster is ready for clients"
+            );
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn report(skipped: &Skipped) {
+    if !skipped.is_empty() {
+        eprintln!("ringdove: skipped {}", skipped.describe());
+    }
+}
+
+/// Checks the cluster before the source is asked for a snapshot. Also returns whether the cluster has keys.
+async fn check_cluster(client: &Client, args: &ImportArgs) -> Result<(Capabilities, bool), Failure> {
+    let capabilities = Capabilities::of(client).await?;
+    if args.follow && !capabilities.is_upgraded {
+        return Err(Failure("--follow can be used once all nodes have been upgraded".to_owned()));
+    }
+    let mut had_keys = false;
+    for database in 0..DATABASES {
+        had_keys |= has_keys(client, MapId::of_database(database)).await? == Some(true);
+    }
+    if had_keys && !args.allows_keys() {
+        return Err(Failure(
+            "the cluster has keys already. To import anyway, replacing keys of the same name, add --over"
+                .to_owned(),
+        ));
+    }
+    Ok((capabilities, had_keys))
+}
+
+/// Receives the snapshot. With `--follow`, also returns the replication stream and the offset at which it begins.
+fn receive(source: &Source, args: &ImportArgs) -> Result<(Snapshot, Option<(Stream, u64)>), Failure> {
+    let (source, follows, is_shard) = (source.clone(), args.follow, args.shard);
+    let (sender, result) = mpsc::channel();
+    let thread = std::thread::spawn(move || {
+        block_on(async {
+            let mut link = source.connect().await.map_err(|error| advise(&source, &error))?;
+            check_source(&mut link, is_shard).await?;
+            let (file, position) = replication::full_synchronisation(&mut link).await?;
+            let start = position.offset;
+            let (receiver, stream) = follows.then(|| Receiver::new(source, position)).transpose()?.unzip();
+            if sender.send((Snapshot(file), stream.map(|stream| (stream, start)))).is_ok()
+                && let Some(receiver) = receiver
+            {
+                receiver.run(link).await;
+            }
+            Ok(())
+        })
+    });
+    result.recv().map_err(|_| match thread.join() {
+        Ok(Err(failure)) => failure,
+        _ => Failure("the receiving thread has failed".to_owned()),
+    })
+}
+
+/// Adds the likely remedy to an error from connecting.
+fn advise(source: &Source, error: &io::Error) -> Failure {
+    let text = error.to_string();
+    let advice = match () {
+        () if text.contains("NOAUTH") => " Give the password with --password-file or in REDISCLI_AUTH",
+        () if text.contains("UnknownIssuer") => " Name the source's certificate authority with --cacert",
+        () if text.contains("CertificateRequired") => " Give a client certificate with --cert and --key",
+        () if text.contains("answered") || error.kind() == io::ErrorKind::ConnectionRefused => {
+            return Failure(text);
+        }
+        () if source.tls.is_none() => " If the server expects TLS, use rediss://",
+        () => return Failure(text),
+    };
+    Failure(format!("{text}.{advice}"))
+}
+
+/// Refuses a server whose snapshot would not be the whole data set.
+async fn check_source(link: &mut Link, is_shard: bool) -> Result<(), Failure> {
+    let Some(info) = link.info().await? else {
+        eprintln!(
+            "ringdove: the source refuses INFO, so it is assumed to be a single server; waiting for its snapshot"
+        );
+        return Ok(());
+    };
+    match info.field("redis_mode").or(info.field("server_mode")) {
+        Some("sentinel") => {
+            return Err(Failure("it is a sentinel. Name the primary that it monitors".to_owned()));
+        }
+        Some("cluster") if !is_shard => {
+            return Err(Failure(
+                "it is a node of a Redis Cluster, and has only a part of the keys. Run one import with --shard for \
+                 each primary"
+                    .to_owned(),
+            ));
+        }
+        _ => {}
+    }
+    let server = match info.field("valkey_version") {
+        Some(version) => format!("Valkey {version}"),
+        None => format!("Redis {}", info.field("redis_version").unwrap_or("of an unknown version")),
+    };
+    eprintln!("ringdove: waiting for a snapshot from {}", visible(&server));
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! The code that `ringdove restore` and `ringdove import` share to move the data of Redis into a cluster.
+//!
+//! Redis stores and sends its data in two forms. A *snapshot* is an RDB file, which [`snapshot`] checks and loads. A
+//! *log* is a sequence of write commands, as in an append-only file or a replication stream. [`log`] parses a log,
+//! [`rewrite`] reduces its commands to a few canonical forms, and [`replay`] decides which changes they cause.
+//!
+//! [`target`] sends writes to the cluster. [`scratch`] runs commands in this process instead, and [`skipped`] records
+//! the data that the cluster cannot store.
+
+pub mod log;
+pub mod replay;
+pub mod rewrite;
+pub mod scratch;
+pub mod skipped;
+pub mod snapshot;
+pub mod target;
+pub mod value;
+
+use ringdove_core::text::visible;
+use std::time::UNIX_EPOCH;
+
+/// The name and the arguments of a command.
+pub type Command = Vec<Vec<u8>>;
+
+/// Builds a [`Command`] from values that implement `AsRef<[u8]>`.
+macro_rules! command {
+    ($($arg:expr),* $(,)?) => { vec![$(AsRef::<[u8]>::as_ref(&$arg).to_vec()),*] };
+}
+pub(crate) use command;
+
+/// Borrows the arguments of a command.
+pub fn borrowed(command: &[Vec<u8>]) -> Vec<&[u8]> {
+    command.iter().map(Vec::as_slice).collect()
+}
+
+/// Parses an argument that is a number without a sign.
+pub fn number(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// The beginning of a key or a name, for a message.
+pub fn shown(text: &[u8]) -> String {
+    const BYTES_MAX: usize = 100;
+    let start = visible(&String::from_utf8_lossy(&text[..text.len().min(BYTES_MAX)]));
+    if text.len() > BYTES_MAX { start + "..." } else { start }
+}
+
+/// This machine's time, in milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+}
+
+/// Splits a text into the arguments of a command.
+#[cfg(test)]
+pub fn words(text: &str) -> Command {
+    text.split(' ').map(Into::into).collect()
+}
+
+/// The inverse of [`words`].
+#[cfg(test)]
+pub fn text(command: &Command) -> String {
+    String::from_utf8_lossy(&command.join(&b' ')).into_owned()
+}

@@ -1,0 +1,73 @@
+//! The data of a source that the cluster cannot store.
+
+use super::shown;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// The most keys that a description names.
+const EXAMPLES_MAX: usize = 10;
+
+/// A kind of unsupported data, as a noun in the plural.
+pub type Reason = Cow<'static, str>;
+
+/// The keys and other items that have been left out.
+#[derive(Default)]
+pub struct Skipped {
+    /// The keys that currently exist at the source but not in the cluster, by database.
+    keys: BTreeMap<u64, BTreeMap<Vec<u8>, Reason>>,
+    /// The number of items of each kind that are not keys.
+    others: BTreeMap<Reason, u64>,
+}
+
+impl Skipped {
+    pub fn is_empty(&self) -> bool {
+        self.others.is_empty() && self.keys.values().all(BTreeMap::is_empty)
+    }
+
+    pub fn add_key(&mut self, database: u64, key: &[u8], reason: Reason) {
+        self.keys.entry(database).or_default().entry(key.to_vec()).or_insert(reason);
+    }
+
+    pub fn add_other(&mut self, reason: Reason) {
+        *self.others.entry(reason).or_default() += 1;
+    }
+
+    pub fn has(&self, database: u64, key: &[u8]) -> bool {
+        self.keys.get(&database).is_some_and(|keys| keys.contains_key(key))
+    }
+
+    /// Forgets a key that the source has deleted or replaced.
+    pub fn remove(&mut self, database: u64, key: &[u8]) {
+        self.keys.get_mut(&database).map(|keys| keys.remove(key));
+    }
+
+    /// Forgets the keys of one database, or of all databases.
+    pub fn flush(&mut self, database: Option<u64>) {
+        self.keys.retain(|&number, _| database.is_some_and(|flushed| flushed != number));
+    }
+
+    pub fn swap(&mut self, [one, other]: [u64; 2]) {
+        let (first, second) = (self.keys.remove(&one), self.keys.remove(&other));
+        self.keys.extend(first.map(|keys| (other, keys)).into_iter().chain(second.map(|keys| (one, keys))));
+    }
+
+    /// Lists each kind with its number of items, followed by the first few keys.
+    pub fn describe(&self) -> String {
+        let (mut counts, mut examples) = (self.others.clone(), Vec::new());
+        for (database, keys) in &self.keys {
+            for (key, reason) in keys {
+                *counts.entry(reason.clone()).or_default() += 1;
+                if examples.len() < EXAMPLES_MAX {
+                    examples.push(format!("`{}` in database {database}", shown(key)));
+                } else if examples.len() == EXAMPLES_MAX {
+                    examples.push("and others".to_owned());
+                }
+            }
+        }
+        let kinds: Vec<String> = counts.iter().map(|(reason, count)| format!("{reason} ({count})")).collect();
+        match examples.is_empty() {
+            true => kinds.join(", "),
+            false => format!("{}. Affected keys: {}", kinds.join(", "), examples.join(", ")),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Checks a serialized value against the limits of a cluster, and converts it to the commands that store it.
+
+use super::scratch::Scratch;
+use super::skipped::Reason;
+use super::target::Capabilities;
+use super::{Command, command};
+use ringdove_store::EntryKind;
+use ringdove_store::rdb::{self, Dumped};
+
+/// A value of more bytes than this is not stored with a single `RESTORE`.
+const RESTORE_BYTES_MAX: usize = 64 << 10;
+pub const OVERSIZED: &str = "keys whose name, value or member exceeds the cluster's size limits";
+const UNDECODABLE: &str = "values that cannot be decoded";
+
+/// A key with a decoded value.
+pub struct Decoded<'a> {
+    key: &'a [u8],
+    dump: &'a [u8],
+    dumped: Dumped,
+    /// The absolute expiry in milliseconds; 0 is never.
+    expire_at_ms: u64,
+}
+
+impl<'a> Decoded<'a> {
+    /// Decodes a payload of `DUMP`.
+    pub fn new(key: &'a [u8], dump: &'a [u8], expire_at_ms: u64) -> Result<Decoded<'a>, Reason> {
+        let dumped = rdb::decode(dump, usize::MAX).map_err(|_| UNDECODABLE)?;
+        Ok(Decoded { key, dump, dumped, expire_at_ms: expire_at_ms.min(i64::MAX as u64) })
+    }
+
+    /// Checks that the cluster will accept the value.
+    pub fn check(&self, capabilities: Capabilities) -> Result<(), Reason> {
+        let is_stream = self.dumped.kind == EntryKind::Stream;
+        if is_stream && !capabilities.is_upgraded {
+            return Err("streams".into());
+        }
+        if self.key.len() > capabilities.limits.key_bytes_max as usize {
+            return Err(OVERSIZED.into());
+        }
+        // A value that might be refused is first stored locally, by the same code that a node runs.
+        let has_long_items = self.dumped.items.iter().any(|item| item.len() > capabilities.safe_bytes());
+        if is_stream || has_long_items {
+            let mut scratch = Scratch::new(capabilities.limits);
+            if self.commands().any(|command| scratch.run(0, &command).is_err()) {
+                return Err(if has_long_items { OVERSIZED } else { UNDECODABLE }.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The canonical commands that replace the key. Every expiry is an argument of one of them.
+    pub fn commands(&self) -> Box<dyn Iterator<Item = Command> + '_> {
+        let (items, expiry) = (&self.dumped.items, self.expire_at_ms.to_string());
+        let is_small = self.dump.len().max(items.iter().map(<[u8]>::len).sum()) <= RESTORE_BYTES_MAX;
+        if is_small && (0..items.len()).all(|element| items.expire_at_ms(element) == 0) {
+            let restore = command!["RESTORE", self.key, expiry, self.dump, "REPLACE", "ABSTTL"];
+            return Box::new(std::iter::once(restore));
+        }
+        let first = match self.dumped.kind.is_collection() {
+            true => command!["DEL", self.key],
+            false => command!["SET", self.key, items.iter().next().unwrap_or_default()],
+        };
+        let elements = self.dumped.commands(self.key);
+        let elements = elements.map(|command| command.into_iter().map(Into::into).collect());
+        let last = (self.expire_at_ms != 0).then(|| command!["PEXPIREAT", self.key, expiry]);
+        Box::new(std::iter::once(first).chain(elements).chain(last))
+    }
+}
