@@ -273,6 +273,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.getsetnx", -3).keys(1, 1, 1).effects(),
     command("rd.getv", 2).keys(1, 1, 1),
     command("rd.leave", 1),
+    command("rd.limits", 2).keys(1, 1, 1),
     command("rd.lock", 4).keys(1, 1, 1).effects(),
     command("rd.lockinfo", 2).keys(1, 1, 1),
     command("rd.lockwait", 5).keys(1, 1, 1).effects().timeout(Timeout::Millis(4)),
