@@ -136,7 +136,10 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 32] = [
+    pub const ALL: [Mutant; 35] = [
+        Mutant::InvalidateBeforeReply,
+        Mutant::KeepCacheInNewEpoch,
+        Mutant::HideDroppedWrites,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,

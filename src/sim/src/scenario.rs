@@ -388,6 +388,7 @@ impl Run {
                     self.faults.upgrade_outdated(&mut self.cluster);
                     self.workload.observe(&self.cluster);
                     self.workload.catalog.step(&mut self.cluster)?;
+                    self.workload.caches.step(&mut self.cluster)?;
                     self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }
@@ -410,7 +411,7 @@ impl Run {
             if let Some(node) = touched {
                 self.checks.after_input(&self.cluster, node)?;
             }
-            if !self.cluster.replies.is_empty() {
+            if !self.cluster.replies.is_empty() || !self.cluster.woken.is_empty() {
                 self.workload.take_replies(&mut self.cluster)?;
             }
         }

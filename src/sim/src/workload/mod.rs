@@ -10,11 +10,14 @@
 //! - Scripts that move amounts between keys, and that are paused, killed and undone.
 //! - MGET, MSET and DEL with keys of several partitions.
 //! - Scripts and functions that are loaded at one node, and called through all nodes.
+//! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 
 mod answer;
+mod caches;
 mod catalog;
 mod choice;
+mod connections;
 mod counters;
 mod expiring_keys;
 mod front_ends;
@@ -29,6 +32,8 @@ mod tracked_engine;
 mod transfers;
 mod uniques;
 mod verdicts;
+
+pub use connections::Connections;
 
 use crate::branches::{Branches, Mark};
 use crate::checks::Violation;
@@ -201,6 +206,7 @@ pub struct Workload {
     expiring_keys: Vec<ExpiringKey>,
     locks: Locks,
     pub(crate) catalog: CatalogWorkload,
+    pub(crate) caches: caches::Caches,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -237,6 +243,7 @@ impl Workload {
         let clients = (0..config.clients)
             .map(|_| Client { is_redis: !config.splits && cluster.random.below(3) == 0, ..Client::default() })
             .collect();
+        let seed = cluster.random.next();
         Workload {
             config,
             clients,
@@ -246,7 +253,8 @@ impl Workload {
             counters: BTreeMap::new(),
             expiring_keys: Vec::new(),
             locks: Locks::default(),
-            catalog: CatalogWorkload::new(cluster.random.next(), config.splits),
+            catalog: CatalogWorkload::new(seed, config.splits),
+            caches: caches::Caches::new(seed, config.splits || config.evicts_all),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -266,6 +274,7 @@ impl Workload {
     pub fn stop(&mut self) {
         self.stopping = true;
         self.catalog.stop();
+        self.caches.stop();
     }
 
     /// Records which side of a split each node is on, and which replicas are in sync.
@@ -354,8 +363,9 @@ impl Workload {
     /// Fails if a reply violates a guarantee.
     pub fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
-        while !cluster.replies.is_empty() {
+        while !cluster.replies.is_empty() || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
+            self.caches.take_replies(cluster);
             for (node, request_id, reply) in std::mem::take(&mut cluster.replies) {
                 if request_id.sink == streams::TOKEN {
                     let checked = self.streams.take(cluster, node, request_id, reply);

@@ -34,15 +34,9 @@ impl RedisConnection {
     /// Sends a command. Returns its reply if the reply came at once, which implies that all earlier commands have been
     /// answered.
     pub(super) fn ask(&mut self, number: u64, args: &[&[u8]], node: TrackedEngine<'_>) -> Option<Reply> {
-        let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
-        for arg in args {
-            bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            bytes.extend_from_slice(arg);
-            bytes.extend_from_slice(b"\r\n");
-        }
         self.in_flight.push_back(number);
         let now = node.sink.now;
-        self.connection.receive(&bytes, &mut Node(node));
+        self.connection.receive(&encode(args), &mut Node(node));
         let mut answered = self.answered(now);
         let (answered, reply) = answered.pop()?;
         debug_assert_eq!(answered, number);
@@ -87,8 +81,19 @@ impl RedisConnection {
     }
 }
 
+/// Encodes a command as a Redis client does.
+pub(super) fn encode(args: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        bytes.extend_from_slice(arg);
+        bytes.extend_from_slice(b"\r\n");
+    }
+    bytes
+}
+
 /// A node as the connection sees it. Only operations on partitions reach it.
-struct Node<'a>(TrackedEngine<'a>);
+pub(super) struct Node<'a>(pub TrackedEngine<'a>);
 
 impl NodeInfo for Node<'_> {
     fn now(&self) -> Now {

@@ -80,6 +80,10 @@ impl Backend for TrackedEngine<'_> {
         self.sink.prefetch(keys, writes);
     }
 
+    fn stop_waiting(&mut self) {
+        self.sink.stop_waiting();
+    }
+
     fn cancel(&mut self, first: OpId, count: u64) {
         self.sink.cancel(first, count);
     }

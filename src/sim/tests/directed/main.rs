@@ -3,6 +3,7 @@
 mod blocking;
 mod bootstrap;
 mod catalog;
+mod clients;
 mod clocks;
 mod collection;
 mod database;

@@ -197,7 +197,10 @@ impl Pipeline {
 
     #[cold]
     fn put_pushes(&mut self, host: &mut impl Host) {
-        let mut pushes = host.backend().take_pushes(self.next - self.pending.len() as u64);
+        // A command that replies at once shares its number with the next command.
+        let replied_before =
+            if self.pending.is_empty() { u64::MAX } else { self.next - self.pending.len() as u64 };
+        let mut pushes = host.backend().take_pushes(replied_before);
         let (session, before) = (&mut self.session, self.output.len());
         let proto = session.proto();
         let mut writer = ReplyWriter::new(&mut self.output, proto);

@@ -54,6 +54,9 @@ impl Reads {
                 stale.push(key);
             }
         }
+        if self.in_order.is_empty() {
+            self.stale_before = 0;
+        }
         stale
     }
 }

@@ -1,0 +1,155 @@
+//! Clients that cache counters with CLIENT TRACKING, one at each node, while other clients increment the counters.
+//!
+//! Two seconds after an increment is acknowledged, no cache at a running node may hold an older value.
+
+use super::connections::Connections;
+use super::violation;
+use crate::checks::Violation;
+use crate::cluster::Cluster;
+use crate::random::Random;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{Level, NodeId};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The longest time for which a cache may be stale.
+const STALE_US_MAX: u64 = 2_000_000;
+/// The number of counters. A counter must often stay unchanged for seconds, because its next write repairs a cache.
+const KEYS: u64 = 16;
+/// One of this many runs has caches. The feeds of writes make a run slower.
+const RUNS_PER_USE: u64 = 3;
+
+/// A connection, with the key of each command in flight. Commands without a key have the empty key.
+#[derive(Debug)]
+struct Client {
+    id: ConnectionId,
+    in_flight: VecDeque<String>,
+}
+
+/// The clients of one node.
+#[derive(Debug)]
+struct Clients {
+    reader: Client,
+    writer: Client,
+    cache: BTreeMap<String, i64>,
+    /// Since when the node has run without a pause.
+    runs_since_us: u64,
+}
+
+/// The caching clients of all nodes.
+#[derive(Debug)]
+pub(crate) struct Caches {
+    random: Random,
+    is_active: bool,
+    connections: Connections,
+    of_nodes: BTreeMap<NodeId, Clients>,
+    /// The acknowledged increments that caches may not have heard of yet, with their times.
+    recent: VecDeque<(u64, String, i64)>,
+    /// The lowest value of each counter that a cache may hold.
+    floors: BTreeMap<String, i64>,
+}
+
+impl Client {
+    fn send(&mut self, connections: &mut Connections, cluster: &mut Cluster, command: &str, key: &str) {
+        self.in_flight.push_back(key.to_owned());
+        connections.send(cluster, self.id, format!("{command} {key}").trim_end());
+    }
+}
+
+impl Caches {
+    /// `loses_writes` is true if counters may fall, so that the run cannot check caches.
+    pub(crate) fn new(seed: u64, loses_writes: bool) -> Caches {
+        let mut random = Random::new(!seed);
+        let is_active = !loses_writes && random.below(RUNS_PER_USE) == 0;
+        let (connections, of_nodes, recent, floors) = Default::default();
+        Caches { random, is_active, connections, of_nodes, recent, floors }
+    }
+
+    /// Sends no more commands, and checks no more caches.
+    pub(crate) fn stop(&mut self) {
+        self.is_active = false;
+    }
+
+    /// Checks the caches, and sends some commands. Call this ten times a second.
+    pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        if !self.is_active {
+            return Ok(());
+        }
+        let now_us = cluster.now().mono_us;
+        while let Some((_, key, value)) =
+            self.recent.pop_front_if(|(at_us, ..)| now_us >= *at_us + STALE_US_MAX)
+        {
+            self.floors.entry(key).and_modify(|floor| *floor = value.max(*floor)).or_insert(value);
+        }
+        self.of_nodes.retain(|&node, _| cluster.lives(node));
+        for (&node, clients) in &mut self.of_nodes {
+            if !cluster.runs(node) {
+                clients.runs_since_us = now_us;
+            }
+            let is_stale =
+                |(key, value): &(&String, &i64)| self.floors.get(*key).is_some_and(|floor| *value < floor);
+            if let Some((key, value)) = clients.cache.iter().find(is_stale)
+                && now_us >= clients.runs_since_us + STALE_US_MAX
+            {
+                let detail = format!("a client of {node} holds {key} = {value}, not {}", self.floors[key]);
+                return Err(violation(cluster, "no client cache stays stale", detail));
+            }
+        }
+        let key = format!("cached:{}", self.random.below(KEYS));
+        let mut nodes = cluster.live();
+        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).level_max() >= Level::FEEDS);
+        // Writes before and after a read make an invalidation overtake the read's reply.
+        let commands: &[&str] = if self.random.below(3) == 0 { &["INCR", "GET", "INCR"] } else { &["GET"] };
+        for &command in commands {
+            let Some(node) = self.random.pick(&nodes) else { break };
+            self.connect(cluster, node);
+            let Some(Clients { reader, writer, .. }) = self.of_nodes.get_mut(&node) else { break };
+            let client = if command == "GET" { reader } else { writer };
+            client.send(&mut self.connections, cluster, command, &key);
+        }
+        self.take_replies(cluster);
+        Ok(())
+    }
+
+    fn connect(&mut self, cluster: &mut Cluster, node: NodeId) {
+        if self.of_nodes.contains_key(&node) {
+            return;
+        }
+        let mut connect =
+            || Client { id: self.connections.connect(cluster, node), in_flight: VecDeque::new() };
+        let (mut reader, writer) = (connect(), connect());
+        let tracking = if self.random.below(3) == 0 {
+            "CLIENT TRACKING ON BCAST PREFIX cached:"
+        } else {
+            "CLIENT TRACKING ON"
+        };
+        for command in ["HELLO 3", tracking] {
+            reader.send(&mut self.connections, cluster, command, "");
+        }
+        self.of_nodes.insert(node, Clients { reader, writer, cache: BTreeMap::new(), runs_since_us: 0 });
+    }
+
+    /// Takes the replies and invalidations of these clients.
+    pub(crate) fn take_replies(&mut self, cluster: &mut Cluster) {
+        self.connections.serve(cluster);
+        for Clients { reader, writer, cache, .. } in self.of_nodes.values_mut() {
+            for reply in self.connections.take(reader.id) {
+                let last_word = reply.rsplit(' ').next().unwrap_or_default();
+                match (reply.as_bytes()[0], last_word) {
+                    (b'>', "_") => cache.clear(),
+                    (b'>', key) => drop(cache.remove(key)),
+                    (kind, value) => {
+                        let key = reader.in_flight.pop_front().expect("each reply has a command");
+                        if matches!(kind, b'$' | b'_') {
+                            cache.insert(key, value.parse().unwrap_or(0));
+                        }
+                    }
+                }
+            }
+            for reply in self.connections.take(writer.id) {
+                let key = writer.in_flight.pop_front().expect("each reply has a command");
+                let value = reply.strip_prefix(':').and_then(|value| value.parse().ok());
+                self.recent.extend(value.map(|value| (cluster.now().mono_us, key, value)));
+            }
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! Tests client-side caching, MONITOR, and the CLIENT and PUBSUB commands that reach other nodes.
+
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, formed, whole};
+use ringdove_sim::workload::Connections;
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 16, replicas: 2, min_copies: 1, survival: Survival::Auto };
+const ALL: &str = ">2 $10 invalidate _";
+const NOTHING: [&str; 0] = [];
+
+struct Stage {
+    cluster: Cluster,
+    nodes: Vec<NodeId>,
+    connections: Connections,
+}
+
+fn invalidation(key: &str) -> String {
+    format!(">2 $10 invalidate *1 ${} {key}", key.len())
+}
+
+impl Stage {
+    fn new(settings: ClusterSettings, nodes: usize) -> Stage {
+        let (mut cluster, nodes) = formed(7, settings, nodes);
+        // The cluster raises its level shortly after it has formed.
+        cluster.run(3 * SECOND_US);
+        Stage { cluster, nodes, connections: Connections::default() }
+    }
+
+    /// Connects a RESP3 client to the node with this index, and runs some commands.
+    fn client(&mut self, index: usize, commands: &[&str]) -> ConnectionId {
+        let id = self.connections.connect(&self.cluster, self.nodes[index]);
+        for command in ["HELLO 3"].iter().chain(commands) {
+            let replies = self.ask(id, command);
+            assert!(replies.len() == 1 && !replies[0].starts_with('-'), "{command}: {replies:?}");
+        }
+        id
+    }
+
+    fn pass(&mut self, ms: u64) {
+        for _ in 0..ms {
+            self.cluster.run(1_000);
+            self.connections.serve(&mut self.cluster);
+        }
+    }
+
+    /// Waits for the first output of a client, and returns everything that arrives with it.
+    fn wait(&mut self, id: ConnectionId) -> Vec<String> {
+        for _ in 0..10_000 {
+            self.connections.serve(&mut self.cluster);
+            match self.connections.take(id) {
+                replies if replies.is_empty() => self.cluster.run(1_000),
+                replies => return replies,
+            }
+        }
+        panic!("nothing has arrived");
+    }
+
+    fn ask(&mut self, id: ConnectionId, command: &str) -> Vec<String> {
+        self.connections.send(&mut self.cluster, id, command);
+        self.wait(id)
+    }
+
+    fn received(&mut self, id: ConnectionId, ms: u64) -> Vec<String> {
+        self.pass(ms);
+        self.connections.take(id)
+    }
+
+    /// A key with this prefix whose primary is the node with this index.
+    fn key_at(&self, index: usize, prefix: &str) -> String {
+        let table = self.cluster.engine(self.nodes[index]).table();
+        let primary =
+            |key: &String| table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary;
+        (0..).map(|number| format!("{prefix}{number}")).find(|key| primary(key) == self.nodes[index]).unwrap()
+    }
+
+    fn cut(&mut self, a: usize, b: usize) {
+        self.cluster.network.cut(self.nodes[a], self.nodes[b]);
+        self.cluster.network.cut(self.nodes[b], self.nodes[a]);
+    }
+}
+
+#[test]
+fn a_key_that_was_read_is_invalidated_once_wherever_it_is_written() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let reader = stage.client(0, &["CLIENT TRACKING ON"]);
+    for (primary, through) in [(0, 0), (0, 1), (1, 0), (1, 1), (1, 2)] {
+        let (key, writer) = (stage.key_at(primary, "k"), stage.client(through, &[]));
+        stage.ask(reader, &format!("GET {key}"));
+        assert_eq!(stage.received(reader, 1_500), NOTHING);
+        stage.ask(writer, &format!("SET {key} 1"));
+        stage.ask(writer, &format!("SET {key} 2"));
+        assert_eq!(stage.received(reader, 50), [invalidation(&key)]);
+    }
+}
+
+#[test]
+fn expiry_scripts_transactions_and_flushes_invalidate() {
+    for nodes in [1, 3] {
+        let mut stage = Stage::new(SETTINGS, nodes);
+        let (reader, writer) = (stage.client(0, &["CLIENT TRACKING ON"]), stage.client(nodes - 1, &[]));
+        stage.ask(writer, "SET short v PX 300");
+        stage.ask(reader, "MGET short other");
+        assert_eq!(stage.received(reader, 2_000), [invalidation("short")]);
+        stage.ask(writer, "EVAL redis.call('hset',KEYS[1],1,2) 1 other");
+        assert_eq!(stage.received(reader, 50), [invalidation("other")]);
+        for command in ["MULTI", "HLEN other", "EXEC"] {
+            stage.ask(reader, command);
+        }
+        stage.ask(writer, "DEL other");
+        assert_eq!(stage.received(reader, 50), [invalidation("other")]);
+        stage.ask(writer, "SET kept v");
+        stage.ask(writer, "FLUSHALL");
+        assert_eq!(stage.received(reader, 50).last().unwrap(), ALL);
+        assert_eq!(stage.ask(reader, "GET kept"), ["_"]);
+        assert_eq!(stage.ask(reader, "GET kept"), ["_"]);
+        assert_eq!(stage.received(reader, 1_500), NOTHING);
+    }
+}
+
+#[test]
+fn a_clients_own_write_invalidates_with_its_reply_unless_noloop_is_set() {
+    for replicas in [1, 2] {
+        let mut stage = Stage::new(ClusterSettings { replicas, ..SETTINGS }, 3);
+        for primary in [0, 1] {
+            let key = stage.key_at(primary, "k");
+            let client = stage.client(0, &["CLIENT TRACKING ON", &format!("GET {key}")]);
+            let mut replies = stage.ask(client, &format!("SET {key} 1"));
+            if replies.len() == 1 {
+                replies.extend(stage.wait(client));
+                assert_eq!(replies, [invalidation(&key), "+OK".into()]);
+            }
+            assert!(replies.contains(&invalidation(&key)), "{replies:?}");
+
+            let quiet = stage
+                .client(0, &["CLIENT TRACKING ON NOLOOP", &format!("GET {key}"), &format!("SET {key} 2")]);
+            assert_eq!(stage.received(quiet, 50), NOTHING);
+            stage.ask(client, &format!("SET {key} 3"));
+            assert_eq!(stage.received(quiet, 50), [invalidation(&key)]);
+        }
+    }
+}
+
+#[test]
+fn the_modes_select_the_keys() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let opt_in = stage.client(0, &["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "GET a:1", "GET b:1"]);
+    let opt_out = stage.client(0, &["CLIENT TRACKING ON OPTOUT", "CLIENT CACHING NO", "GET a:1", "GET b:1"]);
+    let in_multi =
+        stage.client(0, &["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "MULTI", "PTTL b:1", "EXEC"]);
+    let broadcast = stage.client(1, &["CLIENT TRACKING ON BCAST PREFIX a: PREFIX c:"]);
+    let stopped = stage.client(1, &["CLIENT TRACKING ON", "GET a:1", "CLIENT TRACKING OFF"]);
+    stage.client(2, &["SET a:1 v", "SET b:1 v", "SET c:1 v"]);
+    assert_eq!(stage.received(opt_in, 50), [invalidation("a:1")]);
+    assert_eq!(stage.received(opt_out, 0), [invalidation("b:1")]);
+    assert_eq!(stage.received(in_multi, 0), [invalidation("b:1")]);
+    assert_eq!(stage.received(broadcast, 0), [invalidation("a:1"), invalidation("c:1")]);
+    assert_eq!(stage.received(stopped, 0), NOTHING);
+}
+
+#[test]
+fn an_invalidation_that_overtakes_a_reply_is_repeated_after_it() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let key = stage.key_at(0, "k");
+    let (reader, writer) = (stage.client(0, &["CLIENT TRACKING ON"]), stage.client(0, &[]));
+    // The read waits for the commit of the first write, and meanwhile the second write runs.
+    for (id, command) in [(writer, "INCR"), (reader, "GET"), (writer, "INCR")] {
+        stage.connections.send(&mut stage.cluster, id, &format!("{command} {key}"));
+    }
+    stage.connections.serve(&mut stage.cluster);
+    assert_eq!(stage.received(reader, 50), [invalidation(&key), "$1 1".into(), invalidation(&key)]);
+}
+
+#[test]
+fn a_dead_primary_invalidates_its_keys_and_no_others() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let (lost, kept) = (stage.key_at(1, "k"), stage.key_at(0, "k"));
+    let reader = stage.client(0, &["CLIENT TRACKING ON", &format!("MGET {lost} {kept}")]);
+    let broadcast = stage.client(0, &["CLIENT TRACKING ON BCAST"]);
+    stage.cluster.crash(stage.nodes[1]);
+    assert_eq!(stage.received(reader, 1_100), [invalidation(&lost)]);
+    assert_eq!(stage.received(broadcast, 0), [ALL]);
+    assert!(stage.cluster.run_until(30 * SECOND_US, whole));
+    stage.received(reader, 100);
+    assert_eq!(stage.ask(reader, &format!("GET {lost}")), ["_"]);
+    stage.client(2, &[&format!("SET {lost} v")]);
+    assert_eq!(stage.received(reader, 50), [invalidation(&lost)]);
+}
+
+#[test]
+fn reads_through_a_relay_are_not_cached() {
+    let mut stage = Stage::new(ClusterSettings { replicas: 1, ..SETTINGS }, 3);
+    let key = stage.key_at(1, "k");
+    let reader = stage.client(0, &["CLIENT TRACKING ON", &format!("GET {key}")]);
+    stage.cut(0, 1);
+    stage.cluster.break_link(stage.nodes[0], stage.nodes[1]);
+    assert_eq!(stage.received(reader, 1_100), [invalidation(&key)]);
+    assert_eq!(stage.ask(reader, &format!("GET {key}")), ["_".into(), invalidation(&key)]);
+}
+
+#[test]
+fn invalidations_are_redirected_to_a_connection_of_another_node() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let target = stage.client(1, &["HELLO 2", "SUBSCRIBE __redis__:invalidate"]);
+    let key = stage.key_at(2, "k");
+    let reader =
+        stage.client(0, &[&format!("CLIENT TRACKING ON REDIRECT {}", target.0), &format!("GET {key}")]);
+    stage.client(2, &[&format!("SET {key} v")]);
+    let message = "*3 $7 message $20 __redis__:invalidate";
+    assert_eq!(stage.received(target, 2_500), [format!("{message} *1 ${} {key}", key.len())]);
+
+    stage.cut(0, 1);
+    assert_eq!(stage.received(target, 1_100), [format!("{message} $-1")]);
+    stage.cluster.network.heal();
+    stage.pass(5_000);
+    stage.connections.close(&mut stage.cluster, target);
+    assert_eq!(stage.wait(reader), [format!(">2 $21 tracking-redir-broken :{}", target.0)]);
+    let refused = stage.ask(reader, &format!("CLIENT TRACKING ON REDIRECT {}", target.0));
+    assert_eq!(refused, ["-ERR The client ID you want redirect to does not exist"]);
+}
+
+#[test]
+fn a_monitor_sees_the_commands_of_all_nodes_without_passwords() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let client = stage.client(1, &[]);
+    let monitor = stage.client(0, &["MONITOR"]);
+    for command in ["SET a \"\n", "AUTH default hunter2", "CLIENT LIST", "MULTI", "GET a", "EXEC"] {
+        stage.ask(client, command);
+    }
+    let lines = stage.received(monitor, 50);
+    let shown: Vec<&str> = lines.iter().map(|line| line.split_once(" [0 127.0.0.1:1] ").unwrap().1).collect();
+    let set = r#""SET" "a" "\"\n""#;
+    assert_eq!(
+        shown,
+        [set, r#""AUTH" "(redacted)" "(redacted)""#, r#""MULTI""#, r#""GET" "a""#, r#""EXEC""#]
+    );
+    stage.ask(monitor, "RESET");
+    stage.ask(client, "GET a");
+    assert_eq!(stage.received(monitor, 50), NOTHING);
+}
+
+#[test]
+fn a_pause_holds_back_the_writes_of_all_nodes_and_expiry() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let client = stage.client(1, &["SET short v PX 200"]);
+    let broadcast = stage.client(2, &["CLIENT TRACKING ON BCAST PREFIX short"]);
+    let operator = stage.client(0, &["CLIENT PAUSE 3000 WRITE"]);
+    assert_eq!(stage.ask(client, "GET k"), ["_"]);
+    stage.connections.send(&mut stage.cluster, client, "SET k v");
+    stage.connections.send(&mut stage.cluster, client, "GET k");
+    assert_eq!((stage.received(client, 2_800), stage.received(broadcast, 0)), (vec![], vec![]));
+    assert_eq!(stage.received(client, 400), ["+OK", "$1 v"]);
+    assert_eq!(stage.wait(broadcast), [invalidation("short")]);
+
+    stage.ask(operator, "CLIENT PAUSE 3600000");
+    stage.connections.send(&mut stage.cluster, client, "PING");
+    assert_eq!(stage.received(client, 1_000), NOTHING);
+    assert_eq!(stage.ask(operator, "CLIENT UNPAUSE"), ["+OK"]);
+    assert_eq!(stage.received(client, 100), ["+PONG"]);
+}
+
+#[test]
+fn unblock_reaches_any_node_and_never_loses_an_element() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let (key, operator, blocked) = (stage.key_at(2, "q"), stage.client(0, &[]), stage.client(1, &[]));
+    let unblock = format!("CLIENT UNBLOCK {}", blocked.0);
+    assert_eq!(stage.ask(operator, &unblock), [":0"]);
+    for (command, reason, reply) in [
+        (format!("BLPOP {key} 0"), "", "_"),
+        (format!("XREAD BLOCK 0 STREAMS {key} other $ $"), " TIMEOUT", "_"),
+        (format!("BZPOPMIN {key} 0"), " ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+    ] {
+        stage.connections.send(&mut stage.cluster, blocked, &command);
+        stage.pass(20);
+        assert_eq!(stage.ask(operator, &format!("{unblock}{reason}")), [":1"], "{command}");
+        assert_eq!(stage.wait(blocked), [reply]);
+    }
+    let (pusher, mut outcomes) = (stage.client(2, &[]), std::collections::BTreeSet::new());
+    for delay_ms in [0, 1, 2, 3].repeat(5) {
+        stage.connections.send(&mut stage.cluster, blocked, &format!("BLPOP {key} 0"));
+        stage.pass(20);
+        stage.connections.send(&mut stage.cluster, operator, &unblock);
+        stage.pass(delay_ms);
+        stage.ask(pusher, &format!("RPUSH {key} x"));
+        let (count, popped) = (stage.wait(operator), stage.wait(blocked));
+        assert_eq!(count == [":1"], popped == ["_"]);
+        assert_eq!(stage.ask(pusher, &format!("DEL {key}")), count);
+        outcomes.insert(count);
+    }
+    assert_eq!(outcomes.len(), 2, "both sides win the race");
+}
+
+#[test]
+fn pubsub_counts_the_subscribers_of_all_nodes() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    stage.client(0, &["SUBSCRIBE news", "PSUBSCRIBE n*"]);
+    stage.client(
+        1,
+        &["SUBSCRIBE news", "SUBSCRIBE sport", "PSUBSCRIBE n*", "PSUBSCRIBE s*", "SSUBSCRIBE shard"],
+    );
+    let client = stage.client(2, &[]);
+    for (command, reply) in [
+        ("PUBSUB CHANNELS", "*2 $4 news $5 sport"),
+        ("PUBSUB CHANNELS s*", "*1 $5 sport"),
+        ("PUBSUB NUMSUB news none news", "*6 $4 news :2 $4 none :0 $4 news :2"),
+        ("PUBSUB NUMPAT", ":2"),
+        ("PUBSUB SHARDNUMSUB shard", "*2 $5 shard :1"),
+    ] {
+        assert_eq!(stage.ask(client, command), [reply]);
+    }
+    stage.cluster.crash(stage.nodes[1]);
+    assert_eq!(stage.ask(client, "PUBSUB NUMSUB news"), ["*2 $4 news :1"]);
+}
