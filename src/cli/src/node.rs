@@ -95,6 +95,9 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
     announce(at.to_string());
     let welcomed = async {
         ready(node.core().tables(), node.addresses().node).await;
+        while node.core().inspect(|engine, _| engine.users_state()) != Default::default() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         announce(at.ready());
         is_ready.set(true);
         manager.ready();

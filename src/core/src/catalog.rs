@@ -1,19 +1,23 @@
-//! The catalog: the definitions that every node of a cluster needs, such as scripts, function libraries and settings.
+//! The catalog: the definitions that every node of a cluster needs, such as scripts, users and settings.
 //!
 //! The catalog is part of the partition table, so Raft orders its changes, every member journals it, and a new
 //! incarnation of the cluster inherits it. Successive tables share one catalog until a change copies its index.
 //!
 //! - `change.rs` validates and applies the requests of members, each at most once.
 //! - `delta.rs` encodes a catalog, either whole or for a reader that has an earlier version.
+//! - `users.rs` has the changes of users.
 
 mod change;
 mod delta;
 #[cfg(test)]
 mod tests;
+mod users;
 
 pub use change::{CatalogChange, CatalogRequest, OnConflict, Receipt, Refusal};
 pub use delta::{CatalogDelta, TableDelta};
+pub use users::{UserChange, UserId, UsersVersion};
 
+use crate::acl::User;
 use crate::ids::{NodeId, TableVersion};
 use crate::script::{FunctionInfo, Library, SOURCE_BYTES_MAX, ScriptHash};
 use serde::{Deserialize, Serialize};
@@ -54,6 +58,9 @@ enum Definition {
     Library(Arc<Library>),
     /// The name and the value of a setting.
     Setting(String, String),
+    User(UserId, Arc<User>),
+    /// The lines that have been in ACL files.
+    AclLines(Arc<[users::LineDigest]>),
 }
 
 /// The name of an entry.
@@ -62,6 +69,8 @@ enum Key {
     Script(ScriptHash),
     Library(Arc<[u8]>),
     Setting(String),
+    User(String),
+    AclLines,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,9 +105,10 @@ struct State {
     cached_bytes: usize,
     loaded_bytes: usize,
     permanent_bytes: usize,
+    users: UsersVersion,
 }
 
-/// The scripts, function libraries and settings of a cluster. Clones share their contents.
+/// The scripts, function libraries, users and settings of a cluster. Clones share their contents.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Catalog(Arc<State>);
 
@@ -214,7 +224,8 @@ impl State {
                     self.functions.insert(name, (library.clone(), index));
                 }
             }
-            Definition::Setting(..) => {}
+            Definition::User(..) => self.users.add(entry.offset),
+            Definition::Setting(..) | Definition::AclLines(_) => {}
         }
         self.entries.insert(key, entry);
     }
@@ -231,7 +242,8 @@ impl State {
                     self.functions.remove(&*lower_case(function.name.as_bytes()));
                 }
             }
-            Definition::Setting(..) => {}
+            Definition::User(..) => self.users.remove(entry.offset),
+            Definition::Setting(..) | Definition::AclLines(_) => {}
         }
     }
 
@@ -248,6 +260,8 @@ impl Definition {
             Definition::Script(script, _) => Key::Script(script.hash),
             Definition::Library(library) => Key::Library(library.name.as_bytes().into()),
             Definition::Setting(name, _) => Key::Setting(name.clone()),
+            Definition::User(_, user) => Key::User(user.name.clone()),
+            Definition::AclLines(_) => Key::AclLines,
         }
     }
 
@@ -256,6 +270,8 @@ impl Definition {
             Definition::Script(script, _) => script.bytes(),
             Definition::Library(library) => library_bytes(library),
             Definition::Setting(name, value) => setting_bytes(name, value),
+            Definition::User(_, user) => users::user_bytes(user),
+            Definition::AclLines(lines) => OVERHEAD_BYTES + lines.len() * users::LINE_BYTES,
         }
     }
 

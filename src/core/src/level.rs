@@ -31,6 +31,8 @@ impl Level {
     pub const STREAMS: Level = Level(4);
     /// From this level on, primaries run Lua scripts.
     pub const SCRIPTS: Level = Level(4);
+    /// From this level on, the catalog stores users.
+    pub const USERS: Level = Level(4);
     /// From this level on, nodes answer each other's queries about clients, and send feeds for client-side caching.
     pub const FEEDS: Level = Level(4);
 

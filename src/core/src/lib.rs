@@ -2,7 +2,7 @@
 //!
 //! Start with [`ids`], which defines the identifiers of nodes, partitions, epochs and records. Then read [`table`]: the
 //! partition table says which nodes hold each partition, and it is the state that Raft replicates. The table
-//! includes the [`catalog`] of scripts and functions.
+//! includes the [`catalog`] of scripts, functions and [users](acl).
 //!
 //! The other modules fall into four groups:
 //!
@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
+pub mod acl;
 pub mod catalog;
 pub mod client_wire;
 pub mod clients;

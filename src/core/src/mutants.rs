@@ -26,6 +26,8 @@ pub enum Mutant {
     ScriptOnOldTable,
     /// A new segment of the journal lacks the catalog of scripts and functions.
     SegmentWithoutCatalog,
+    /// The commands inside an `RD.EXEC` that a client sends are not checked against the permissions of its user.
+    ExecSkipsChecks,
     /// The ID of a new stream entry comes from the primary's clock alone, even if the stream has an entry of a later time.
     StreamIdFromClock,
     /// The range that trimming deletes from a stream starts at the stream's header.

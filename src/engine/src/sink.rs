@@ -114,6 +114,10 @@ impl Backend for EngineSink<'_> {
         self.engine.use_catalog(self.now, self.request_id(op_id), command, out)
     }
 
+    fn users_state(&self) -> ringdove_commands::session::UsersState {
+        self.engine.users_state()
+    }
+
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
         self.engine.cache_script(body)
     }

@@ -22,6 +22,9 @@
 //! | Work or memory beyond the size of the arguments | `Flags::METERED` | `budget.rs` |
 //! | Arguments that the slow log redacts | `with_secrets` | `server/secrets.rs` |
 //!
+//! A command's ACL categories, and the access that it needs to each key, follow from its row. `permissions/` lists the
+//! exceptions.
+//!
 //! Add every write command to `undo_tests.rs`, which checks that the command stays within the size that its row states.
 
 mod blocking;
@@ -40,6 +43,7 @@ mod keys;
 mod list;
 mod lock;
 mod number;
+pub(crate) mod permissions;
 mod plan;
 mod random;
 mod script;
@@ -63,13 +67,16 @@ pub(crate) use error::REPLY_BYTES_MAX;
 pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, PartRequest, Step};
 pub(crate) use number::database;
+pub use permissions::{AclFileError, format_acl_file, parse_acl_file};
 pub use plan::{Plan, has_many_slots, plan};
 pub use script::management::{CatalogOp, ScriptingOp};
 pub use script::{Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command};
 pub(crate) use script::{ScriptCall, ScriptHeader, redirected_slot};
+pub use server::acl::AclOp;
 pub(crate) use server::basic::answer_anywhere;
 pub use server::introspection::{
-    write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
+    write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys,
+    write_keys_and_flags, write_list,
 };
 pub(crate) use server::monitor::monitor_line;
 pub use server::olric::DMapOp;

@@ -6,8 +6,10 @@ use super::events::{Events, Misses};
 use super::execution::Execution;
 use super::script::ScriptSource;
 use super::script::management::ScriptingOp;
+use super::server::acl::AclOp;
 use super::server::olric::DMapOp;
 use super::size::{self, ElementBound, Size};
+use ringdove_core::acl::Categories;
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::notifications::Classes;
@@ -236,13 +238,7 @@ pub enum SessionOp {
     AcceptLoss,
     /// RD.LEAVE
     Leave,
-    AclCat,
-    AclDryRun,
-    AclGetUser,
-    AclList,
-    AclLog,
-    AclUsers,
-    AclWhoAmI,
+    Acl(AclOp),
     Asking,
     Auth,
     ClientCaching,
@@ -275,6 +271,7 @@ pub enum SessionOp {
     CommandCount,
     CommandDocs,
     CommandGetKeys,
+    CommandGetKeysAndFlags,
     CommandInfo,
     CommandList,
     ConfigGet,
@@ -346,7 +343,7 @@ pub struct Group {
     /// The name that COMMAND DOCS shows.
     pub name: &'static str,
     /// The group's category in ACL CAT, if it has one.
-    pub category: Option<&'static str>,
+    pub category: Option<Categories>,
     /// For commands on collections, the argument that usually names an element. `None` for other groups.
     pub element: Option<ElementArg>,
     /// The class of the keyspace events that the group's commands send.
@@ -406,7 +403,7 @@ impl Group {
         class: Classes,
         kinds: &'static [EntryKind],
     ) -> Group {
-        Group { name, category: Some(category), element: None, class, kinds }
+        Group { name, category: Some(Categories::named(category)), element: None, class, kinds }
     }
 
     /// Creates a group whose values are stored as strings.
@@ -416,6 +413,10 @@ impl Group {
 
     /// Creates a group that is not tied to a data type.
     pub(super) const fn untyped(name: &'static str, category: Option<&'static str>) -> Group {
+        let category = match category {
+            Some(category) => Some(Categories::named(category)),
+            None => None,
+        };
         Group { name, category, element: None, class: Classes::GENERIC, kinds: &[] }
     }
 

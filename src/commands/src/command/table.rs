@@ -46,6 +46,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::script::management::SPECS,
     super::server::pubsub::SPECS,
     super::server::basic::SPECS,
+    super::server::acl::SPECS,
     super::server::monitoring::SPECS,
     super::server::administration::SPECS,
     super::server::sentinel::SPECS,

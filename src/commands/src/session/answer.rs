@@ -101,11 +101,11 @@ pub(super) fn answer(
             return Ok(Answer::AlwaysSent);
         }
         Op::Hello => {
-            hello::hello(session, args, host, reply)?;
+            hello::hello(session, args, telemetry, host, reply)?;
             pubsub::update_access(session);
             return Ok(Answer::Handshake);
         }
-        Op::Auth => hello::auth(session, args, host, reply)?,
+        Op::Auth => hello::auth(session, args, telemetry, host, reply)?,
         Op::Wait => wait(args, host, reply)?,
         Op::Info => return Ok(info::info(&args[1..], telemetry, host, reply)),
         Op::Admin(op) => return administration::administer(op, args, host, reply),
@@ -122,6 +122,7 @@ pub(super) fn answer(
         Op::CommandDocs => write_docs(reply, &args[2..]),
         Op::CommandInfo => write_info(reply, &args[2..]),
         Op::CommandList => write_list(reply, &args[2..])?,
+        Op::CommandGetKeysAndFlags => crate::command::write_keys_and_flags(reply, &args[2..])?,
         Op::CommandGetKeys => write_keys(reply, &args[2..])?,
         Op::ClientGetName
         | Op::ClientGetRedir
@@ -141,7 +142,10 @@ pub(super) fn answer(
         | Op::ClientUnpause
         | Op::ClientTrackingInfo => return client::client(session, op, args, host, reply),
         Op::ConfigGet => config::get(&args[2..], telemetry, host, reply),
-        Op::ConfigSet => return config::set(&args[2..], telemetry, host, reply),
+        Op::ConfigSet => {
+            let answer = config::set(&args[2..], telemetry, host, reply)?;
+            return Ok(acl::after_config_set(answer, &args[2..], host, reply));
+        }
         Op::ConfigRewrite => return config::rewrite(telemetry, host, reply),
         Op::ConfigStored => config::list_stored(host, reply),
         Op::ConfigUnset => return config::unset(&args[2..], telemetry, host, reply),
@@ -150,13 +154,7 @@ pub(super) fn answer(
             telemetry.reset();
             reply.ok();
         }
-        Op::AclCat
-        | Op::AclDryRun
-        | Op::AclGetUser
-        | Op::AclList
-        | Op::AclLog
-        | Op::AclUsers
-        | Op::AclWhoAmI => acl::acl(op, args, host, reply)?,
+        Op::Acl(op) => return acl::acl(session, op, args, telemetry, host, reply),
         Op::Scripting(op) => return Ok(Answer::Scripting(op)),
         Op::LastSave
         | Op::LatencyDoctor

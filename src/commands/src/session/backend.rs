@@ -86,6 +86,11 @@ pub trait Backend {
     fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation;
     /// The version of the partition table that a primary must have before it looks this function up.
     fn find_function(&mut self, name: &[u8]) -> TableVersion;
+    /// Whether the node knows the users of its cluster. That only changes with the table's users or incarnation, once it
+    /// is so.
+    fn users_state(&self) -> super::UsersState {
+        super::UsersState::Known
+    }
     /// Prefetches the entries of the keys that the next commands use, so that their cache misses overlap. Each key is
     /// given as its partition and its hash. `writes` is true if some of the keys will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}

@@ -222,7 +222,7 @@ pub(super) fn reset(session: &mut Session, backend: &mut impl Backend) {
 
 /// One line of CLIENT LIST. Fields without a counterpart here have the values that Redis has for
 /// "none".
-fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
+pub(super) fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
     let seconds_since = |us: u64| now.mono_us.saturating_sub(us) / 1_000_000;
     let Counts { channels, patterns, shards } = info.subscriptions;
     // The flags are in the same order as in Redis.

@@ -14,6 +14,7 @@ mod scripts;
 mod supervision;
 mod timing;
 mod transactions;
+mod users;
 
 use large::LargeOutput;
 use ringdove_core::database::Spread;
@@ -308,6 +309,7 @@ impl Connection {
     /// Begins all whole commands of the input, as far as the limits allow.
     pub fn process(&mut self, host: &mut impl Host) {
         let Connection { decoder, input, large, needed, excess, protocol_error, pipeline } = self;
+        pipeline.follow_users(host);
         if pipeline.session.info.map != MapId(0) && !pipeline.follow_database(host) {
             return;
         }
@@ -709,6 +711,9 @@ impl Pipeline {
         let before = out.len();
         let command = Command { spec, map: self.session.info.map, proto, large: Some(&self.large), args };
         match calls::begin(&command, first, host.backend(), out)? {
+            Dispatch::One { .. } if spec.flags.has(crate::command::Flags::SCRIPT) => {
+                return Err(CommandError::err("RD.EVAL is only for use between nodes"));
+            }
             Dispatch::One { partition, slot } => {
                 self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
             }

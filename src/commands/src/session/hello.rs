@@ -1,9 +1,10 @@
 //! HELLO and AUTH.
 
 use super::client::check_name;
-use super::host::{Host, NodeInfo};
+use super::host::Host;
 use super::info::REDIS_VERSION;
-use super::state::{Access, Session, same_secret};
+use super::state::Session;
+use super::telemetry::Telemetry;
 use crate::command::CommandError;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -12,6 +13,7 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 pub(super) fn hello(
     session: &mut Session,
     args: &[&[u8]],
+    telemetry: &Telemetry,
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), CommandError> {
@@ -42,7 +44,7 @@ pub(super) fn hello(
         };
     }
     if let Some((user, password)) = credentials {
-        authenticate(session, user, password, host)?;
+        session.authenticate(user, password, telemetry, host)?;
     }
     if !session.is_authenticated() && !super::sentinel::is_admitted(session, host) {
         return Err(CommandError::Text(
@@ -79,12 +81,13 @@ pub(super) fn hello(
 pub(super) fn auth(
     session: &mut Session,
     args: &[&[u8]],
+    telemetry: &Telemetry,
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), CommandError> {
     match args {
-        [_, password] if host.password().is_some() || host.is_sentinel_password(password) => {
-            authenticate(session, b"default", password, host)?
+        [_, password] if !session.is_default_open(host) || host.is_sentinel_password(password) => {
+            session.authenticate(b"default", password, telemetry, host)?
         }
         [_, _] => {
             return Err(CommandError::err(
@@ -92,28 +95,9 @@ pub(super) fn auth(
                  configuration is correct?",
             ));
         }
-        [_, user, password] => authenticate(session, user, password, host)?,
+        [_, user, password] => session.authenticate(user, password, telemetry, host)?,
         _ => return Err(CommandError::Syntax),
     }
     reply.ok();
     Ok(())
-}
-
-/// The only user is `default`. Without a configured password, any password is accepted.
-fn authenticate(
-    session: &mut Session,
-    user: &[u8],
-    password: &[u8],
-    node_info: &impl NodeInfo,
-) -> Result<(), CommandError> {
-    let right = node_info.password().is_none_or(|expected| same_secret(expected, password));
-    if right && user == b"default" {
-        session.access = Access::All;
-        return Ok(());
-    }
-    if node_info.is_sentinel_password(password) {
-        session.has_sentinel_password = true;
-        return Ok(());
-    }
-    Err(CommandError::Text("WRONGPASS invalid username-password pair or user is disabled.".to_owned()))
 }

@@ -5,6 +5,7 @@ use super::backend::Backend;
 use super::sentinel::Condition;
 use super::{PartialInfo, StoredParameters};
 pub use crate::op::{Op, Submitted};
+use ringdove_core::acl::User;
 pub use ringdove_core::clients::ConnectionId;
 use ringdove_core::clients::TrackingOptions;
 use ringdove_core::database::DATABASES;
@@ -14,6 +15,7 @@ use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// Identifies an operation in progress between a front end and its [`Backend`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,11 +80,11 @@ pub trait NodeInfo {
     fn table(&self) -> &Table;
     /// The current statistics for INFO.
     fn stats(&self) -> Stats;
-    /// The password that clients have to send, if there is one.
+    /// The node's `requirepass`, which is the password of the default user until ACL gives that user another one.
     fn password(&self) -> Option<&[u8]>;
     /// Whether the cluster has a user of this name.
     fn has_user(&self, name: &[u8]) -> bool {
-        name == b"default"
+        super::acl::find_user(&self.table().catalog, name).is_some()
     }
     /// Calls `visit` with the CONFIG name and the value of every parameter.
     fn config(&self, visit: &mut dyn FnMut(&str, &str));
@@ -163,7 +165,25 @@ pub trait Host: NodeInfo {
     fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)>;
     /// Sets the counters behind [`NodeInfo::stats`] to zero.
     fn reset_stats(&mut self);
-    /// Closes another connection.
+    /// Reads the node's ACL file, and returns its users ordered by name.
+    ///
+    /// # Errors
+    /// If the node has no such file, or the file is unreadable or invalid.
+    fn load_acl_file(&mut self) -> Result<Vec<Arc<User>>, String> {
+        Err(super::NO_ACL_FILE.to_owned())
+    }
+    /// Replaces the content of the node's ACL file.
+    ///
+    /// # Errors
+    /// If the node has no such file, or cannot write it.
+    fn save_acl_file(&mut self, _users: &[Arc<User>]) -> Result<(), String> {
+        Err(super::NO_ACL_FILE.to_owned())
+    }
+    /// Returns `count` bytes from a cryptographically secure generator, if the node has one.
+    fn secure_random(&mut self, _count: usize) -> Option<Vec<u8>> {
+        None
+    }
+    /// Closes a connection.
     fn kill(&mut self, connection: ConnectionId);
     /// Completes the operation `op_id` with `+OK` after `us` microseconds.
     fn sleep(&mut self, op_id: OpId, us: u64);

@@ -55,6 +55,7 @@ mod transaction_tests;
 #[cfg(test)]
 mod turn_tests;
 
+pub use acl::{AclLog, Denials, NO_ACL_FILE, UsersState};
 pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
 pub use calls::{Call, Calls};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};

@@ -1,14 +1,15 @@
 //! The server's state for a client.
 
+use super::acl::Login;
 use super::hooks::Hooks;
 use super::host::{ClientInfo, ConnectionId};
 use super::pubsub;
 use super::transaction::Transaction;
 use crate::command::{CommandError, CommandSpec, Flags};
+use ringdove_core::acl::DEFAULT_USER;
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
-use std::hint::black_box;
 use std::net::SocketAddr;
 
 /// Which commands get replies, as set by CLIENT REPLY.
@@ -50,6 +51,7 @@ pub struct Session {
     pub(super) hooks: Hooks,
     /// Whether the client has sent the password for sentinels, which gives no access to data.
     pub(super) has_sentinel_password: bool,
+    pub(super) login: Login,
     pub(super) replies: ReplyMode,
     /// Created by the first WATCH, or by the first command after MULTI.
     pub(super) transaction: Option<Box<Transaction>>,
@@ -70,7 +72,7 @@ impl Session {
             id,
             remote: canonical(remote),
             local: canonical(local),
-            user: "default".to_owned(),
+            user: DEFAULT_USER.to_owned(),
             name: String::new(),
             lib_name: String::new(),
             lib_version: String::new(),
@@ -98,8 +100,9 @@ impl Session {
         Session {
             info,
             access: Access::initial(password),
-            hooks: Hooks::default(),
             has_sentinel_password: false,
+            hooks: Hooks::RESTRICTED,
+            login: Login::default(),
             replies: ReplyMode::On,
             transaction: None,
         }
@@ -153,33 +156,10 @@ impl Session {
         self.info.read_only = false;
         (self.info.database, self.info.map) = (0, MapId(0));
         self.access = Access::initial(password);
+        (self.info.user, self.login) = (DEFAULT_USER.to_owned(), Login::default());
+        self.hooks.set(Hooks::RESTRICTED, true);
         self.replies = ReplyMode::On;
         self.has_sentinel_password = false;
         self.transaction = None;
-    }
-}
-
-/// Compares two secrets, in a time that depends only on the length of `given`.
-pub(super) fn same_secret(expected: &[u8], given: &[u8]) -> bool {
-    let mut difference = u8::from(expected.len() != given.len());
-    for (index, byte) in given.iter().enumerate() {
-        let other = expected.get(index % expected.len().max(1)).copied().unwrap_or(0);
-        difference = black_box(difference | (byte ^ other));
-    }
-    difference == 0
-}
-
-#[cfg(test)]
-mod tests {
-    use super::same_secret;
-
-    #[test]
-    fn only_the_same_secret_is_the_same() {
-        assert!(same_secret(b"secret", b"secret"));
-        assert!(!same_secret(b"secret", b"secreT"));
-        assert!(!same_secret(b"secret", b"secretsecret"));
-        assert!(!same_secret(b"secret", b"secre"));
-        assert!(!same_secret(b"secret", b""));
-        assert!(!same_secret(b"", b"x"));
     }
 }

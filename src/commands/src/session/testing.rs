@@ -41,6 +41,7 @@ pub struct TestNode {
     pub op_us: u64,
     pub table: Table,
     pub password: Option<Vec<u8>>,
+    pub users_state: super::UsersState,
     pub debug: bool,
     pub splits: bool,
     pub condition: super::sentinel::Condition,
@@ -96,6 +97,7 @@ impl TestNode {
             op_us: 0,
             table,
             password: None,
+            users_state: super::UsersState::Known,
             debug: false,
             splits: false,
             condition: Default::default(),
@@ -366,6 +368,9 @@ impl Backend for TestNode {
         }
         out.append(&mut reply);
         Submitted::Done
+    }
+    fn users_state(&self) -> super::UsersState {
+        self.users_state
     }
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
         self.script_cache.insert(&self.table.catalog, body)

@@ -257,7 +257,9 @@ fn long_replies_are_whole() {
     let count = crate::command::all().count();
     assert!(matches!(parsed("COMMAND"), Reply::Array(rows) if rows.len() == count));
     assert!(matches!(parsed("COMMAND INFO"), Reply::Array(rows) if rows.len() == count));
-    assert!(matches!(parsed("COMMAND LIST"), Reply::Array(rows) if rows.len() == count));
+    assert!(
+        matches!(parsed("COMMAND LIST"), Reply::Array(rows) if rows.contains(&Reply::Bulk(b"client|id".to_vec())))
+    );
     assert!(matches!(parsed("COMMAND DOCS"), Reply::Map(rows) if rows.len() == count));
     assert_eq!(parsed("COMMAND COUNT"), Reply::Integer(count as i64));
     for container in ["CLIENT", "CONFIG", "CLUSTER", "COMMAND", "OBJECT", "MEMORY", "DEBUG"] {

@@ -5,8 +5,9 @@
 
 use super::{
     CATALOG_BYTES_MAX, Catalog, Definition, Entry, Key, OVERHEAD_BYTES, Origin, PERMANENT_BYTES_MAX, Script,
-    State, library_bytes, lower_case, setting_bytes,
+    State, UserChange, library_bytes, lower_case, setting_bytes,
 };
+use crate::acl::{RULES_MAX, RuleError};
 use crate::ids::{Level, NodeId, TableVersion};
 use crate::script::{Library, SOURCE_BYTES_MAX};
 use crate::table::Table;
@@ -37,6 +38,8 @@ pub enum CatalogChange {
     DeleteLibrary(Vec<u8>),
     /// Stores each of these settings, or removes a setting whose value is `None`.
     Configure(BTreeMap<String, Option<String>>),
+    /// Creates, changes or deletes users.
+    Users(UserChange),
 }
 
 /// What happens to existing libraries when libraries are added.
@@ -65,6 +68,14 @@ pub enum Refusal {
     /// The libraries would exceed [`PERMANENT_BYTES_MAX`].
     #[error("ERR The function libraries would exceed their limit of 3 MiB; remove some with FUNCTION DELETE")]
     Full,
+    /// The rule at this index cannot be applied to the user.
+    #[error("ERR Error in ACL SETUSER modifier {number}: {1}", number = .0 + 1)]
+    Rule(usize, RuleError),
+    /// The users would exceed [`PERMANENT_BYTES_MAX`].
+    #[error(
+        "ERR The users and function libraries would exceed their limit of 3 MiB; remove some with ACL DELUSER"
+    )]
+    NoRoomForUsers,
 }
 
 /// A member's request to make some changes, in order. A member has one request in progress at a time.
@@ -95,6 +106,7 @@ impl CatalogChange {
                 libraries.iter().map(|library| library_bytes(library)).sum::<usize>().max(OVERHEAD_BYTES)
             }
             CatalogChange::DeleteLibrary(name) => OVERHEAD_BYTES + name.len(),
+            CatalogChange::Users(change) => change.bytes(),
             CatalogChange::Configure(settings) => {
                 let sizes =
                     settings.iter().map(|(name, value)| setting_bytes(name, value.as_deref().unwrap_or("")));
@@ -107,7 +119,10 @@ impl CatalogChange {
     pub fn may_be_refused(&self) -> bool {
         matches!(
             self,
-            CatalogChange::AddLibraries(..) | CatalogChange::DeleteLibrary(_) | CatalogChange::Configure(_)
+            CatalogChange::AddLibraries(..)
+                | CatalogChange::DeleteLibrary(_)
+                | CatalogChange::Configure(_)
+                | CatalogChange::Users(_)
         )
     }
 
@@ -117,6 +132,7 @@ impl CatalogChange {
             CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } => true,
             CatalogChange::AddLibraries(libraries, _) => !libraries.is_empty(),
             CatalogChange::Configure(settings) => settings.values().any(Option::is_some),
+            CatalogChange::Users(change) => !matches!(change, UserChange::Delete(_)),
             CatalogChange::FlushScripts | CatalogChange::DeleteLibrary(_) => false,
         }
     }
@@ -137,6 +153,7 @@ impl CatalogRequest {
             CatalogChange::LoadScript(script) | CatalogChange::ShareScript { script, .. } => {
                 script.body.len() <= SOURCE_BYTES_MAX
             }
+            CatalogChange::Users(UserChange::Set(_, rules)) => rules.len() <= RULES_MAX,
             _ => true,
         };
         self.bytes() <= Self::BYTES_MAX
@@ -200,6 +217,7 @@ impl Catalog {
                     || state.loaded_bytes + script.bytes() > room_for_scripts
             }
             CatalogChange::FlushScripts => false,
+            CatalogChange::Users(change) => state.effect_of(change)?.is_empty(),
             CatalogChange::AddLibraries(libraries, on_conflict) => {
                 self.check_libraries(libraries, *on_conflict)?;
                 libraries.iter().all(|library| self.library(library.name.as_bytes()) == Some(library))
@@ -271,6 +289,7 @@ impl State {
                 definitions().for_each(|definition| self.remove(&definition.key()));
                 definitions().for_each(|definition| self.add(definition));
             }
+            CatalogChange::Users(change) => self.change_users(change),
             CatalogChange::DeleteLibrary(name) => self.remove(&Key::Library(name.as_slice().into())),
             CatalogChange::Configure(settings) => {
                 settings.keys().for_each(|name| self.remove(&Key::Setting(name.clone())));
@@ -284,7 +303,7 @@ impl State {
     }
 
     /// Adds the newest entry, and evicts scripts to make room for it.
-    fn add(&mut self, definition: Definition) {
+    pub(super) fn add(&mut self, definition: Definition) {
         let offset = self.header.next_offset;
         self.header.next_offset += definition.bytes() as u64;
         self.insert(Entry { version: self.header.version, offset, definition });

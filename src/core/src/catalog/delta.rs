@@ -4,7 +4,7 @@
 //! offsets. The writer therefore needs no history, and the reader notices if it lacks an entry. Versions and offsets are
 //! only comparable within one incarnation of the cluster. The delta since version 0 is the whole catalog.
 
-use super::{CATALOG_BYTES_MAX, Catalog, Entry, Header, PERMANENT_BYTES_MAX};
+use super::{CATALOG_BYTES_MAX, Catalog, Entry, Header, Key, PERMANENT_BYTES_MAX};
 use crate::ids::TableVersion;
 use crate::limits::NUMBER_MAX;
 use crate::table::{MEMBER_COUNT_MAX, Table};
@@ -121,8 +121,8 @@ impl CatalogDelta {
         // An index is incomplete if two scripts have the same offset, or two functions the same name.
         let functions: usize = catalog.libraries().map(|library| library.functions.len()).sum();
         let is_indexed = catalog.function_count() == functions
-            && catalog.script_count() + catalog.libraries().count() + catalog.settings().count()
-                == catalog.0.entries.len();
+            && catalog.script_count()
+                == catalog.0.entries.keys().filter(|key| matches!(key, Key::Script(_))).count();
         (is_valid && is_indexed).then_some((catalog, is_complete))
     }
 }

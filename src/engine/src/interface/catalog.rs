@@ -1,13 +1,15 @@
-//! The engine's interface to the catalog of scripts and functions.
+//! The engine's interface to the catalog of scripts, functions and users.
 
 use super::Engine;
 use crate::node::{Node, latest_version, refuse};
 use ringdove_commands::op::{LOADING, Submitted};
-use ringdove_commands::session::{CatalogCommand, ScriptCache, ScriptLocation};
-use ringdove_core::ids::TableVersion;
+use ringdove_commands::session::{CatalogCommand, ScriptCache, ScriptLocation, UsersState};
+use ringdove_core::acl::User;
+use ringdove_core::ids::{Level, TableVersion};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::script::ScriptHash;
 use ringdove_core::time::Now;
+use std::sync::Arc;
 
 impl Engine {
     /// Runs a SCRIPT or FUNCTION command of a local client. The reply arrives as for [`Engine::submit`].
@@ -32,6 +34,32 @@ impl Engine {
             self.settle();
         }
         submitted
+    }
+
+    /// Sets the users of this node's ACL file, ordered by name. The node applies them to each cluster that it enters, and
+    /// does not [know its users](Engine::users_state) before that.
+    pub fn set_acl_file(&mut self, users: Vec<Arc<User>>) {
+        self.node.catalog.set_acl_file(&self.node.view.table, users);
+    }
+
+    /// Whether this node knows the users of its cluster.
+    pub fn users_state(&self) -> UsersState {
+        let (table, catalog) = (self.table(), &self.node.catalog);
+        if table.incarnation.0 != 0 && !catalog.awaits_seeding(table) {
+            return UsersState::Known;
+        }
+        let stored = self.journal_state.replay().and_then(|replay| replay.table.as_ref());
+        let has_users = stored.is_some_and(|table| table.catalog.users().next().is_some());
+        UsersState::Unknown {
+            is_loading: self.is_loading(),
+            are_expected: has_users || catalog.has_acl_file(),
+        }
+    }
+
+    /// The level of the cluster that this node is in or has found, if the node has an ACL file and that level cannot
+    /// store users. The driver must then stop the node.
+    pub fn level_without_users(&self) -> Option<Level> {
+        self.node.catalog.level_without_users(self.table())
     }
 
     /// The scripts that this node has received with EVAL.

@@ -1,4 +1,4 @@
-//! Carries out the SCRIPT and FUNCTION commands of this node's clients, and finds scripts for them.
+//! Carries out the catalog commands of this node's clients, such as SCRIPT LOAD and ACL SETUSER, and finds scripts.
 //!
 //! An update of the catalog passes through four stages:
 //!
@@ -12,6 +12,7 @@
 //! would be refused goes directly to the last stage, which has usually been reached already.
 
 mod propagation;
+mod seeding;
 mod waiters;
 
 use super::queues::WorkQueues;
@@ -23,12 +24,15 @@ use propagation::Propagation;
 use ringdove_commands::command::CommandError;
 use ringdove_commands::op::{Failure, Submitted};
 use ringdove_commands::session::{CatalogQuery, CatalogUpdate, ScriptCache, ScriptLocation};
+use ringdove_core::acl::User;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
 use ringdove_core::ids::{Level, NodeId, TableVersion};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::Table;
+use seeding::Seeding;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use waiters::{Waiter, Waiters};
 
 /// The maximum size of a request that has more than one change.
@@ -40,18 +44,18 @@ const FULL_DISK_BYTES_MAX: usize = 1 << 20;
 
 const UNAVAILABLE: Failure = Failure {
     outcome: OpOutcome::NotRun(Unavailable::NoPrimary),
-    error: "CLUSTERDOWN This node cannot reach the scripts and functions of the cluster; nothing was changed",
+    error: "CLUSTERDOWN This node cannot reach the scripts, functions and users of the cluster; nothing was changed",
 };
 const BUSY: Failure = Failure {
     outcome: OpOutcome::NotRun(Unavailable::TryAgain),
-    error: "TRYAGAIN Too many scripts and functions are being loaded; retry in 100 ms",
+    error: "TRYAGAIN Too many scripts, functions and users are being loaded; retry in 100 ms",
 };
 const IN_DOUBT: Failure = Failure {
     outcome: OpOutcome::InDoubt,
-    error: "INDOUBT The scripts or functions may have been changed, or may be changed soon",
+    error: "INDOUBT The scripts, functions, users or settings may have been changed, or may be changed soon",
 };
-const DISK_FULL: &str = "MISCONF The disk with the data directory is full on a node, so no more scripts or functions can be \
-                         loaded. Free some disk space";
+const DISK_FULL: &str = "MISCONF The disk with the data directory is full on a node, so no more scripts, functions or users \
+                         can be stored. Free some disk space";
 
 /// The cached scripts of a node, and its commands that wait for the catalog.
 #[derive(Default)]
@@ -66,6 +70,10 @@ pub(crate) struct CatalogClient {
     propagation: Propagation,
     /// The number of this node's latest request.
     last_number: u64,
+    /// The users of this node's ACL file, if it has one.
+    seeding: Option<Seeding>,
+    /// The level of a cluster that this node has not entered, because the cluster cannot store the users of the ACL file.
+    refused_level: Option<Level>,
 }
 
 /// A request for which the catalog has no receipt yet.
@@ -118,6 +126,36 @@ impl CatalogClient {
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.waiters.is_empty() && self.queries.is_empty()
+    }
+
+    /// Sets the users of this node's ACL file, ordered by name.
+    pub(crate) fn set_acl_file(&mut self, table: &Table, users: Vec<Arc<User>>) {
+        match &mut self.seeding {
+            Some(seeding) => seeding.replace(users),
+            None => self.seeding.insert(Seeding::new(users)).table_installed(table),
+        }
+    }
+
+    /// Whether this node has an ACL file.
+    pub(crate) fn has_acl_file(&self) -> bool {
+        self.seeding.is_some()
+    }
+
+    /// Whether this node has an ACL file that the cluster of `table` has not received yet.
+    pub(crate) fn awaits_seeding(&self, table: &Table) -> bool {
+        self.seeding.as_ref().is_some_and(|seeding| !seeding.is_applied(table))
+    }
+
+    /// Returns whether this node may form or join a cluster at `level`, and records a refusal.
+    pub(crate) fn accepts_level(&mut self, level: Level) -> bool {
+        self.refused_level = Some(level).filter(|&level| self.has_acl_file() && level < Level::USERS);
+        self.refused_level.is_none()
+    }
+
+    /// The level of the cluster that this node is in or has found, if that level cannot store the ACL file's users.
+    pub(crate) fn level_without_users(&self, table: &Table) -> Option<Level> {
+        let level = if table.incarnation.0 == 0 { self.refused_level } else { Some(table.level) };
+        level.filter(|&level| self.has_acl_file() && level < Level::USERS)
     }
 
     /// Finds the script of an EVALSHA. A script from the cache is queued for the catalog.
@@ -269,6 +307,9 @@ impl CatalogClient {
         before: &Table,
     ) {
         let catalog = &view.table.catalog;
+        if let Some(seeding) = &mut self.seeding {
+            seeding.table_installed(&view.table);
+        }
         if before.incarnation != view.table.incarnation {
             // The new incarnation may have started from an older table, which lacks the latest changes.
             for waiter in std::mem::take(&mut self.propagation).take_if(|_| true) {
@@ -305,6 +346,12 @@ impl CatalogClient {
                 Ok(false) => self.compiling.push_back(waiter),
                 Err(error) => self.waiters.end(queues, waiter, waiters::error_reply(&error)),
             }
+        }
+        if self.queued.is_empty()
+            && self.in_flight.is_none()
+            && let Some(change) = self.seeding.as_mut().and_then(|seeding| seeding.take_due(view))
+        {
+            self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
         }
         self.propagation.probe(view, peers);
         for (request_id, ..) in

@@ -18,7 +18,7 @@ use crate::lane::NodeView;
 use crate::message::Message;
 use crate::node::bootstrap::{Answer, BootstrapStep, Forming, Reason, SeedAnswers};
 use crate::peers::Peers;
-use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Table, TableChange};
 use ringdove_core::time::Now;
@@ -124,6 +124,7 @@ struct KnownCluster {
     version: TableVersion,
     /// Whether the cluster is serving and has a single member.
     is_lone: bool,
+    level: Level,
 }
 
 impl Joining {
@@ -430,8 +431,11 @@ impl Joining {
         if table.members.contains_key(&view.me) {
             return recovery.accepts(table);
         }
-        let seen =
-            KnownCluster { version: table.version, is_lone: table.has_begun() && table.members.len() == 1 };
+        let seen = KnownCluster {
+            version: table.version,
+            is_lone: table.has_begun() && table.members.len() == 1,
+            level: table.level,
+        };
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
@@ -659,6 +663,7 @@ impl Node {
             && !self.clock.time().awaits_answers(now.mono_us)
             && self.view.table.incarnation.0 == 0
             && self.joining.may_form(now)
+            && self.catalog.accepts_level(self.first_level())
         {
             let entropy = self.process.random();
             self.form(now, Incarnation::first(entropy), settings, needed);
@@ -699,8 +704,16 @@ impl Node {
         };
         let members = self.directories.linked_in(&self.peers, cluster);
         let join = Message::Join { member: Box::new(self.process.member().clone()), relayed: false };
+        // A node with an ACL file first learns the cluster's level. If it joined and then had to stop, the cluster would be
+        // left with a dead member. A node that returns with its data directory is a member anyway.
+        let level = self.joining.seen.get(&cluster).map(|seen| seen.level);
+        let may_ask = !self.catalog.has_acl_file()
+            || self.recovery.is_returning()
+            || level.is_some_and(|level| self.catalog.accepts_level(level));
         for node in self.choose_relays(members) {
-            self.peers.send_control(node, &join);
+            if may_ask {
+                self.peers.send_control(node, &join);
+            }
             self.queues.pull_table(node);
         }
     }

@@ -6,6 +6,7 @@
 //! - `credentials`: secrets and certificates;
 //! - `clients`: the Unix socket and Sentinel;
 //! - `tuning`: the parameters of Redis that are only remembered;
+//! - `acl_file`: the file of users;
 //! - `values`: the types of individual settings (sizes, durations, addresses);
 //! - `settings`: the optional settings that one source provides;
 //! - `sources`: the precedence of the sources, and the origin of each value;
@@ -14,6 +15,7 @@
 //! - `log_filter`: aliases of log levels, and the log targets of earlier versions;
 //! - `changes`: how each setting can be changed in a running cluster.
 
+mod acl_file;
 mod changes;
 mod clients;
 mod credentials;
@@ -27,6 +29,7 @@ pub(crate) mod tuning;
 mod values;
 mod variables;
 
+pub use acl_file::AclFile;
 pub use clients::{FileMode, SentinelConfig, UnixSocketConfig};
 pub use credentials::{Credentials, CredentialsError, Password};
 pub use eviction::{Eviction, EvictionPolicy};
@@ -119,6 +122,8 @@ pub struct NodeConfig {
     pub credentials: Credentials,
     /// The password of the RESP port.
     pub require_pass: Option<Password>,
+    /// The users with which the node seeds its cluster.
+    pub acl_file: Option<AclFile>,
     /// TLS on the RESP port.
     pub resp_tls: RespTls,
     /// The kind of server that `INFO`, `HELLO` and `CLUSTER` describe.
@@ -238,6 +243,7 @@ impl Default for NodeConfig {
             given_keys: Vec::new(),
             credentials: Credentials::Development,
             require_pass: None,
+            acl_file: None,
             resp_tls: RespTls::Off,
             announce_mode: ServerMode::Cluster,
             resp_redirect: false,
@@ -350,6 +356,8 @@ impl NodeConfig {
         Ok(NodeConfig {
             credentials: credentials(&given, sources.secret.clone())?,
             require_pass: given.require_pass_file.as_deref().map(password).transpose()?,
+            acl_file: (given.acl_file.as_deref().map(AclFile::read).transpose())
+                .map_err(|reason| Conflict { key: "acl_file", reason })?,
             resp_tls: resp_tls(&given)?,
             unix_socket: UnixSocketConfig::of(&given)?,
             sentinel: SentinelConfig::of(&given)?,
@@ -552,13 +560,14 @@ impl NodeConfig {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let open = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
-        if open(self.resp) && self.require_pass.is_none() {
+        let has_passwords = self.require_pass.is_some() || self.acl_file.is_some();
+        if open(self.resp) && !has_passwords {
             warnings.push(format!(
                 "anyone who reaches {} can read and write: set --require-pass-file",
                 self.resp
             ));
         }
-        if open(self.resp) && self.require_pass.is_some() && self.resp_tls == RespTls::Off {
+        if open(self.resp) && has_passwords && self.resp_tls == RespTls::Off {
             warnings
                 .push(format!("passwords and values are sent to {} in the clear: set --resp-tls", self.resp));
         }

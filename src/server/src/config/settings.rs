@@ -242,6 +242,10 @@ settings! {
         /// or immediately on SIGHUP
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         require_pass_file: PathBuf,
+        /// File with users in the format of Redis's aclfile. The node adds them to its cluster before it serves Redis
+        /// clients. ACL LOAD applies the file again, and ACL SAVE writes it
+        #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
+        acl_file: PathBuf,
         /// Require TLS on the RESP port
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Security")]

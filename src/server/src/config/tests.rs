@@ -101,6 +101,7 @@ fn a_data_directory_can_come_from_every_source() {
 fn every_setting_can_come_from_every_source() {
     let secret = file("correct horse battery staple\n");
     let secret = secret.path().to_str().unwrap();
+    let users = file("user default off\n");
     let all = [
         ("seed", "a.lan:7379"),
         ("cluster", "sessions"),
@@ -131,6 +132,7 @@ fn every_setting_can_come_from_every_source() {
         ("max-pipeline-size", "1gb"),
         ("secret-file", secret),
         ("require-pass-file", secret),
+        ("acl-file", users.path().to_str().unwrap()),
         ("resp-tls", "true"),
         ("resp-tls-cert", "c.pem"),
         ("resp-tls-key", "k.pem"),
@@ -423,7 +425,7 @@ fn an_empty_variable_is_an_unset_one() {
         let all = Settings::KEYS
             .iter()
             .copied()
-            .filter(|key| !matches!(*key, "secret_file" | "certs" | "require_pass_file"));
+            .filter(|key| !matches!(*key, "secret_file" | "certs" | "require_pass_file" | "acl_file"));
         let variables: Vec<String> =
             all.chain(["config"]).map(|key| format!("RINGDOVE_{}", key.to_uppercase())).collect();
         let variables: Vec<(&str, &str)> = variables.iter().map(|name| (name.as_str(), empty)).collect();

@@ -14,7 +14,7 @@ const CONFIG: &str = "CONFIG";
 pub(super) const SECRET_VARIABLE: &str = "RINGDOVE_SECRET";
 const SECRET: &str = "SECRET";
 /// Security settings. An empty variable for one of these is most likely a mistake.
-const SECURITY_KEYS: [&str; 3] = ["secret_file", "certs", "require_pass_file"];
+const SECURITY_KEYS: [&str; 4] = ["secret_file", "certs", "require_pass_file", "acl_file"];
 
 /// The settings from the environment.
 #[derive(Default)]
@@ -74,6 +74,7 @@ impl Variables {
         let has_secret = self.secret.is_some() || merged.secret_file.is_some() || merged.certs.is_some();
         let is_needed = |variable: &&String| match variable.as_str() {
             "RINGDOVE_REQUIRE_PASS_FILE" => merged.require_pass_file.is_none(),
+            "RINGDOVE_ACL_FILE" => merged.acl_file.is_none(),
             _ => !has_secret,
         };
         match self.missing.iter().find(is_needed) {

@@ -500,6 +500,9 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
             reasons.push("no leader can commit changes: too few voters are reachable".to_owned());
         }
         Some(_) if let Some(reason) = engine.waits_for() => reasons.push(reason.to_string()),
+        Some(_) if engine.users_state() != ringdove_commands::session::UsersState::Known => {
+            reasons.push("the users of the ACL file are not in the cluster yet".to_owned());
+        }
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
             reasons.push("this node's replicas are not in sync yet".to_owned());
         }

@@ -10,6 +10,7 @@ mod metrics;
 mod supervisor;
 mod tasks;
 mod unix_socket;
+mod users;
 
 pub use unix_socket::UnixSocket;
 
@@ -605,6 +606,7 @@ impl RespServer {
                 connection.complete_as(OpId(request_id), reply.outcome(), &reply, &mut host);
             }
             if sink.messages.bytes() > 0 {
+                connection.follow_users(&mut host);
                 take_messages(connection, sink, host.registry());
             }
             connection.process(&mut host);

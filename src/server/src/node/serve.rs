@@ -158,6 +158,9 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
 
     let mut engine = Engine::new(member, engine_config(&config), MembershipConfig::default(), rand::random());
     engine.set_stopwatch(std::sync::Arc::new(clock.clone()));
+    if let Some(file) = &config.acl_file {
+        engine.set_acl_file(file.users());
+    }
     if directory.is_some() {
         engine.begin_replay();
     }
@@ -178,6 +181,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     let front = RespServer::new(core.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
+    tasks.push(tokio::task::spawn_local(front.clone().watch_users()));
     tasks.push(tokio::task::spawn_local(front.clone().supervise()));
     let mut accepting = vec![tokio::task::spawn_local(front.clone().accept(resp_listener))];
     accepting.extend(unix_socket.map(|socket| tokio::task::spawn_local(front.clone().accept_unix(socket))));

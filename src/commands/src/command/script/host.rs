@@ -4,18 +4,21 @@ use super::operation::redirection;
 use crate::command::error::CommandError;
 use crate::command::keys::scan::scan_whole_map;
 use crate::command::number::database;
+use crate::command::permissions::check_permission;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::run_part;
 use crate::command::transaction::size::WRITTEN_BYTES_MAX;
 use crate::session::{ServerMode, write_static_info};
+use ringdove_core::acl::User;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, OwnedPublication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
 use ringdove_store::Keyspace;
+use std::sync::Arc;
 
 /// The maximum memory that an operation may hold in order to undo its writes.
 const UNDO_BYTES_MAX: usize = 256 << 20;
@@ -29,6 +32,8 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(super) struct OperationState {
     /// The slot of all keys in a sharded database; `None` if no key has been used or declared.
     pub slot: Option<Slot>,
+    /// The user whose permissions limit the scripts; `None` if the scripts may do everything.
+    pub user: Option<Arc<User>>,
     /// The error for commands that need memory, if memory was full when the operation began.
     pub out_of_memory: Option<String>,
     /// The kind of server that INFO describes.
@@ -102,7 +107,9 @@ impl Host for ScriptHost<'_, '_> {
 
     fn may_call(&self, args: &[&[u8]]) -> Result<bool, String> {
         match resolve(args) {
-            Ok(_) => Ok(true),
+            Ok(spec) => {
+                Ok(self.operation.user.as_ref().is_none_or(|user| check_permission(user, spec, args).is_ok()))
+            }
             Err(CommandError::Arity(_)) => Err("Wrong number of args for redis.acl_check_cmd()".to_owned()),
             Err(_) => Err("Invalid command passed to redis.acl_check_cmd()".to_owned()),
         }
@@ -120,6 +127,11 @@ impl ScriptHost<'_, '_> {
             return Err(not_allowed());
         }
         self.operation.mode.check(spec).map_err(CallError::Reply)?;
+        if let Some(user) = &self.operation.user
+            && let Err(denial) = check_permission(user, spec, args)
+        {
+            return Err(reply_error(&format!("ACL failure in script: {}", denial.brief(&user.name))));
+        }
         if spec.has_effects() && !self.script.may_write {
             return Err(reply_error("Write commands are not allowed from read-only scripts."));
         }

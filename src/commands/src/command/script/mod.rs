@@ -73,7 +73,7 @@ const fn caller(
 /// The row of a subcommand of `RD.EVAL`. It lacks `DENYOOM`, so that a script can release a lock when memory is full.
 const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> CommandSpec {
     let flags = flags.and(Flags::SCRIPT).and(Flags::ANY_KEY).and(Flags::NOSCRIPT);
-    CommandSpec::session(Group::RINGDOVE, name, -6, flags, SessionOp::Help, "0.2.0", summary)
+    CommandSpec::session(Group::RINGDOVE, name, -7, flags, SessionOp::Help, "0.2.0", summary)
         .with_route(Route::Slot)
         // Each command of the script sends its own events.
         .with_events(Events::Silent)

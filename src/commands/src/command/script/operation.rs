@@ -1,8 +1,10 @@
 //! The arguments of the commands that run scripts, and of the operation that carries them to a partition.
 //!
-//! The operation is `RD.EVAL READ|WRITE slot version command…`. The command is the client's EVAL, EVALSHA or FCALL. It
+//! The operation is `RD.EVAL READ|WRITE slot version user command…`. The command is the client's EVAL, EVALSHA or FCALL. It
 //! may also be the word `EXEC`, followed by watched keys and commands as in `RD.EXEC`. The primary must have the
-//! partition table of `version` before it looks up scripts and functions.
+//! partition table of `version` before it looks up scripts, functions and the user. The primary checks each
+//! command of a script against the permissions of `user`, which is empty if the client may do everything. Redis clients
+//! may not send the operation themselves.
 //!
 //! If no keys are declared and the database is sharded, the slot is `ANY`. Such an operation may run at any partition.
 //! When a script uses its first key, the operation is undone, and its reply redirects the sender to that key's slot.
@@ -11,14 +13,18 @@ use super::{READ, ScriptSource, WRITE};
 use crate::command::error::CommandError;
 use crate::command::keys::scan::slot_argument;
 use crate::command::spec::CommandSpec;
+use ringdove_core::acl::User;
+use ringdove_core::catalog::Catalog;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{SLOT_COUNT, Slot, TableVersion};
 use ringdove_core::number::parse_integer;
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 const SLOT_AT: usize = 2;
 const VERSION_AT: usize = 3;
-const COMMAND_AT: usize = 4;
+const USER_AT: usize = 4;
+const COMMAND_AT: usize = 5;
 const ANY_SLOT: &[u8] = b"ANY";
 const REDIRECT: &str = "SCRIPTSLOT ";
 
@@ -69,14 +75,26 @@ pub(crate) struct ScriptHeader {
 }
 
 impl ScriptHeader {
-    /// Calls `send` with the row and the arguments of the operation that wraps `command`.
-    pub fn wrap<R>(self, command: &[&[u8]], send: impl FnOnce(&'static CommandSpec, &[&[u8]]) -> R) -> R {
+    /// Calls `send` with the row and the arguments of the operation that wraps `command`. `user` is empty for
+    /// a client that may do everything.
+    pub fn wrap<R>(
+        self,
+        user: &str,
+        command: &[&[u8]],
+        send: impl FnOnce(&'static CommandSpec, &[&[u8]]) -> R,
+    ) -> R {
         let (spec, mode): (&'static CommandSpec, &[u8]) =
             if self.writes { (&WRITE, b"WRITE") } else { (&READ, b"READ") };
         let (mut slot, mut version) = (itoa::Buffer::new(), itoa::Buffer::new());
         let slot = self.slot.map_or(ANY_SLOT, |number| slot.format(number.0).as_bytes());
         let mut args = SmallVec::<[&[u8]; 32]>::new();
-        args.extend_from_slice(&[b"RD.EVAL", mode, slot, version.format(self.version.0).as_bytes()]);
+        args.extend_from_slice(&[
+            b"RD.EVAL",
+            mode,
+            slot,
+            version.format(self.version.0).as_bytes(),
+            user.as_bytes(),
+        ]);
         args.extend_from_slice(command);
         send(spec, &args)
     }
@@ -91,6 +109,13 @@ pub(super) fn slot_of(args: &[&[u8]]) -> Result<Option<Slot>, CommandError> {
 pub fn required_version(args: &[&[u8]]) -> TableVersion {
     let version = parse_integer(args[VERSION_AT]).and_then(|version| u64::try_from(version).ok());
     TableVersion(version.unwrap_or(0))
+}
+
+/// The user whose permissions limit the scripts of an `RD.EVAL` operation, or `None` if they may do everything. A user
+/// that has been deleted meanwhile has no permissions.
+pub(super) fn restricted_user(args: &[&[u8]], catalog: &Catalog) -> Option<Arc<User>> {
+    let name = String::from_utf8_lossy(Some(args[USER_AT]).filter(|name| !name.is_empty())?);
+    Some(catalog.user(&name).map_or_else(|| Arc::new(User::initial(&name)), |(_, user)| user.clone()))
 }
 
 /// The client's command in an `RD.EVAL` operation.

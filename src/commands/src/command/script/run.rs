@@ -2,7 +2,7 @@
 
 use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
-use super::operation::{ScriptCall, redirected_slot, slot_of, wrapped_command};
+use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, wrapped_command};
 use crate::command::error::CommandError;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::{lookup, resolve};
@@ -167,6 +167,7 @@ impl ScriptRun {
             ));
         }
         self.operation.slot = slot;
+        self.operation.user = restricted_user(op.args, &env.table.catalog);
         self.operation.mode = env.mode;
         let command = wrapped_command(op.args);
         let spec = lookup(command[0]).ok_or(CommandError::Syntax)?;

@@ -21,9 +21,7 @@ fn scripts_check_their_arguments_and_commands() {
         EVAL_RO "return redis.pcall('del', 'k')" 0 => -ERR Write commands are not allowed from read-only scripts.
         EVAL_RO "#!lua\nreturn 1" 0 => -ERR Can not execute a script with write flag using *_ro command.
         EVAL "return redis.call('blpop', 'none', 0)" 0 => $-1
-        RD.EVAL READ 0 0 EVAL x => -ERR syntax error
-        RD.EVAL READ 0 0 EXEC 0 9 => -ERR syntax error
-        RD.EVAL READ 0 0 EVAL "return redis.pcall('del', 'k')" 0 => -ERR Write commands are not allowed from read-only scripts.
+        RD.EVAL READ 0 0 default EVAL x 0 => -ERR RD.EVAL is only for use between nodes
         "##,
     );
 }

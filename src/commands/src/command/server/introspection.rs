@@ -1,9 +1,12 @@
 //! COMMAND, ACL CAT and HELP: the command table as clients see it.
 
 use crate::command::error::CommandError;
-use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
+use crate::command::permissions::{KeyFlags, categories_of, flags_of_key, keys_with_flags};
+use crate::command::spec::{CommandSpec, Flags, Route};
 use crate::command::table::{all, lookup, resolve, subcommand};
+use ringdove_core::acl::Category;
 use ringdove_core::glob::glob_matches_any_case;
+use ringdove_core::key_spec::Movable;
 use ringdove_core::resp::ReplyWriter;
 
 /// COMMAND: a row for every command.
@@ -45,9 +48,8 @@ pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), C
             if kind.eq_ignore_ascii_case(b"PATTERN") {
                 Box::new(|spec| glob_matches_any_case(value, spec.name.as_bytes()))
             } else if kind.eq_ignore_ascii_case(b"ACLCAT") {
-                Box::new(|spec| {
-                    categories(spec).any(|category| category.as_bytes()[1..].eq_ignore_ascii_case(value))
-                })
+                let category = Category::parse(value);
+                Box::new(move |spec| category.is_some_and(|category| categories_of(spec).has(category)))
             } else if kind.eq_ignore_ascii_case(b"MODULE") {
                 Box::new(|_| false)
             } else {
@@ -56,46 +58,22 @@ pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), C
         }
         _ => return Err(CommandError::Syntax),
     };
-    let everything = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
-    // Subcommands are listed only if there is a filter.
-    let names: Vec<_> = everything
-        .filter(|spec| (!filter.is_empty() || !spec.name.contains('|')) && is_listed(spec))
-        .map(|spec| spec.name)
-        .collect();
-    reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    write_names(reply, is_listed);
     Ok(())
 }
 
-/// The ACL categories of Redis. Ringdove has no commands in some of them.
-const CATEGORIES: [&str; 21] = [
-    "keyspace",
-    "read",
-    "write",
-    "set",
-    "sortedset",
-    "list",
-    "hash",
-    "string",
-    "bitmap",
-    "hyperloglog",
-    "geo",
-    "stream",
-    "pubsub",
-    "admin",
-    "fast",
-    "slow",
-    "blocking",
-    "dangerous",
-    "connection",
-    "transaction",
-    "scripting",
-];
+/// Writes the names of the commands and subcommands for which `is_listed` returns true.
+fn write_names(reply: &mut ReplyWriter<'_>, is_listed: impl Fn(&CommandSpec) -> bool) {
+    let everything = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
+    let names: Vec<_> = everything.filter(|spec| is_listed(spec)).map(|spec| spec.name).collect();
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+}
 
 /// ACL CAT: the categories of commands.
 pub fn write_categories(reply: &mut ReplyWriter<'_>) {
-    reply.array(CATEGORIES.len());
-    CATEGORIES.iter().for_each(|category| reply.bulk(category.as_bytes()));
+    reply.array(Category::all().count());
+    Category::all().for_each(|category| reply.bulk(category.name().as_bytes()));
 }
 
 /// ACL CAT with a category: its commands. Subcommands have their full names.
@@ -103,21 +81,14 @@ pub fn write_categories(reply: &mut ReplyWriter<'_>) {
 /// # Errors
 /// If there is no such category.
 pub fn write_category(reply: &mut ReplyWriter<'_>, name: &[u8]) -> Result<(), CommandError> {
-    if !CATEGORIES.iter().any(|category| category.as_bytes().eq_ignore_ascii_case(name)) {
-        let name = String::from_utf8_lossy(name);
+    let Some(category) = Category::parse(name) else {
+        let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
         return Err(CommandError::err(format_args!("Unknown category '{name}'")));
-    }
-    let is_in = |spec: &&CommandSpec| {
-        spec.subcommands.is_empty()
-            && categories(spec).any(|category| category.as_bytes()[1..].eq_ignore_ascii_case(name))
     };
-    let names: Vec<_> = all()
-        .flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
-        .filter(is_in)
-        .map(|spec| spec.name)
-        .collect();
-    reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    // A container such as CLIENT cannot run without a subcommand, but COMMAND can.
+    write_names(reply, |spec| {
+        (spec.subcommands.is_empty() || spec.accepts(1)) && categories_of(spec).has(category)
+    });
     Ok(())
 }
 
@@ -126,20 +97,41 @@ pub fn write_category(reply: &mut ReplyWriter<'_>, name: &[u8]) -> Result<(), Co
 /// # Errors
 /// If `args` is not a valid command, or the command has no keys.
 pub fn write_keys(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), CommandError> {
-    let spec = match resolve(args) {
-        Ok(spec) => spec,
-        Err(CommandError::Arity(_)) => {
-            return Err(CommandError::err("Invalid number of arguments specified for command"));
-        }
-        Err(_) => return Err(CommandError::err("Invalid command specified")),
-    };
-    let keys: Vec<_> = spec.keys.of(args).collect();
-    if keys.is_empty() && !matches!(spec.route, Route::Script(_)) {
-        return Err(CommandError::err("The command has no key arguments"));
-    }
+    let keys: Vec<_> = command_with_keys(args)?.keys.of(args).collect();
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));
     Ok(())
+}
+
+/// COMMAND GETKEYSANDFLAGS: the keys of a whole command, each with what the command does to it.
+///
+/// # Errors
+/// If `args` is not a valid command, or the command has no keys.
+pub fn write_keys_and_flags(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), CommandError> {
+    let keys: Vec<_> = keys_with_flags(command_with_keys(args)?, args).collect();
+    reply.array(keys.len());
+    for (key, flags) in keys {
+        reply.array(2);
+        reply.bulk(key);
+        write_key_flags(reply, flags);
+    }
+    Ok(())
+}
+
+fn command_with_keys(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
+    let spec = resolve(args).map_err(|error| match error {
+        CommandError::Arity(_) => CommandError::err("Invalid number of arguments specified for command"),
+        _ => CommandError::err("Invalid command specified"),
+    })?;
+    if spec.keys.of(args).next().is_none() && !matches!(spec.route, Route::Script(_)) {
+        return Err(CommandError::err("The command has no key arguments"));
+    }
+    Ok(spec)
+}
+
+fn write_key_flags(reply: &mut ReplyWriter<'_>, KeyFlags(flags): KeyFlags) {
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.simple(flag));
 }
 
 /// Writes the reply to HELP for a command with subcommands, such as CLIENT. It shows the usage of each subcommand.
@@ -167,13 +159,15 @@ fn write_row(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
     reply.array(10);
     reply.bulk(spec.name.as_bytes());
     reply.integer(i64::from(spec.arity));
-    reply.set(spec.flags.names().count());
-    spec.flags.names().for_each(|flag| reply.simple(flag));
+    let flags = || spec.flags.names().chain((spec.keys.movable != Movable::No).then_some("movablekeys"));
+    reply.set(flags().count());
+    flags().for_each(|flag| reply.simple(flag));
     reply.integer(i64::from(spec.keys.first));
     reply.integer(i64::from(spec.keys.last));
     reply.integer(i64::from(spec.keys.step));
-    reply.set(categories(spec).count());
-    categories(spec).for_each(|category| reply.simple(category));
+    let categories = categories_of(spec);
+    reply.set(categories.iter().count());
+    categories.iter().for_each(|category| reply.simple(&format!("@{}", category.name())));
     // There are no command tips, because any node answers for the whole cluster and clients need not split commands.
     reply.array(0);
     write_key_specs(reply, spec);
@@ -181,69 +175,85 @@ fn write_row(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
     spec.subcommands.iter().for_each(|sub| write_row(reply, sub));
 }
 
-fn is_transaction_command(spec: &CommandSpec) -> bool {
-    use SessionOp::{Discard, Exec, Multi, Unwatch, Watch};
-    matches!(spec.route, Route::Session(Discard | Exec | Multi | Unwatch | Watch))
-}
-
-fn categories(spec: &CommandSpec) -> impl Iterator<Item = &'static str> {
-    let flags = spec.flags;
-    let by_group = if is_transaction_command(spec) { Some("@transaction") } else { spec.group.category };
-    [
-        flags.has(Flags::WRITE).then_some("@write"),
-        flags.has(Flags::READONLY).then_some("@read"),
-        by_group,
-        flags.has(Flags::PUBSUB).then_some("@pubsub"),
-        flags.has(Flags::ADMIN).then_some("@admin"),
-        flags.has(Flags::ADMIN).then_some("@dangerous"),
-        Some(if flags.has(Flags::FAST) { "@fast" } else { "@slow" }),
-    ]
-    .into_iter()
-    .flatten()
+/// Where a key specification finds its keys.
+#[derive(Clone, Copy)]
+enum Search {
+    /// Every `step`th argument from `first` on. `last` counts from `first`, or from the end if it is negative.
+    Range { first: i64, last: i64, step: i64 },
+    /// The keys follow their number, which is at this index.
+    Counted(i64),
+    /// The keys are the first half of the arguments after STREAMS.
+    Streams,
+    /// Only COMMAND GETKEYS can find the keys.
+    Unknown,
 }
 
 fn write_key_specs(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
-    let keys = spec.keys;
-    if keys.first == 0 {
-        return reply.array(0);
-    }
-    let flags: &[&str] = if spec.flags.has(Flags::PUBSUB) {
+    // The first key of a command may have other flags than the rest.
+    let flags = |index: usize| match spec.flags.has(Flags::PUBSUB) {
         // A shard channel: not a key, but Redis clients route it like a key of that name.
-        &["not_key"]
-    } else if spec.is_write() {
-        &["RW", "update"]
-    } else {
-        &["RO", "access"]
+        true => KeyFlags(&["not_key"]),
+        false => flags_of_key(spec, None, index, spec.changes.access(index, 2)),
     };
-    reply.array(1);
-    reply.map(3);
-    reply.bulk(b"flags");
-    reply.set(flags.len());
-    flags.iter().for_each(|flag| reply.simple(flag));
-    reply.bulk(b"begin_search");
-    reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(b"index");
-    reply.bulk(b"spec");
-    reply.map(1);
-    reply.bulk(b"index");
-    reply.integer(i64::from(keys.first));
-    reply.bulk(b"find_keys");
-    reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(b"range");
-    reply.bulk(b"spec");
-    reply.map(3);
-    reply.bulk(b"lastkey");
-    reply.integer(if keys.last < 0 {
-        i64::from(keys.last)
-    } else {
-        i64::from(keys.last) - i64::from(keys.first)
-    });
-    reply.bulk(b"keystep");
-    reply.integer(i64::from(keys.step));
-    reply.bulk(b"limit");
-    reply.integer(0);
+    let (first, step) = (i64::from(spec.keys.first), i64::from(spec.keys.step));
+    let range = |first: i64| match i64::from(spec.keys.last) {
+        last if last < 0 => Search::Range { first, last, step },
+        last => Search::Range { first, last: last - first, step },
+    };
+    let mut specs = match i64::from(spec.keys.last) {
+        _ if first == 0 => vec![],
+        last if last == first || flags(0) == flags(1) => vec![(flags(0), range(first))],
+        _ => vec![(flags(0), Search::Range { first, last: 0, step }), (flags(1), range(first + step))],
+    };
+    let movable = match spec.keys.movable {
+        Movable::No => None,
+        Movable::Counted(at) => Some(Search::Counted(at.into())),
+        Movable::Streams => Some(Search::Streams),
+        _ => Some(Search::Unknown),
+    };
+    specs.extend(movable.map(|search| (flags(usize::from(first != 0)), search)));
+    reply.array(specs.len());
+    for (flags, search) in specs {
+        reply.map(3);
+        reply.bulk(b"flags");
+        write_key_flags(reply, flags);
+        write_search(reply, search);
+    }
+}
+
+fn write_search(reply: &mut ReplyWriter<'_>, search: Search) {
+    let mut part = |name: &str, kind: &str, keyword: Option<&str>, numbers: &[(&str, i64)]| {
+        reply.bulk(name.as_bytes());
+        reply.map(2);
+        ["type", kind, "spec"].iter().for_each(|word| reply.bulk(word.as_bytes()));
+        reply.map(usize::from(keyword.is_some()) + numbers.len());
+        if let Some(keyword) = keyword {
+            reply.bulk(b"keyword");
+            reply.bulk(keyword.as_bytes());
+        }
+        for (name, number) in numbers {
+            reply.bulk(name.as_bytes());
+            reply.integer(*number);
+        }
+    };
+    match search {
+        Search::Range { first, last, step } => {
+            part("begin_search", "index", None, &[("index", first)]);
+            part("find_keys", "range", None, &[("lastkey", last), ("keystep", step), ("limit", 0)]);
+        }
+        Search::Counted(at) => {
+            part("begin_search", "index", None, &[("index", at)]);
+            part("find_keys", "keynum", None, &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]);
+        }
+        Search::Streams => {
+            part("begin_search", "keyword", Some("STREAMS"), &[("startfrom", 1)]);
+            part("find_keys", "range", None, &[("lastkey", -1), ("keystep", 1), ("limit", 2)]);
+        }
+        Search::Unknown => {
+            part("begin_search", "unknown", None, &[]);
+            part("find_keys", "unknown", None, &[]);
+        }
+    }
 }
 
 fn write_doc(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {

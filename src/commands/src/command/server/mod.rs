@@ -3,6 +3,7 @@
 //!
 //! `introspection.rs` describes the command table to clients.
 
+pub(super) mod acl;
 pub(super) mod administration;
 pub(super) mod basic;
 pub(super) mod introspection;

@@ -2,7 +2,6 @@
 //! Connections answer these commands without a partition.
 
 use super::basic::help;
-use super::secrets;
 use crate::command::spec::{CommandSpec, Flags, Group, SessionOp as Op};
 
 const STALE: Flags = Flags::STALE;
@@ -13,9 +12,6 @@ const S: Group = Group::SERVER;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(S, "acl", -2, Flags::NONE, Op::Help, "6.0.0", "A container for Access List Control commands")
-        .with_subcommands(ACL)
-        .with_secrets(secrets::acl),
     CommandSpec::session(S, "lastsave", 1, STALE.and(Flags::FAST).and(Flags::ADMIN), Op::LastSave, "1.0.0", "Return the time of the last successful SAVE or BGSAVE on this node, or else the node's start time"),
     CommandSpec::session(S, "latency", -2, Flags::NONE, Op::Help, "2.8.13", "A container for latency diagnostics commands").with_subcommands(LATENCY),
     CommandSpec::session(S, "module", -2, Flags::NONE, Op::Help, "4.0.0", "A container for module commands").with_subcommands(&[
@@ -24,18 +20,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     ]),
     CommandSpec::session(S, "role", 1, NO_SCRIPT.and(Flags::FAST).and(Flags::ADMIN), Op::Role, "2.8.12", "Return the role of the instance in the context of replication"),
     CommandSpec::session(S, "slowlog", -2, Flags::NONE, Op::Help, "2.2.12", "A container for slow log commands").with_subcommands(SLOWLOG),
-];
-
-#[rustfmt::skip] // One row per line.
-const ACL: &[CommandSpec] = &[
-    CommandSpec::session(S, "acl|cat", -2, NO_SCRIPT, Op::AclCat, "6.0.0", "List the ACL categories or the commands inside a category"),
-    CommandSpec::session(S, "acl|dryrun", -4, NO_SCRIPT_ADMIN, Op::AclDryRun, "7.0.0", "Returns whether the user can execute the given command without executing the command"),
-    CommandSpec::session(S, "acl|getuser", 3, NO_SCRIPT_ADMIN, Op::AclGetUser, "6.0.0", "Get the rules for a specific ACL user"),
-    help("acl|help", "6.0.0"),
-    CommandSpec::session(S, "acl|list", 2, NO_SCRIPT_ADMIN, Op::AclList, "6.0.0", "List the current ACL rules in ACL config file format"),
-    CommandSpec::session(S, "acl|log", -2, NO_SCRIPT_ADMIN, Op::AclLog, "6.0.0", "List latest events denied because of ACLs in place: none are kept"),
-    CommandSpec::session(S, "acl|users", 2, NO_SCRIPT_ADMIN, Op::AclUsers, "6.0.0", "List the username of all the configured ACL rules"),
-    CommandSpec::session(S, "acl|whoami", 2, NO_SCRIPT, Op::AclWhoAmI, "6.0.0", "Return the name of the user associated to the current connection"),
 ];
 
 #[rustfmt::skip] // One row per line.

@@ -11,9 +11,15 @@ pub(super) fn hello(args: &[&[u8]], at: usize) -> bool {
     args[..at].iter().any(|arg| arg.eq_ignore_ascii_case(b"AUTH"))
 }
 
-/// ACL SETUSER is not supported and is not in the command table, but a client may still send it with a password.
-pub(super) fn acl(args: &[&[u8]], at: usize) -> bool {
-    at > 0 && args[1].eq_ignore_ascii_case(b"SETUSER")
+/// All arguments of ACL SETUSER are secret, and so are those of a misspelt subcommand of ACL.
+pub(super) fn after_subcommand(_: &[&[u8]], at: usize) -> bool {
+    at > 1
+}
+
+/// The command inside ACL DRYRUN has its own secrets.
+pub(super) fn acl_dry_run(args: &[&[u8]], at: usize) -> bool {
+    // A nested ACL DRYRUN is hidden whole, which bounds the recursion.
+    at > 3 && (args[3].eq_ignore_ascii_case(b"ACL") || crate::command::is_secret(&args[3..], at - 3))
 }
 
 /// A value of CONFIG SET is secret if the name of its parameter suggests a credential.

@@ -79,7 +79,7 @@ impl Calls {
                 return Ok(backend.submit(op_id, op, out));
             }
             Dispatch::Script(slot) => {
-                let request = ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once };
+                let request = ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once, user: None };
                 return self.scripts.send_script(request, spec, args, backend, out);
             }
             Dispatch::Session(SessionOp::Publish(kind)) => {

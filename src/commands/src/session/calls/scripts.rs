@@ -9,6 +9,7 @@ use crate::command::{
 };
 use crate::op::{Op, ReplyBytes, Submitted};
 use crate::session::ScriptLocation;
+use crate::session::acl::RunAs;
 use crate::session::backend::Backend;
 use crate::session::host::OpId;
 use ringdove_core::dedup::RequestTag;
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Where a script runs, and how it is answered.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::session) struct ScriptRequest {
     pub op_id: OpId,
     /// `None` if the slot is only known once the script uses a key.
@@ -27,6 +28,15 @@ pub(in crate::session) struct ScriptRequest {
     pub map: MapId,
     pub proto: Proto,
     pub exactly_once: Option<RequestTag>,
+    /// The client's user, unless the client may do everything.
+    pub user: Option<RunAs>,
+}
+
+impl ScriptRequest {
+    fn header(&self, writes: bool) -> ScriptHeader {
+        let version = self.user.as_ref().map_or(TableVersion(0), |run_as| run_as.version);
+        ScriptHeader { writes, slot: self.slot, version }
+    }
 }
 
 /// The result of passing a reply to [`ScriptSender::follow`].
@@ -55,8 +65,7 @@ impl ScriptSender {
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Result<Submitted, CommandError> {
-        let mut header =
-            ScriptHeader { writes: spec.has_effects(), slot: request.slot, version: TableVersion(0) };
+        let mut header = request.header(spec.has_effects());
         // A retry must reach the same partition, which may remember the first attempt.
         let slot = request.slot.unwrap_or_else(|| Slot::of(args[1]));
         Ok(match locate(spec, args, &mut header.version, backend)? {
@@ -75,7 +84,7 @@ impl ScriptSender {
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Result<Submitted, CommandError> {
-        let mut header = ScriptHeader { writes: false, slot: request.slot, version: TableVersion(0) };
+        let mut header = request.header(false);
         let (mut located, mut at) = (CommandList::default(), 0);
         while let Some(args) = commands.next(&mut at) {
             let spec = resolve(&args)?;
@@ -93,7 +102,8 @@ impl ScriptSender {
         }
         let words: Vec<&[u8]> =
             [&b"EXEC"[..]].iter().chain(watched).copied().chain(located.words()).collect();
-        Ok(self.send(request, header, request.slot.unwrap_or(Slot(0)), &words, backend, out))
+        let slot = request.slot.unwrap_or(Slot(0));
+        Ok(self.send(request, header, slot, &words, backend, out))
     }
 
     /// Submits an operation at the partition of `slot`, and follows a redirection that arrives at once.
@@ -108,7 +118,8 @@ impl ScriptSender {
     ) -> Submitted {
         let (start, partition) = (out.len(), slot.partition(backend.partition_count()));
         let exactly_once = request.exactly_once.filter(|_| header.writes);
-        let submitted = header.wrap(command, |spec, args| {
+        let user = request.user.as_ref().map_or("", |run_as| &run_as.user.name);
+        let submitted = header.wrap(user, command, |spec, args| {
             let op = Op { exactly_once, ..Op::new(spec, partition, request.map, request.proto, args) };
             backend.submit(request.op_id, op, out)
         });

@@ -1,8 +1,9 @@
 //! The commands that change the catalog: compiling their code, and writing their replies.
 
 use crate::command::CommandError;
+use ringdove_core::acl::{Permission, Rule};
 use ringdove_core::catalog::{
-    Catalog, CatalogChange, OnConflict, PERMANENT_BYTES_MAX, Refusal, Script, library_bytes,
+    Catalog, CatalogChange, OnConflict, PERMANENT_BYTES_MAX, Refusal, Script, UserChange, library_bytes,
 };
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{SOURCE_BYTES_MAX, Stopwatch};
@@ -21,12 +22,14 @@ pub struct CatalogUpdate {
     sources: VecDeque<Vec<u8>>,
     /// True for FUNCTION RESTORE, whose replies differ from those of FUNCTION LOAD.
     is_restore: bool,
+    /// For ACL DELUSER, the number of its users that exist when the command begins.
+    deleted: usize,
 }
 
 impl CatalogUpdate {
     /// An update that makes this change.
     pub fn of(change: CatalogChange) -> CatalogUpdate {
-        CatalogUpdate { change, sources: VecDeque::new(), is_restore: false }
+        CatalogUpdate { change, sources: VecDeque::new(), is_restore: false, deleted: 0 }
     }
 
     pub(super) fn load_script(body: &[u8]) -> Result<CatalogUpdate, CommandError> {
@@ -42,7 +45,7 @@ impl CatalogUpdate {
         // One byte beyond the limit is enough for the compiler to refuse the code.
         let code = code[..code.len().min(SOURCE_BYTES_MAX + 1)].to_vec();
         let change = CatalogChange::AddLibraries(Vec::new(), on_conflict);
-        CatalogUpdate { change, sources: VecDeque::from([code]), is_restore: false }
+        CatalogUpdate { change, sources: VecDeque::from([code]), is_restore: false, deleted: 0 }
     }
 
     pub(super) fn restore(payload: &[u8], on_conflict: OnConflict) -> Result<CatalogUpdate, CommandError> {
@@ -52,7 +55,12 @@ impl CatalogUpdate {
         // Compressed code counts twice towards the decoder's limit.
         let sources = rdb::functions::decode(payload, 2 * PERMANENT_BYTES_MAX).map_err(CommandError::err)?;
         let change = CatalogChange::AddLibraries(Vec::new(), on_conflict);
-        Ok(CatalogUpdate { change, sources: sources.iter().map(<[u8]>::to_vec).collect(), is_restore: true })
+        Ok(CatalogUpdate {
+            change,
+            sources: sources.iter().map(<[u8]>::to_vec).collect(),
+            is_restore: true,
+            deleted: 0,
+        })
     }
 
     /// Checks the client's code, unless `catalog` already has the same code. Returns false if libraries remain to be
@@ -83,6 +91,9 @@ impl CatalogUpdate {
                     }
                 }
             }
+            CatalogChange::Users(UserChange::Delete(names)) => {
+                self.deleted = names.iter().filter(|name| catalog.user(name).is_some()).count();
+            }
             _ => {}
         }
         Ok(self.sources.is_empty())
@@ -105,6 +116,12 @@ impl CatalogUpdate {
             (Some(Refusal::LibraryExists(name)), _) if self.is_restore => {
                 reply.error(&format!("ERR Library {name} already exists"));
             }
+            (Some(Refusal::Rule(index, error)), CatalogChange::Users(UserChange::Set(_, rules)))
+                if let Some(rule) = rules.get(*index) =>
+            {
+                reply.error(&format!("ERR Error in ACL SETUSER modifier '{}': {error}", quoted(rule)));
+            }
+            (None, CatalogChange::Users(UserChange::Delete(_))) => reply.count(self.deleted as u64),
             (Some(refusal), _) => reply.error(&refusal.to_string()),
             (None, CatalogChange::LoadScript(script)) => reply.bulk(script.hash.to_string().as_bytes()),
             (None, CatalogChange::AddLibraries(libraries, _)) => match libraries.first() {
@@ -113,5 +130,17 @@ impl CatalogUpdate {
             },
             (None, _) => reply.ok(),
         }
+    }
+}
+
+/// A rule that the catalog has refused, without any password.
+fn quoted(rule: &Rule) -> String {
+    let pattern =
+        |sign: char, text: &[u8]| format!("{sign}{}", String::from_utf8_lossy(&text[..text.len().min(128)]));
+    match rule {
+        Rule::Permission(Permission::Keys(text, _)) => pattern('~', text),
+        Rule::Permission(Permission::Channels(text)) => pattern('&', text),
+        Rule::RemovePassword(_) | Rule::RemoveNodePassword(_) => "<(redacted)".to_owned(),
+        _ => "...".to_owned(),
     }
 }

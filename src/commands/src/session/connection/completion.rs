@@ -25,6 +25,7 @@ impl Pipeline {
             Followed::Pending => return,
             Followed::Replied(reply) => return self.complete(op_id, reply.outcome(), &reply, host),
         }
+        self.note_script_reply(reply, host);
         let now = host.now();
         let number = op_id.0 >> PART_BITS;
         let first = self.next - self.pending.len() as u64;

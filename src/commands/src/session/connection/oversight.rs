@@ -207,7 +207,7 @@ impl Pipeline {
         // A client must not learn the names of keys that it may not read. It cannot have cached such a key itself, but
         // another client that redirects to this connection may have.
         let count = pushes.keys.len();
-        pushes.keys.retain(|_| true);
+        pushes.keys.retain(|key| session.may_read_key(key));
         let is_own =
             session.info.tracking.as_ref().is_some_and(|options| options.mode == TrackingMode::Broadcast);
         let all = (pushes.invalidates_all || (pushes.keys.len() < count && !is_own)).then_some(None);

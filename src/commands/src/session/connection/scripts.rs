@@ -11,7 +11,14 @@ impl Pipeline {
     /// Describes the operation of the command that is about to begin.
     pub(super) fn script_request(&self, slot: Option<Slot>) -> ScriptRequest {
         let (map, proto) = (self.session.info.map, self.session.proto());
-        ScriptRequest { op_id: op_id(self.next, 0), slot, map, proto, exactly_once: None }
+        ScriptRequest {
+            op_id: op_id(self.next, 0),
+            slot,
+            map,
+            proto,
+            exactly_once: None,
+            user: self.session.login.restricted.clone(),
+        }
     }
 
     pub(super) fn begin_script(
@@ -30,7 +37,10 @@ impl Pipeline {
         }
         let request = self.script_request(slot);
         match self.scripts.send_script(request, spec, args, host.backend(), &mut self.scratch)? {
-            Submitted::Done | Submitted::Failed(_) => self.push_scratch(wants_reply),
+            Submitted::Done | Submitted::Failed(_) => {
+                self.note_script_reply(&self.scratch, host);
+                self.push_scratch(wants_reply);
+            }
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
                 self.push(State::Waiting(bytes), wants_reply);

@@ -106,6 +106,7 @@ impl Pipeline {
         if crate::session::sentinel::admits(&self.session, spec, args, host) {
             return Ok(false);
         }
+        self.check_user(spec, args, host)?;
         self.session.check_access(spec)?;
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
             self.observe(spec, args, host);

@@ -15,8 +15,9 @@ use rate::Rate;
 pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use slow_log::{logged_args, logged_args_of_resp};
 
+use super::AclLog;
 use ringdove_core::time::Now;
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 
 /// Statistics about the commands of a node's Redis clients.
 #[derive(Debug)]
@@ -30,6 +31,7 @@ pub struct Telemetry {
     measured_at_us: Cell<u64>,
     rate: RefCell<Rate>,
     started_s: u64,
+    acl_log: RefCell<AclLog>,
 }
 
 impl Default for Telemetry {
@@ -43,6 +45,7 @@ impl Default for Telemetry {
             measured_at_us: Cell::new(0),
             rate: RefCell::default(),
             started_s: 0,
+            acl_log: RefCell::default(),
         }
     }
 }
@@ -56,6 +59,11 @@ impl Telemetry {
     /// When the node started, in seconds since 1970.
     pub fn started_s(&self) -> u64 {
         self.started_s
+    }
+
+    /// The commands and logins that the node has denied.
+    pub fn acl_log(&self) -> RefMut<'_, AclLog> {
+        self.acl_log.borrow_mut()
     }
 
     /// Counts `count` calls that took `us` microseconds each until their replies.

@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// An update in progress. It must be passed to [`Waiters::end`] or [`Waiters::answer`] in the end.
 pub(super) struct Waiter {
-    /// `None` if the node shares a cached script, for which no client waits.
+    /// `None` if the node shares a cached script or applies its ACL file, for which no client waits.
     request_id: Option<RequestId>,
     /// The size of the update, without the body of a script that is being loaded.
     bytes: usize,

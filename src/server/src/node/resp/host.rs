@@ -11,6 +11,7 @@ use ringdove_commands::session::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica,
     NodeInfo, NodeTask, OpId, Stats, StoredParameters,
 };
+use ringdove_core::acl::User;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
@@ -23,6 +24,7 @@ use std::cell::Ref;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Gives one connection's commands access to the engine and the RESP server.
@@ -361,6 +363,19 @@ impl Host for RespHost<'_> {
         counters.fields_expired_at_reset.set(self.sink.engine.stats().fields_expired);
         counters.evicted_at_reset.set(self.sink.engine.stats().evicted);
         counters.scripts_evicted_at_reset.set(self.sink.engine.script_cache().evicted());
+    }
+
+    fn load_acl_file(&mut self) -> Result<Vec<Arc<User>>, String> {
+        self.read_users()
+    }
+
+    fn save_acl_file(&mut self, users: &[Arc<User>]) -> Result<(), String> {
+        self.write_users(users)
+    }
+
+    fn secure_random(&mut self, count: usize) -> Option<Vec<u8>> {
+        // The thread's generator is cryptographically secure, and is seeded by the operating system.
+        Some(rand::random_iter().take(count).collect())
     }
 
     fn kill(&mut self, connection: ConnectionId) {

@@ -1,0 +1,87 @@
+//! Applies this node's ACL file to each cluster that the node enters, and tells whether that has happened.
+
+use crate::lane::NodeView;
+use ringdove_core::acl::{DEFAULT_USER, User};
+use ringdove_core::catalog::{CatalogChange, UserChange};
+use ringdove_core::ids::{Incarnation, Level};
+use ringdove_core::table::Table;
+use std::sync::Arc;
+
+/// The time between two attempts to apply the file.
+const REPEAT_US: u64 = 1_000_000;
+
+/// The users of an ACL file.
+pub(crate) struct Seeding {
+    users: Vec<Arc<User>>,
+    /// The incarnation whose catalog is known to have received the file. A later one may start from an older table.
+    applied_in: Option<Incarnation>,
+    repeat_at_us: u64,
+}
+
+impl Seeding {
+    pub(crate) fn new(users: Vec<Arc<User>>) -> Seeding {
+        Seeding { users, applied_in: None, repeat_at_us: 0 }
+    }
+
+    /// Replaces the users after the file has been read or written again. They are used for the next cluster.
+    pub(crate) fn replace(&mut self, users: Vec<Arc<User>>) {
+        self.users = users;
+    }
+
+    /// Whether the cluster of `table` has received the file.
+    pub(crate) fn is_applied(&self, table: &Table) -> bool {
+        self.applied_in == Some(table.incarnation)
+    }
+
+    /// Checks whether a newly installed table has received the file.
+    pub(super) fn table_installed(&mut self, table: &Table) {
+        if self.is_applied(table) {
+            return;
+        }
+        self.applied_in = None;
+        if table.incarnation.0 == 0
+            || table.level < Level::USERS
+            || !table.catalog.is_seeded_with(&self.users)
+        {
+            return;
+        }
+        self.applied_in = Some(table.incarnation);
+        let is_same = |stored: &Arc<User>| {
+            self.users
+                .binary_search_by_key(&&stored.name, |user| &user.name)
+                .is_ok_and(|at| self.users[at] == *stored)
+        };
+        if table.catalog.users().count() == self.users.len() && table.catalog.users().all(is_same) {
+            tracing::info!(users = self.users.len(), "the cluster has the users of the ACL file");
+        } else {
+            tracing::warn!(
+                "the cluster's users differ from the ACL file, and the cluster's users apply: run ACL LOAD to replace \
+                 them with those of the file, or ACL SAVE to update the file"
+            );
+        }
+        if table.catalog.user(DEFAULT_USER).is_none() {
+            tracing::warn!(
+                "the ACL file does not define the user `default`, who may therefore run every command: add the line \
+                 `user default off` unless that is intended"
+            );
+        }
+    }
+
+    /// Returns the change that applies the file, if an attempt is due.
+    pub(super) fn take_due(&mut self, view: &NodeView) -> Option<CatalogChange> {
+        let table = &view.table;
+        let may_change =
+            table.has_begun() && table.level >= Level::USERS && table.members.contains_key(&view.me);
+        if self.is_applied(table) || !may_change || view.now.mono_us < self.repeat_at_us {
+            return None;
+        }
+        self.repeat_at_us = view.now.mono_us + REPEAT_US;
+        let change = CatalogChange::Users(UserChange::Seed(self.users.clone()));
+        if let Err(refusal) = table.catalog.satisfied_since(&change) {
+            self.repeat_at_us += 60 * REPEAT_US;
+            tracing::error!(%refusal, "the ACL file cannot be applied, so this node refuses Redis clients");
+            return None;
+        }
+        Some(change)
+    }
+}

@@ -1,0 +1,62 @@
+//! Applies changes of the users to the connections, and gives ACL LOAD and ACL SAVE access to the ACL file.
+
+use super::RespServer;
+use super::host::RespHost;
+use crate::config::AclFile;
+use ringdove_commands::session::{NO_ACL_FILE, UsersState};
+use ringdove_core::acl::User;
+use ringdove_core::ids::Level;
+use ringdove_engine::node::Engine;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a node that does not know its users checks whether it has found a cluster that cannot have any.
+const LEVEL_PERIOD: Duration = Duration::from_millis(100);
+
+impl RespServer {
+    /// Wakes all connections whenever the users change, so that idle clients lose their access too. Stops the node if
+    /// its cluster cannot store the users of its ACL file.
+    pub async fn watch_users(self: Rc<Self>) {
+        let (mut tables, mut seen) = (self.core.tables(), None);
+        loop {
+            if let Some(level) = self.core.inspect(|engine, _| engine.level_without_users()) {
+                return self.core.end(format!(
+                    "--acl-file needs a cluster at level {}, but this node's cluster is at level {level}: upgrade all \
+                     nodes, remove --hold-level, and add --acl-file once `ringdove status` shows the new level",
+                    Level::USERS
+                ));
+            }
+            let users = |engine: &Engine, _| {
+                (engine.table().incarnation, engine.table().catalog.users_version(), engine.users_state())
+            };
+            let current = self.core.inspect(users);
+            if seen.replace(current) != Some(current) {
+                self.sinks.borrow().values().for_each(|sink| sink.wake.notify());
+            }
+            tokio::select! {
+                _ = tables.changed() => {}
+                () = tokio::time::sleep(LEVEL_PERIOD), if current.2 != UsersState::Known => {}
+            }
+        }
+    }
+}
+
+impl RespHost<'_> {
+    fn acl_file(&self) -> Result<AclFile, String> {
+        self.front.config.borrow().acl_file.clone().ok_or_else(|| NO_ACL_FILE.to_owned())
+    }
+
+    pub(super) fn read_users(&mut self) -> Result<Vec<Arc<User>>, String> {
+        let users =
+            self.acl_file()?.read_again().map_err(|error| format!("{error}. No user was changed"))?.users();
+        self.sink.engine.set_acl_file(users.clone());
+        Ok(users)
+    }
+
+    pub(super) fn write_users(&mut self, users: &[Arc<User>]) -> Result<(), String> {
+        self.acl_file()?.write(users)?;
+        self.sink.engine.set_acl_file(users.to_vec());
+        Ok(())
+    }
+}
