@@ -13,6 +13,7 @@ mod harness;
 mod operations;
 mod queues;
 mod rig;
+mod sentinel;
 
 use operations::{scenarios, side_by_side, trial};
 use rig::stage::{Effort, Settings, run};

@@ -56,6 +56,7 @@ mod security;
 mod service_manager;
 mod set_aside;
 mod slow_disk;
+mod standalone;
 mod tidy;
 mod typed_scripts;
 mod typed_streams;

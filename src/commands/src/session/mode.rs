@@ -24,9 +24,11 @@ impl ServerMode {
         }
     }
 
-    /// Refuses CLUSTER in standalone mode. Some clients detect the mode by this error.
+    /// Refuses the commands of cluster clients in standalone mode. Some clients detect the mode by this error.
     pub(crate) fn check(self, spec: &CommandSpec) -> Result<(), CommandError> {
-        match self == ServerMode::Standalone && spec.name.starts_with("cluster|") {
+        let is_of_cluster =
+            || spec.name.starts_with("cluster|") || matches!(spec.name, "asking" | "readonly" | "readwrite");
+        match self == ServerMode::Standalone && is_of_cluster() {
             true => Err(CommandError::err("This instance has cluster support disabled")),
             false => Ok(()),
         }
@@ -59,6 +61,7 @@ mod tests {
             ("INFO", "redis_mode:standalone"),
             ("INFO", "cluster_enabled:0"),
             ("HELLO", "mode $10 standalone"),
+            ("READONLY", "-ERR This instance has cluster support disabled"),
             ("CLUSTER SLOTS", "-ERR This instance has cluster support disabled"),
             ("CLUSTER COUNTKEYSINSLOT 7", "-ERR This instance has cluster support disabled"),
             (r#"EVAL "return redis.call('INFO')" 0"#, "redis_mode:standalone"),

@@ -1,7 +1,7 @@
 //! The settings for the ways in which Redis clients reach a node: the Unix socket and Sentinel.
 
-use super::{Conflict, Password, Settings, conflict};
-use ringdove_core::text::{Quoted, cleaned};
+use super::{Conflict, Label, Password, Settings, conflict};
+use ringdove_core::text::{Quoted, cleaned, items};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -46,6 +46,20 @@ impl UnixSocketConfig {
     }
 }
 
+/// The names under which clients of Sentinel find a cluster, written with commas between them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MasterNames(pub Vec<String>);
+
+impl FromStr for MasterNames {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<MasterNames, String> {
+        // One name beyond the limit is enough for `SentinelConfig::check` to refuse the list.
+        let names = items(text).take(NAMES_MAX + 1).map(|name| name.parse().map(|Label(name)| name));
+        names.collect::<Result<_, _>>().map(MasterNames)
+    }
+}
+
 /// How a node answers clients of Redis Sentinel.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -67,10 +81,8 @@ impl Default for SentinelConfig {
 impl SentinelConfig {
     pub(super) fn of(given: &Settings) -> Result<SentinelConfig, Conflict> {
         let password = given.sentinel_pass_file.as_deref().map(Password::read).transpose();
-        let names =
-            given.sentinel_name.as_ref().map(|names| names.iter().map(|name| name.0.clone()).collect());
         Ok(SentinelConfig {
-            names: names.unwrap_or(SentinelConfig::default().names),
+            names: given.sentinel_name.clone().map_or(SentinelConfig::default().names, |names| names.0),
             password: password.map_err(|reason| Conflict { key: "sentinel_pass_file", reason })?,
             is_open: given.sentinel_open.is_some_and(|switch| switch.0),
         })

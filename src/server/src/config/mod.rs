@@ -30,7 +30,7 @@ mod values;
 mod variables;
 
 pub use acl_file::AclFile;
-pub use clients::{FileMode, SentinelConfig, UnixSocketConfig};
+pub use clients::{FileMode, MasterNames, SentinelConfig, UnixSocketConfig};
 pub use credentials::{Credentials, CredentialsError, Password};
 pub use eviction::{Eviction, EvictionPolicy};
 pub use settings::Settings;

@@ -1,7 +1,7 @@
 //! `Settings` holds the values that one source provides: the flags, the environment or the configuration file. Every
 //! field is optional, so that the sources can be merged as layers.
 
-use super::clients::FileMode;
+use super::clients::{FileMode, MasterNames};
 use super::eviction::{Eviction, EvictionPolicy};
 use super::values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
@@ -148,10 +148,6 @@ settings! {
         /// Without seeds, the node starts a cluster of its own
         #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', help_heading = "Cluster")]
         seed: HostPort,
-        /// Master name under which clients of Redis Sentinel find the cluster; may be repeated, or be a list separated
-        /// by commas [default: mymaster]
-        #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = "Sentinel")]
-        sentinel_name: Label,
     }
     scalars {
         /// Name of the cluster. Nodes with different cluster names refuse to connect to each other. A node without a
@@ -335,6 +331,10 @@ settings! {
               default_missing_value = "true", help_heading = "Clients")]
         enable_debug_command: Switch,
 
+        /// Master name under which clients of Redis Sentinel find the cluster, or several names separated by commas
+        /// [default: mymaster]
+        #[arg(long, value_name = "NAME", help_heading = "Sentinel")]
+        sentinel_name: MasterNames,
         /// File with a password that admits clients to SENTINEL and its events, but not to any data. It is read only at
         /// startup
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Sentinel")]

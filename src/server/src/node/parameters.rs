@@ -1,7 +1,9 @@
 //! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup.
 
 use crate::config::tuning::{Tuning, integer};
-use crate::config::{Bounded, ByteSize, Change, Conflict, Label, NodeConfig, Password, Switch, change_of};
+use crate::config::{
+    Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of,
+};
 use ringdove_commands::session::ConfigSetError;
 use ringdove_core::table::REPLICAS_MAX;
 use std::collections::BTreeSet;
@@ -106,8 +108,7 @@ fn change_one(
         "timeout" => config.idle_timeout = seconds()?,
         "tcp-keepalive" => config.tcp_keepalive = seconds()?,
         "sentinel-name" => {
-            let names = ringdove_core::text::items(value).map(|name| name.parse().map(|Label(name)| name));
-            config.sentinel.names = names.collect::<Result<_, _>>().map_err(ConfigSetError::Invalid)?;
+            MasterNames(config.sentinel.names) = value.parse().map_err(ConfigSetError::Invalid)?
         }
         "hold-level" => config.hold_level = is_on()?,
         STREAM_BLOCK_LEN => {

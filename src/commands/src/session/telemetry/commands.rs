@@ -50,7 +50,9 @@ impl Commands {
     /// Counts an error reply by its code, the first word.
     pub fn note_error(&mut self, text: &[u8]) {
         let code = text.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_".contains(byte)).next();
-        let code = code.and_then(|code| std::str::from_utf8(code).ok()).filter(|code| code.len() <= 32);
+        let code = code
+            .and_then(|code| std::str::from_utf8(code).ok())
+            .filter(|code| (1..=32).contains(&code.len()));
         let code = code.unwrap_or("OTHER");
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
