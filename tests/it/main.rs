@@ -13,6 +13,7 @@ mod bad_input;
 mod blocked_output;
 mod browser;
 mod catalog;
+mod client_caches;
 mod clients;
 mod clocks;
 mod command_line;

@@ -73,7 +73,7 @@ pub use script::management::{CatalogOp, ScriptingOp};
 pub use script::{Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command};
 pub(crate) use script::{ScriptCall, ScriptHeader, redirected_slot};
 pub use server::acl::AclOp;
-pub(crate) use server::basic::answer_anywhere;
+pub(crate) use server::basic::{answer_anywhere, is_answered_anywhere};
 pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys,
     write_keys_and_flags, write_list,
@@ -87,4 +87,4 @@ pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, 
 pub(crate) use stream::waiting::check_stream_read;
 pub(crate) use table::is_secret;
 pub use table::{all, lookup, resolve};
-pub use transaction::{CommandList, Locality, keys_of as transaction_keys, locality_of};
+pub use transaction::{CommandList, Locality, keys_of as transaction_keys, locality_of, needs_script_run};

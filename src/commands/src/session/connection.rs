@@ -518,7 +518,7 @@ struct Pipeline {
     pending_bytes: usize,
     /// Whether the last command in `pending` must end before another begins.
     barrier: bool,
-    /// A transaction that runs non-atomically, one command at a time. Its commands begin before any later command.
+    /// A transaction whose remaining commands run one at a time. Its commands begin before any later command.
     split: Option<Box<Split>>,
     scripts: ScriptSender,
     /// How long the connection has run in its current turn, in microseconds.
@@ -638,9 +638,9 @@ impl Pipeline {
         self.session.info.commands += 1;
         let (wants_reply, awaited) = (self.session.wants_next_reply(), self.awaited);
         if let Err(error) = self.try_begin(args, spec, key, wants_reply, host) {
-            self.session.abort_transaction();
             let has_run = std::mem::take(&mut self.has_run);
             self.note_command_error(&error, has_run);
+            let error = self.session.refuse_command(error);
             self.refuse(&error, wants_reply);
             return has_run.then_some(true);
         }

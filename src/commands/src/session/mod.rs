@@ -20,6 +20,8 @@ mod batch;
 mod calls;
 mod catalog;
 mod client;
+#[cfg(test)]
+mod client_tests;
 mod cluster;
 mod config;
 mod connection;

@@ -4,7 +4,9 @@
 //! the expected versions of watched keys (`connection/transactions.rs`, `command/transaction/`).
 
 use super::state::{Access, Session};
-use crate::command::{CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp};
+use crate::command::{
+    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, is_answered_anywhere,
+};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
@@ -68,12 +70,36 @@ pub(super) struct Transaction {
     pub whole_cluster: Option<&'static str>,
     /// The flags of all commands together.
     pub flags: Flags,
-    /// True if a command runs a script.
-    pub has_scripts: bool,
+    /// True if the transaction travels as `RD.EVAL`, for example because a command runs a script.
+    pub runs_as_script: bool,
+    /// True if the connection runs a command itself, after the partition has run the others.
+    pub has_server_commands: bool,
     /// True if a command is a subcommand of SCRIPT or FUNCTION.
     pub uses_catalog: bool,
     /// True if a command was refused, in which case EXEC runs none of the commands.
     is_aborted: bool,
+}
+
+/// Whether a command is about the server or the connection, and may be part of a transaction. No partition can run such a
+/// command, so the connection runs it after the transaction's other commands.
+pub(super) fn is_server_command(route: Route) -> bool {
+    use SessionOp as Op;
+    match route {
+        // These commands change the form of later replies, or would break the transaction's atomicity.
+        Route::Session(
+            Op::Auth | Op::Hello | Op::ClientReply | Op::Monitor | Op::Subscribe(_) | Op::Unsubscribe(_),
+        )
+        | Route::Session(Op::DMap(_) | Op::SwapDb) => false,
+        // These commands have their own place in a transaction.
+        Route::Session(Op::Publish(_) | Op::Scripting(_)) => false,
+        Route::Session(op) => !is_answered_anywhere(op),
+        _ => false,
+    }
+}
+
+/// Whether a command is SELECT, which both the partition and the connection have to run.
+pub(super) fn is_select(route: Route) -> bool {
+    route == Route::Session(SessionOp::Select)
 }
 
 /// MULTI: the following commands are queued.
@@ -119,11 +145,12 @@ impl Session {
         matches!(route, Route::Session(Discard | Exec | Multi | Quit | Reset | Watch))
     }
 
-    /// Queues a command until EXEC.
+    /// Queues a command until EXEC. See [`needs_script_run`](crate::command::needs_script_run) for that argument.
     pub(super) fn queue(
         &mut self,
         spec: &CommandSpec,
         locality: Locality,
+        needs_script_run: bool,
         args: &[&[u8]],
     ) -> Result<(), CommandError> {
         let transaction = self.transaction.get_or_insert_default();
@@ -140,11 +167,24 @@ impl Session {
         transaction.route = transaction.route.and(locality);
         transaction.flags = transaction.flags | spec.flags;
         transaction.uses_catalog |= matches!(spec.route, Route::Session(SessionOp::Scripting(_)));
-        transaction.has_scripts |= matches!(spec.route, Route::Script(_));
+        transaction.runs_as_script |= needs_script_run || matches!(spec.route, Route::Script(_));
+        transaction.has_server_commands |=
+            is_server_command(spec.route) || (needs_script_run && is_select(spec.route));
         if matches!(spec.route, Route::PerPartition(_)) && locality == Locality::CrossSlot {
             transaction.whole_cluster.get_or_insert(spec.name);
         }
         Ok(())
+    }
+
+    /// Like [`Session::abort_transaction`], and returns the error for the client. An invalid EXEC also ends the transaction.
+    #[cold]
+    pub(super) fn refuse_command(&mut self, error: CommandError) -> CommandError {
+        if matches!(error, CommandError::Arity("exec")) && end(self, "EXEC").is_ok() {
+            let reason = "wrong number of arguments for 'exec' command";
+            return CommandError::Text(format!("EXECABORT Transaction discarded because of: {reason}"));
+        }
+        self.abort_transaction();
+        error
     }
 
     /// Notes that a command was refused. If the client is in a transaction, EXEC will run none of the queued commands.

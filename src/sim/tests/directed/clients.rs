@@ -237,6 +237,9 @@ fn a_monitor_sees_the_commands_of_all_nodes_without_passwords() {
         shown,
         [set, r#""AUTH" "(redacted)" "(redacted)""#, r#""MULTI""#, r#""GET" "a""#, r#""EXEC""#]
     );
+    stage.ask(client, &format!("EVAL redis.call('incr',KEYS[1]) 1 {}", stage.key_at(2, "k")));
+    let lines = stage.received(monitor, 50);
+    assert!(lines.len() == 2 && lines.iter().any(|line| line.contains(r#" [0 lua] "incr" "k"#)), "{lines:?}");
     stage.ask(monitor, "RESET");
     stage.ask(client, "GET a");
     assert_eq!(stage.received(monitor, 50), NOTHING);

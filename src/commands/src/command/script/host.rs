@@ -2,11 +2,11 @@
 
 use super::operation::redirection;
 use crate::command::error::CommandError;
-use crate::command::keys::scan::scan_whole_map;
 use crate::command::number::database;
 use crate::command::permissions::check_permission;
 use crate::command::server::basic::is_answered_anywhere;
-use crate::command::spec::{CommandSpec, Flags, Gathering, Route, SessionOp};
+use crate::command::server::monitor::monitor_line;
+use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::run_part;
 use crate::command::transaction::size::WRITTEN_BYTES_MAX;
@@ -43,6 +43,8 @@ pub(super) struct OperationState {
     /// The messages to publish once the writes are committed.
     pub publications: Vec<OwnedPublication>,
     published_bytes: usize,
+    /// The lines of MONITOR for the commands of the current time slice; `None` if no client monitors the cluster.
+    pub monitored: Option<Vec<Vec<u8>>>,
 }
 
 impl OperationState {
@@ -135,6 +137,11 @@ impl ScriptHost<'_, '_> {
         if spec.has_effects() && !self.script.may_write {
             return Err(reply_error("Write commands are not allowed from read-only scripts."));
         }
+        if let Some(lines) = &mut self.operation.monitored {
+            let context = self.keys.context();
+            let database = context.places.number_of(self.script.map).unwrap_or(0);
+            lines.extend(monitor_line(spec, args, database, "lua", context.now));
+        }
         match spec.route {
             Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams | Route::PerPartition(_) => {
                 self.run(spec, args, reply)?
@@ -166,9 +173,6 @@ impl ScriptHost<'_, '_> {
             self.operation.has_grown = true;
         }
         self.script.ignores_memory |= spec.is_write();
-        if spec.route == Route::PerPartition(Gathering::Scan) {
-            return scan_whole_map(self.keys, self.script.map, args, reply).map_err(CallError::Reply);
-        }
         run_part(self.keys, self.script.map, spec, args, reply);
         Ok(())
     }

@@ -4,6 +4,7 @@ use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
 use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, wrapped_command};
 use crate::command::error::CommandError;
+use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::{lookup, resolve};
 use crate::command::transaction::{self, next_command, run_part};
@@ -11,6 +12,7 @@ use crate::op::Op;
 use crate::session::ServerMode;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::Level;
+use ringdove_core::ids::MapId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::pubsub::OwnedPublication;
 use ringdove_core::resp::ReplyWriter;
@@ -55,6 +57,8 @@ pub struct ScriptRun {
     current: Option<(Coroutine, ScriptState)>,
     /// The part of a transaction's reply that earlier slices have written.
     reply: Vec<u8>,
+    /// The database that a SELECT of the transaction has chosen.
+    selected: Option<MapId>,
 }
 
 impl ScriptRun {
@@ -68,6 +72,11 @@ impl ScriptRun {
     /// Whether a command that needs memory has run.
     pub fn has_grown(&self) -> bool {
         self.operation.has_grown
+    }
+
+    /// Sets whether the commands of scripts are recorded for MONITOR, and returns the lines that were recorded so far.
+    pub fn monitor(&mut self, is_monitored: bool) -> Vec<Vec<u8>> {
+        std::mem::replace(&mut self.operation.monitored, is_monitored.then(Vec::new)).unwrap_or_default()
     }
 
     /// Takes the messages that the scripts have published.
@@ -128,6 +137,12 @@ impl ScriptRun {
             && let Some(args) = next_command(&mut rest)?
         {
             let spec = resolve(args)?;
+            if spec.route == Route::Session(SessionOp::Select)
+                && let Ok(number) = database(args[1])
+            {
+                self.selected = Some(keys.context().places.map_of(number));
+            }
+            let op = &Op { map: self.selected.unwrap_or(op.map), ..*op };
             match spec.route {
                 Route::Script(_) => self.start_script(env, op, spec, args, keys, reply)?,
                 _ => run_part(keys, op.map, spec, args, reply),

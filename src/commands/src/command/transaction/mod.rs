@@ -20,7 +20,7 @@ use super::budget::Budget;
 use super::error::CommandError;
 use super::events::Events;
 use super::execution::{Execution, Request, execute_within};
-use super::keys::scan::slot_argument;
+use super::keys::scan::{scan_whole_map, slot_argument};
 use super::number::database;
 use super::plan::common_slot;
 use super::script::ScriptCall;
@@ -112,6 +112,19 @@ pub fn locality_of(
         Route::Session(_) | Route::Slot | Route::Key => {
             Err(CommandError::err("Command not allowed inside a transaction"))
         }
+    }
+}
+
+/// Whether a transaction with this command has to travel as `RD.EVAL`, because `RD.EXEC` cannot run the command. That is
+/// so for SELECT of another database if one partition holds all databases, and for SCAN of a database in one partition.
+pub fn needs_script_run(spec: &CommandSpec, args: &[&[u8]], spread: Spread, places: &DatabaseMaps) -> bool {
+    match spec.route {
+        Route::Session(SessionOp::Select) => {
+            spread.partitions == 1
+                && database(args[1]).is_ok_and(|number| places.map_of(number) != spread.map)
+        }
+        Route::PerPartition(Gathering::Scan) => spread.together().is_some(),
+        _ => false,
     }
 }
 
@@ -218,6 +231,10 @@ pub(super) fn validate<'a>(
     let (mut parts, runs_scripts) = (Vec::new(), mode.flags.has(Flags::SCRIPT));
     while let Some(args) = next_command(&mut commands)? {
         let spec = resolve(args)?;
+        if runs_scripts && needs_script_run(spec, args, spread, places) {
+            parts.push(Part { spec, args });
+            continue;
+        }
         match locality_of(spec, args, spread, places)? {
             Locality::Anywhere => {}
             Locality::Slot(other) if Some(other) == slot => {}
@@ -273,11 +290,13 @@ fn run_part_within(
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) {
-    if let Route::Session(op) = spec.route {
-        if let Err(error) = answer_anywhere(op, args, keys.context().now, reply) {
-            reply.error(&error.to_string());
-        }
-        return;
+    let answered = match spec.route {
+        Route::Session(op) => Some(answer_anywhere(op, args, keys.context().now, reply)),
+        Route::PerPartition(Gathering::Scan) => Some(scan_whole_map(keys, map, args, reply)),
+        _ => None,
+    };
+    if let Some(result) = answered {
+        return result.unwrap_or_else(|error| reply.error(&error.to_string()));
     }
     let (counted, logged) = (keys.lookups_and_hits(), keys.logged());
     let request =

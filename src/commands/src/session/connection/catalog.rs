@@ -5,12 +5,14 @@
 //!
 //! The catalog belongs to no partition, so a transaction cannot change it atomically with keys. The SCRIPT and FUNCTION
 //! commands that precede a transaction's last script run first. The partition then runs the other commands atomically.
-//! The remaining SCRIPT and FUNCTION commands run last, unless the partition has refused the transaction.
+//! The remaining SCRIPT and FUNCTION commands run last, unless the partition has refused the transaction. Other
+//! commands about the server, such as INFO, follow after that (see `Split`).
 
+use super::transactions::Split;
 use super::{Pending, Pipeline, State, op_id};
 use crate::command::{CatalogOp, CommandError, CommandList, Flags, Route, ScriptingOp, SessionOp, resolve};
 use crate::op::Submitted;
-use crate::session::transaction::Transaction;
+use crate::session::transaction::{Transaction, is_server_command};
 use crate::session::{Backend, CatalogCommand, CatalogUpdate, Host, catalog};
 use ringdove_core::catalog::CatalogChange;
 use ringdove_core::ids::Slot;
@@ -36,13 +38,15 @@ pub(super) struct Sequenced {
     replies: BTreeMap<usize, Vec<u8>>,
     /// The partition's reply to the transaction.
     exec_reply: Option<Vec<u8>>,
+    /// All commands of the transaction, if the connection has to run some of them afterwards.
+    unfinished: Option<CommandList>,
 }
 
 #[derive(Debug)]
 enum Step {
     /// `command` holds one SCRIPT or FUNCTION command.
     Scripting { position: usize, op: ScriptingOp, command: CommandList },
-    /// The transaction, with PING in place of each SCRIPT and FUNCTION command.
+    /// The transaction, with PING in place of each command that the partition does not run.
     Exec(Transaction, Option<Slot>),
 }
 
@@ -67,7 +71,7 @@ impl Step {
 }
 
 impl Sequenced {
-    /// Divides a transaction that contains SCRIPT or FUNCTION commands into steps.
+    /// Divides a transaction that contains commands about scripts, functions or the server into steps.
     pub(super) fn of_transaction(
         mut transaction: Transaction,
         slot: Option<Slot>,
@@ -87,6 +91,10 @@ impl Sequenced {
                     transaction.commands.push(&[b"PING"]);
                     continue;
                 }
+                route if is_server_command(route) => {
+                    transaction.commands.push(&[b"PING"]);
+                    continue;
+                }
                 Route::Script(_) => {
                     let is_watching = !transaction.watched.is_empty();
                     later.iter().try_for_each(|step| step.check_early(follows_script, is_watching))?;
@@ -97,16 +105,16 @@ impl Sequenced {
             }
             transaction.commands.push(&args);
         }
+        let unfinished = transaction.has_server_commands.then_some(commands);
         steps.push_back(Step::Exec(transaction, slot));
         steps.append(&mut later);
-        Ok(Sequenced { steps, ..Sequenced::default() })
+        Ok(Sequenced { steps, unfinished, ..Sequenced::default() })
     }
 
     /// Combines the replies of all steps.
     fn into_reply(mut self) -> Vec<u8> {
         let Some(reply) = self.exec_reply else { return self.replies.into_values().flatten().collect() };
-        let (head, mut rest) =
-            reply.split_at(reply.iter().position(|&byte| byte == b'\n').map_or(0, |at| at + 1));
+        let (head, mut rest) = reply.split_at(header_len(&reply));
         let (mut whole, mut position) = (head.to_vec(), 0);
         while !self.replies.is_empty()
             && let Some(length) = reply_len(rest)
@@ -117,6 +125,11 @@ impl Sequenced {
         whole.extend_from_slice(rest);
         whole
     }
+}
+
+/// The length of the first line of a reply.
+pub(super) fn header_len(reply: &[u8]) -> usize {
+    reply.iter().position(|&byte| byte == b'\n').map_or(reply.len(), |at| at + 1)
 }
 
 impl Pipeline {
@@ -164,8 +177,10 @@ impl Pipeline {
         host: &mut impl Host,
     ) {
         if self.pending.is_empty() && self.run_steps(&mut sequenced, self.next, host) {
-            self.scratch = sequenced.into_reply();
-            return self.push_scratch(wants_reply);
+            self.scratch = self.end_sequenced(sequenced, wants_reply);
+            self.push_scratch(wants_reply);
+            self.resume_split(host);
+            return;
         }
         self.push(State::Sequenced(Box::new(sequenced)), wants_reply);
         self.barrier = true;
@@ -180,10 +195,25 @@ impl Pipeline {
         {
             let mut sequenced = std::mem::take(sequenced);
             match self.run_steps(&mut sequenced, self.next - 1, host) {
-                true => self.store_reply(0, &sequenced.into_reply(), host.now()),
+                true => {
+                    let reply = self.end_sequenced(*sequenced, self.pending[0].wants_reply);
+                    self.store_reply(0, &reply, host.now());
+                }
                 false => self.pending[0].state = State::Sequenced(sequenced),
             }
         }
+    }
+
+    /// Returns the reply to a sequenced command. If commands of a transaction remain to be run, returns only the header of
+    /// the reply, and leaves its elements to a [`Split`].
+    fn end_sequenced(&mut self, mut sequenced: Sequenced, wants_reply: bool) -> Vec<u8> {
+        let unfinished = sequenced.unfinished.take();
+        let mut reply = sequenced.into_reply();
+        if let Some(commands) = unfinished {
+            let replies = reply.split_off(header_len(&reply));
+            self.split = Some(Split::after_exec(commands, replies, wants_reply));
+        }
+        reply
     }
 
     /// Runs the steps of the command with this `number` until one has to wait. Returns true if all steps have ended.

@@ -1,14 +1,15 @@
 //! EXEC and WATCH: the part of transactions that involves partitions.
 
-use super::catalog::Sequenced;
+use super::catalog::{Sequenced, header_len};
 use super::{Pipeline, State, op_id};
 use crate::command::{
-    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, resolve,
+    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, needs_script_run,
+    resolve,
 };
 use crate::op::{Op, Submitted};
 use crate::session::calls::ScriptRequest;
 use crate::session::state::Session;
-use crate::session::transaction::{self, Transaction, TransactionRoute};
+use crate::session::transaction::{self, Transaction, TransactionRoute, is_select, is_server_command};
 use crate::session::{Backend, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
@@ -35,13 +36,23 @@ fn all_slots(name: &str, may_split: bool) -> CommandError {
     ))
 }
 
-/// The commands of a transaction that runs non-atomically. They run like ordinary commands, one after the other.
+/// The commands of a transaction that run like ordinary commands, one after the other. These are either all commands of a
+/// transaction that is not atomic, or the commands about the server in a transaction whose other commands have run.
 #[derive(Debug)]
 pub(super) struct Split {
     commands: CommandList,
     /// The index of the word at which the next command begins.
     at: usize,
+    /// The partition's replies to all commands, and the offset of the next one; `None` if no command has run yet.
+    replies: Option<(Vec<u8>, usize)>,
     wants_reply: bool,
+}
+
+impl Split {
+    /// Completes a transaction that its partition has run. `replies` are the elements of the partition's reply.
+    pub(super) fn after_exec(commands: CommandList, replies: Vec<u8>, wants_reply: bool) -> Box<Split> {
+        Box::new(Split { commands, at: 0, replies: Some((replies, 0)), wants_reply })
+    }
 }
 
 fn is_publication(spec: &CommandSpec) -> bool {
@@ -116,21 +127,25 @@ impl Pipeline {
             return Err(CommandError::ScriptsNeedUpgrade);
         }
         let spread = self.spread(host);
-        let locality =
-            if matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_))) {
-                Locality::Anywhere
-            } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
-                // A primary of the first release would refuse this command in a transaction, even with a single partition.
-                Locality::CrossSlot
-            } else {
-                locality_of(spec, args, spread, &host.table().places)?
-            };
+        let as_script = host.table().level >= Level::SCRIPTS
+            && needs_script_run(spec, args, spread, &host.table().places);
+        let locality = if as_script
+            || is_server_command(spec.route)
+            || matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_)))
+        {
+            spread.together().filter(|_| as_script).map_or(Locality::Anywhere, Locality::Slot)
+        } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
+            // A primary of the first release would refuse this command in a transaction, even with a single partition.
+            Locality::CrossSlot
+        } else {
+            locality_of(spec, args, spread, &host.table().places)?
+        };
         if let Locality::Slot(slot) = locality
             && let Some(address) = self.redirect(slot.partition(spread.partitions), host)
         {
             return Err(cluster::moved(slot, address));
         }
-        self.session.queue(spec, locality, args)?;
+        self.session.queue(spec, locality, as_script, args)?;
         ReplyWriter::new(&mut self.scratch, self.session.proto()).simple("QUEUED");
         self.push_scratch(wants_reply);
         Ok(true)
@@ -143,7 +158,7 @@ impl Pipeline {
     /// EXEC: runs all commands as one operation if their keys are in one slot.
     pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
         let transaction = transaction::exec(&mut self.session)?;
-        let Transaction { ref watched, route, whole_cluster, flags, has_scripts, .. } = transaction;
+        let Transaction { ref watched, route, whole_cluster, flags, runs_as_script, .. } = transaction;
         let spread = self.spread(host);
         let watched_slot = watched.first().map(|watched| spread.slot(&watched.key));
         let slot = match (route, watched_slot) {
@@ -151,7 +166,7 @@ impl Pipeline {
             (TransactionRoute::Slot(slot), Some(watched)) if slot == watched => Some(slot),
             (TransactionRoute::Anywhere, Some(watched)) => Some(watched),
             // The first key that a script uses decides.
-            (TransactionRoute::Anywhere, None) if has_scripts => None,
+            (TransactionRoute::Anywhere, None) if runs_as_script => None,
             (_, Some(_)) => {
                 let cross_slot = || CommandError::Text(WATCHED_SLOT.to_owned());
                 return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, false)));
@@ -164,17 +179,17 @@ impl Pipeline {
                 let commands = transaction.commands;
                 ReplyWriter::new(&mut self.scratch, self.session.proto()).array(commands.len());
                 self.push_scratch(wants_reply);
-                self.split = Some(Box::new(Split { commands, at: 0, wants_reply }));
+                self.split = Some(Box::new(Split { commands, at: 0, replies: None, wants_reply }));
                 self.resume_split(host);
                 return Ok(());
             }
         };
-        if transaction.uses_catalog {
+        if transaction.uses_catalog || transaction.has_server_commands {
             self.begin_sequenced(Sequenced::of_transaction(transaction, slot)?, wants_reply, host);
             return Ok(());
         }
         let publishes = flags.has(Flags::PUBSUB);
-        if let Some(slot) = slot.filter(|_| !has_scripts && !publishes) {
+        if let Some(slot) = slot.filter(|_| !runs_as_script && !publishes) {
             return with_exec_args(&transaction, &transaction.commands, slot, |args| {
                 self.begin_other(resolve(args)?, args, wants_reply, host)
             });
@@ -214,7 +229,7 @@ impl Pipeline {
         let without =
             transaction.flags.has(Flags::PUBSUB).then(|| without_publications(&transaction.commands));
         let sent = without.as_ref().unwrap_or(&transaction.commands);
-        match slot.filter(|_| !transaction.has_scripts) {
+        match slot.filter(|_| !transaction.runs_as_script) {
             Some(slot) => with_exec_args(transaction, sent, slot, |args| {
                 let Spread { map, partitions } = self.spread(host);
                 let op = Op::new(resolve(args)?, slot.partition(partitions), map, self.session.proto(), args);
@@ -231,7 +246,7 @@ impl Pipeline {
     /// in which each PUBLISH has its number of subscribers. If the full number would require answers from other nodes,
     /// only the local node's subscribers are counted.
     pub(super) fn publish_all(&self, commands: &CommandList, reply: &[u8], host: &mut impl Host) -> Vec<u8> {
-        let head = reply.iter().position(|&byte| byte == b'\n').map_or(reply.len(), |at| at + 1);
+        let head = header_len(reply);
         // An error, or null because a watched key has changed: nothing took effect.
         if !reply.starts_with(b"*") || reply.starts_with(b"*-") {
             return reply.to_vec();
@@ -259,13 +274,23 @@ impl Pipeline {
         whole
     }
 
-    /// Begins the next commands of a transaction that runs non-atomically, as far as the connection's limits allow.
+    /// Begins the next commands of a [`Split`], as far as the connection's limits allow.
     /// Returns true if all of its commands have begun.
     pub(super) fn resume_split(&mut self, host: &mut impl Host) -> bool {
         let Some(mut split) = self.split.take() else { return true };
         while self.may_begin() {
-            let Split { commands, at, wants_reply } = &mut *split;
+            let Split { commands, at, replies, wants_reply } = &mut *split;
             let Some(args) = commands.next(at) else { return true };
+            if let Some((replies, offset)) = replies {
+                let start = *offset;
+                *offset += reply_len(&replies[start..]).unwrap_or(0);
+                if !resolve(&args).is_ok_and(|spec| is_server_command(spec.route) || is_select(spec.route)) {
+                    self.scratch.extend_from_slice(&replies[start..*offset]);
+                    self.enqueue_scratch(*wants_reply);
+                    self.messages_after = self.next;
+                    continue;
+                }
+            }
             let awaited = self.awaited;
             let begun = resolve(&args).and_then(|spec| {
                 self.session.info.command = spec.name;

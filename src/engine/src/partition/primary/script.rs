@@ -11,7 +11,7 @@
 //! asserts the invariant in debug builds.
 
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::lane::LaneState;
+use crate::lane::{Activity, LaneState};
 use crate::partition::{Partition, Role};
 use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
 use ringdove_commands::op::Op;
@@ -216,6 +216,7 @@ impl Primary {
             stopwatch: &*stopwatch,
             pause_at_us: began_us + SLICE_US,
         };
+        script.run.monitor(cx.lane.view.reported.commands);
         let now = std::mem::replace(&mut cx.lane.view.now, script.started);
         let arena_bytes_max = cx.lane.arena_bytes_max();
         let (_, (slice, written_bytes, (lookups, hits))) = self.with_keyspace(cx, |keys| {
@@ -230,6 +231,11 @@ impl Primary {
             (slice, written_bytes, keys.lookups_and_hits())
         });
         cx.lane.view.now = now;
+        script
+            .run
+            .monitor(false)
+            .into_iter()
+            .for_each(|line| cx.lane.outbox.report_activity(Activity::Command(line)));
         cx.lane.scripts.return_interpreter(interpreter, stopwatch.now_us().saturating_sub(began_us));
         cx.lane.stats.hits += hits;
         cx.lane.stats.misses += lookups - hits;

@@ -1,0 +1,93 @@
+//! Tests client-side caching with redis-py, and the CLIENT commands that reach the connections of other nodes.
+
+use crate::harness::cluster::Cluster;
+use crate::harness::resp::encode;
+use crate::harness::tools;
+use crate::harness::wait::eventually;
+use ringdove_core::resp::Reply;
+use std::process::Command;
+use std::time::Duration;
+
+/// Reads keys through the first node and writes them through the second. Then kills the third node, whose process id is
+/// the last argument, and does the same again.
+const PROGRAM: &str = r#"
+import os, signal, sys, time, redis
+from redis.cache import CacheConfig
+
+reader = redis.Redis(port=int(sys.argv[1]), protocol=3, cache_config=CacheConfig())
+writer, keys = redis.Redis(port=int(sys.argv[2])), [f"key:{number}" for number in range(30)]
+observer = redis.Redis(port=int(sys.argv[1]))
+
+def until(what, holds):
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            if holds():
+                return
+        except redis.ResponseError:
+            pass
+        assert time.monotonic() < deadline, what
+        time.sleep(0.05)
+
+def is_cached(value):
+    gets = lambda: observer.info("commandstats").get("cmdstat_get", {}).get("calls")
+    before = gets()
+    return all([reader.get(key) == value for key in keys]) and gets() == before
+
+for value in b"first", b"second", b"third":
+    if value == b"third":
+        os.kill(int(sys.argv[3]), signal.SIGKILL)
+    for key in keys:
+        until("the write succeeds", lambda: writer.set(key, value))
+    until(f"all reads return {value} from the cache", lambda: is_cached(value))
+"#;
+
+#[test]
+fn the_cache_of_redis_py_follows_writes_and_a_failover() {
+    let Some(python) = tools::find(&["python3"]) else { return };
+    if !Command::new(&python)
+        .args(["-c", "import redis.cache"])
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
+        return tools::missing("redis-py with client-side caching");
+    }
+    let cluster = Cluster::start(3);
+    let ports = [0, 1].map(|index| cluster.nodes[index].resp.port().to_string());
+    let output = Command::new(python)
+        .args(["-c", PROGRAM])
+        .args(ports)
+        .arg(cluster.nodes[2].pid().to_string())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn a_client_id_names_a_connection_at_any_node() {
+    let cluster = Cluster::start(2);
+    let (mut operator, mut client) = (cluster.connect(0), cluster.connect(1));
+    let Reply::Integer(id) = client.words("CLIENT ID").unwrap() else { panic!("no ID") };
+    assert!(id < 1 << 53 && operator.words("CLIENT ID").unwrap() != Reply::Integer(id));
+    let mut once = |command: String, reply: Reply| {
+        let ask = || match operator.words(&command).unwrap() {
+            got if got == reply => Ok(()),
+            got => Err(format!("{got:?}")),
+        };
+        eventually(&command, Duration::from_secs(30), ask);
+    };
+    once(format!("CLIENT TRACKING ON REDIRECT {id}"), Reply::Simple("OK".into()));
+
+    client.send(&encode(&["BLPOP", "empty", "0"])).unwrap();
+    once(format!("CLIENT UNBLOCK {id} ERROR"), Reply::Integer(1));
+    assert!(matches!(client.reply().unwrap(), Reply::Error(error) if error.starts_with("UNBLOCKED")));
+
+    once("CLIENT PAUSE 600000 WRITE".into(), Reply::Simple("OK".into()));
+    client.send(&encode(&["SET", "k", "v"])).unwrap();
+    once("EXISTS k".into(), Reply::Integer(0));
+    once("CLIENT UNPAUSE".into(), Reply::Simple("OK".into()));
+    assert_eq!(client.reply().unwrap(), Reply::Simple("OK".into()));
+
+    once(format!("CLIENT KILL ID {id}"), Reply::Integer(1));
+    assert!(client.reply().is_err());
+}
