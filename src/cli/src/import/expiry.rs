@@ -9,6 +9,7 @@
 //! **Invariant:** when [`Expiries::update`] succeeds, nothing that was imported has expired in the cluster.
 
 use crate::Failure;
+use crate::progress::Progress;
 use crate::transfer::replay::Operand;
 use crate::transfer::rewrite::expiry_of;
 use crate::transfer::target::{Sink, Target};
@@ -174,12 +175,16 @@ impl Expiries {
     /// Gives all held keys and fields their real expiries.
     pub async fn release(&mut self, target: &mut Target) -> Result<(), Failure> {
         self.is_released = true;
+        let (mut progress, mut released) = (Progress::new(), 0);
         for (database, schedule) in (0..).zip(std::mem::take(&mut self.schedules)) {
             let held: Vec<_> = schedule.keys.into_iter().filter(|(_, watched)| watched.is_held).collect();
             for keys in held.chunks(PAGE) {
                 self.inspect(target, database, keys).await?;
+                released += keys.len();
+                progress.state(|| format!("set the final expiries of {released} keys"));
             }
         }
+        progress.clear();
         target.flush().await
     }
 

@@ -12,12 +12,14 @@ use crate::transfer::log::Log;
 use crate::transfer::replay::Replay;
 use futures_util::FutureExt;
 use ringdove_server::config::ByteSize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often an idle import updates its progress and the expiries.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for the source to report its final offset.
 const FINAL_OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
+/// If the source does not report its offset, a pause of this length in the stream counts as its end.
+const PAUSE: Duration = Duration::from_secs(1);
 
 pub struct Follower<'a> {
     pub source: &'a Source,
@@ -29,11 +31,18 @@ pub struct Follower<'a> {
     pub writes: u64,
 }
 
+/// The failure for a stream that has ended early, but has left the cluster consistent.
+fn incomplete(why: &str, applied: u64) -> Failure {
+    Failure(format!(
+        "{why}. The cluster has the source's writes up to offset {applied}, and lacks any later ones"
+    ))
+}
+
 impl Follower<'_> {
     /// Applies the stream until a signal arrives, and then up to the offset that the source has at that moment.
     pub async fn run(&mut self, applier: &mut Applier, signals: &mut Signals) -> Result<(), Failure> {
         let (mut log, mut progress) = (Log::default(), Progress::new());
-        let (mut has_caught_up, mut final_offset) = (false, None);
+        let (mut has_caught_up, mut final_offset, mut unconfirmed) = (false, None, None);
         loop {
             let status = self.stream.status.borrow_and_update().clone();
             let bytes = self.stream.read()?;
@@ -44,12 +53,14 @@ impl Follower<'_> {
 
             let lag = self.stream.status.borrow().received.saturating_sub(applied);
             let is_drained = self.start + log.received() >= status.received;
-            if final_offset.is_some_and(|offset| applied >= offset) {
+            if final_offset
+                .is_some_and(|offset| applied >= offset || (unconfirmed.is_some() && bytes.is_empty()))
+            {
                 progress.clear();
-                return Ok(());
+                return unconfirmed.map_or(Ok(()), |Failure(why)| Err(incomplete(&why, applied)));
             } else if let Some(end) = status.end.filter(|_| is_drained) {
                 progress.clear();
-                return Err(Failure(end));
+                return Err(incomplete(&end, applied));
             } else if is_drained && !has_caught_up {
                 has_caught_up = true;
                 progress.clear();
@@ -77,9 +88,14 @@ impl Follower<'_> {
             if is_signalled {
                 progress.clear();
                 if final_offset.is_some() {
-                    return Err(Failure("interrupted before the last writes were applied".to_owned()));
+                    return Err(incomplete("interrupted before the last writes were applied", applied));
                 }
-                final_offset = Some(self.final_offset().await);
+                let offset = self.final_offset().await.unwrap_or_else(|failure| {
+                    unconfirmed = Some(failure);
+                    self.stream.status.borrow().received
+                });
+                eprintln!("ringdove: stopping; applying the source's writes up to offset {offset}");
+                final_offset = Some(offset);
             }
         }
     }
@@ -90,6 +106,10 @@ impl Follower<'_> {
         while let Some(unit) = log.next_unit().map_err(malformed)? {
             let mut changes = Vec::new();
             for command in unit {
+                // The shard that gave the key away deletes it, and that DEL may be applied after this command.
+                if applier.is_shared && command[0] == b"RESTORE-ASKING" {
+                    return Err(Failure("the Redis Cluster is moving keys between its shards".to_owned()));
+                }
                 let (before, had_skipped) = (changes.len(), !self.replay.skipped.is_empty());
                 self.replay.translate(command, &mut changes)?;
                 self.writes += u64::from(changes.len() > before);
@@ -114,28 +134,29 @@ impl Follower<'_> {
     }
 
     /// The offset up to which the stream must be applied before the import ends.
-    async fn final_offset(&self) -> u64 {
+    async fn final_offset(&self) -> Result<u64, Failure> {
+        let began = Instant::now();
         let ask = async {
             let info = self.source.connect().await.ok()?.info().await.ok()??;
             info.field("master_repl_offset")?.parse::<u64>().ok()
         };
         let reported = tokio::time::timeout(FINAL_OFFSET_TIMEOUT, ask).await.ok().flatten();
+        if reported.is_none() {
+            eprintln!("ringdove: the source does not report its offset; waiting for its writes to pause");
+            let mut status = self.stream.status.clone();
+            while let Ok(Ok(())) = tokio::time::timeout(PAUSE, status.changed()).await {
+                if began.elapsed() > 2 * FINAL_OFFSET_TIMEOUT {
+                    break;
+                }
+            }
+        }
         let status = self.stream.status.borrow();
-        match reported {
-            // A source that has been restarted reports an offset of another history. The receiver finds that out.
-            Some(offset) if status.is_reconnecting => offset.max(status.received + 1),
-            Some(offset) => {
-                eprintln!("ringdove: applying the source's writes up to its offset {offset}");
-                offset.max(status.received)
-            }
-            None => {
-                eprintln!(
-                    "ringdove: the source does not report its offset. Applying the writes that have arrived, up to \
-                     offset {}; any later writes will be missing",
-                    status.received
-                );
-                status.received
-            }
+        match (reported, status.is_reconnecting) {
+            (None, true) => Err(Failure("stopped while the source was unreachable".to_owned())),
+            (None, false) => Ok(status.received),
+            // A source that has been restarted reports an offset of another history, so wait for the stream to continue.
+            (Some(offset), true) => Ok(offset.max(status.received + 1)),
+            (Some(offset), false) => Ok(offset.max(status.received)),
         }
     }
 }

@@ -41,8 +41,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
 
-const START_AGAIN: &str = "The copy is incomplete and cannot be resumed: remove the imported keys, for example with \
-    FLUSHALL, and start the import again";
+const START_AGAIN: &str = "An import cannot be resumed. To get a complete copy, remove the imported keys, for example \
+    with FLUSHALL, and start the import again";
 
 #[derive(Args)]
 pub struct ImportArgs {
@@ -144,7 +144,7 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
             };
             tokio::select! {
                 result = load => result?,
-                () = signals.next() => return Err(Failure("interrupted".to_owned())),
+                () = signals.next() => return Err(Failure("interrupted while the snapshot was being loaded".to_owned())),
             }
             drop(snapshot);
             eprintln!(
@@ -160,6 +160,9 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
         };
         let result = copy.await;
         let released = applier.expiries.release(&mut applier.target).await;
+        if released.is_err() {
+            eprintln!("ringdove: keys that were about to expire may remain in the cluster indefinitely");
+        }
         let follower = result.and_then(|follower| released.map(|()| follower));
         if let Some(follower) = follower.map_err(|why| Failure(format!("{why}. {START_AGAIN}")))? {
             report(&follower.replay.skipped);

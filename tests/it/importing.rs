@@ -1,0 +1,287 @@
+//! Tests `ringdove import` against real servers of Redis and Valkey.
+
+use crate::harness::cluster::Cluster;
+use crate::harness::process::{Lines, Process, ringdove};
+use crate::harness::wait::eventually;
+use crate::redis_source::{DEADLINE, Source, assert_same, free_port, load_library, run};
+use ringdove::types::Reply;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+/// A running import.
+struct Import {
+    child: Child,
+    lines: Lines,
+}
+
+fn command(url: &str, node: &Process, flags: &[&str]) -> Command {
+    let mut command = ringdove();
+    command.args(["import", url, "--quic", &node.quic.to_string()]).args(flags);
+    command.env_remove("REDISCLI_AUTH").stdin(Stdio::null());
+    command
+}
+
+/// Runs an import to its end, and checks its exit code and a part of its messages.
+#[track_caller]
+fn assert_ends(command: &mut Command, code: i32, part: &str) -> String {
+    let output = command.output().expect("the program runs");
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.code() == Some(code) && said.contains(part), "{said}");
+    said
+}
+
+impl Import {
+    fn follow(source: &Source, node: &Process, flags: &[&str]) -> Import {
+        let mut command = command(&source.url(), node, flags);
+        let mut child = command.arg("--follow").stderr(Stdio::piped()).spawn().expect("it starts");
+        let lines = Lines::default();
+        lines.collect(child.stderr.take().expect("piped"));
+        Import { child, lines }
+    }
+
+    #[track_caller]
+    fn says(&self, part: &str) {
+        eventually(part, DEADLINE, || {
+            self.lines.find(|line| line.contains(part).then_some(())).ok_or_else(|| self.lines.all().join("\n"))
+        });
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("our own child");
+    }
+
+    /// Waits until the source knows that the cluster has all writes so far.
+    #[track_caller]
+    fn catches_up(&mut self, source: &Source) {
+        let mut client = source.connect();
+        run(&mut client, &["INCR marker"]);
+        eventually("WAIT counts the import", DEADLINE, || {
+            assert!(matches!(self.child.try_wait(), Ok(None)), "{:#?}", self.lines.all());
+            (run(&mut client, &["WAIT 1 200"]) == Reply::Integer(1)).then_some(()).ok_or(String::new())
+        });
+    }
+
+    #[track_caller]
+    fn exits(&mut self, code: i32) {
+        let (status, _) = eventually("the import exits", DEADLINE, || {
+            self.child.try_wait().expect("a child").ok_or_else(|| self.lines.all().join("\n"))
+        });
+        self.says(if code == 0 { "ready for clients" } else { "start the import again" });
+        assert_eq!(status.code(), Some(code), "{:#?}", self.lines.all());
+    }
+
+    #[track_caller]
+    fn switch_over(mut self) {
+        self.signal(Signal::TERM);
+        self.exits(0);
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        let _gone = self.child.kill();
+        let _status = self.child.wait();
+    }
+}
+
+/// Follows a server under writes of all types: into one partition by a diskless transfer, and into many partitions
+/// by a transfer from the source's disk.
+fn follows_all_writes(program: &str) {
+    let seed: u64 = std::env::var("RINGDOVE_IMPORT_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    for (flags, diskless) in [(&["--standalone"][..], "yes"), (&["--partitions", "16"], "no")] {
+        let Some(source) = Source::start(program, &["--repl-diskless-sync", diskless]) else { return };
+        let (cluster, mut client) = (Cluster::with_flags(1, flags), source.connect());
+        let large: String = (0..4_000).map(|field| format!(" field{field} value{field}")).collect();
+        run(&mut client, &["SELECT 9", &format!("HSET large{large}"), "EXPIRE large 140", "SELECT 0"]);
+        load_library(&mut client, "early");
+        source.write(seed, 1_000);
+        let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+        import.says("loading");
+        source.write(seed + 1, 1_000);
+        load_library(&mut client, "late");
+        run(&mut client, &["FUNCTION DELETE early", "SWAPDB 0 1", "SELECT 2", "FLUSHDB", "SELECT 9"]);
+        let Reply::Bulk(dump) = run(&mut client, &["DUMP large"]) else { panic!("no dump") };
+        client.call(&[&b"RESTORE"[..], b"restored", b"140000", &dump]).expect("a reply");
+        import.catches_up(&source);
+        // Stopping the import must also apply the writes that it has not received yet.
+        import.signal(Signal::STOP);
+        source.write(seed + 2, 1_000);
+        import.signal(Signal::CONT);
+        import.switch_over();
+        assert_same(source.address, cluster.nodes[0].resp, 60);
+    }
+}
+
+#[test]
+fn redis_7_is_followed() {
+    follows_all_writes("redis-server");
+}
+
+#[test]
+fn redis_8_is_followed() {
+    follows_all_writes("redis-server-8");
+}
+
+#[test]
+fn valkey_is_followed() {
+    follows_all_writes("valkey-server");
+}
+
+#[test]
+fn a_key_that_the_source_renews_survives_a_delay() {
+    let Some(source) = Source::start("redis-server-8", &[]) else { return };
+    let (cluster, mut client) = (Cluster::start(1), source.connect());
+    run(&mut client, &["SET flushed 1"]);
+    let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+    import.says("following");
+    let mut target = cluster.connect(0);
+    // On a slow machine, the keys may expire at the source before they are renewed. The contents must then agree too.
+    run(&mut client, &["FLUSHALL", "SET kept 1 PX 1500", "HSETEX hash PX 1500 FIELDS 2 kept 1 gone 1"]);
+    run(&mut client, &["SET gone 1 PX 1500"]);
+    import.catches_up(&source);
+    import.signal(Signal::STOP);
+    run(&mut client, &["PERSIST kept", "INCR kept", "HPERSIST hash FIELDS 1 kept"]);
+    eventually("the other key expires", DEADLINE, || {
+        (run(&mut client, &["EXISTS gone"]) == Reply::Integer(0)).then_some(()).ok_or(String::new())
+    });
+    assert_eq!(run(&mut client, &["SET unseen 1", "WAIT 1 50"]), Reply::Integer(0));
+    import.signal(Signal::CONT);
+    import.catches_up(&source);
+    assert_eq!(run(&mut target, &["EXISTS gone unseen"]), Reply::Integer(1));
+    import.switch_over();
+    assert_same(source.address, cluster.nodes[0].resp, 2);
+}
+
+#[test]
+fn a_broken_connection_is_continued_while_the_backlog_allows() {
+    let Some(source) = Source::start("redis-server", &["--repl-backlog-size", "16kb"]) else { return };
+    let (cluster, mut client) = (Cluster::start(1), source.connect());
+    let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+    import.says("following");
+    run(&mut client, &["SELECT 3", "SET lease 1 EX 140", "RPUSH list 1", "CLIENT KILL TYPE replica", "RPUSH list 2"]);
+    import.says("reconnected");
+    import.catches_up(&source);
+    assert_eq!(run(&mut cluster.connect(0), &["SELECT 3", "LLEN list"]), Reply::Integer(2));
+
+    import.signal(Signal::STOP);
+    run(&mut client, &["CLIENT KILL TYPE replica"]);
+    for _ in 0..100 {
+        run(&mut client, &[&format!("SET long {}", "x".repeat(10_000))]);
+    }
+    import.signal(Signal::CONT);
+    import.exits(1);
+    import.says("repl-backlog-size");
+    let expiry = ["SELECT 3", "PEXPIRETIME lease"];
+    assert_eq!(run(&mut cluster.connect(0), &expiry), run(&mut client, &expiry));
+}
+
+#[test]
+fn stopping_without_the_source_is_not_reported_as_success() {
+    let Some(source) = Source::start("redis-server", &[]) else { return };
+    let cluster = Cluster::start(1);
+    let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+    import.catches_up(&source);
+    drop(source);
+    import.says("reconnecting");
+    import.signal(Signal::INT);
+    import.exits(1);
+    import.says("lacks any later ones");
+    assert_eq!(run(&mut cluster.connect(0), &["EXISTS marker"]), Reply::Integer(1));
+}
+
+#[test]
+fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
+    let Some(source) = Source::start("redis-server", &[]) else { return };
+    let mut cluster = Cluster::with_flags(3, &["--partitions", "16"]);
+    let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+    import.says("following");
+    let write = |database: u32| [format!("SELECT {database}"), "INCR counter".to_owned(), "RPUSH list x".to_owned()];
+    let commands = (0..1_000).flat_map(|_| (0..16).flat_map(write));
+    let commands: Vec<_> = commands.map(|command| command.split(' ').map(Into::into).collect()).collect();
+    // Build up a backlog, so that writes to every database are in flight when the node dies.
+    import.signal(Signal::STOP);
+    for commands in commands.chunks(48 * 50) {
+        source.connect().pipeline(commands).expect("replies");
+    }
+    import.signal(Signal::CONT);
+    let mut target = cluster.connect(0);
+    while run(&mut target, &["EXISTS counter"]) == Reply::Integer(0) {
+        assert!(matches!(import.child.try_wait(), Ok(None)), "{:#?}", import.lines.all());
+    }
+    cluster.nodes[2].kill();
+    import.switch_over();
+    assert_same(source.address, cluster.nodes[0].resp, 32);
+}
+
+#[test]
+fn unsupported_data_is_refused_or_skipped() {
+    let Some(source) = Source::start("redis-server-8", &["--databases", "17"]) else { return };
+    let (cluster, mut client) = (Cluster::with_flags(1, &["--max-key-size", "1kb"]), source.connect());
+    let (node, long) = (&cluster.nodes[0], "x".repeat(2_000));
+    run(&mut client, &["SET plain 1", "ARSET array 0 x", &format!("SADD set {long}"), "SELECT 16", "SET high 1"]);
+    let said = assert_ends(&mut command(&source.url(), node, &[]), 1, "Nothing was written");
+    assert!(["arrays (1)", "size limits (1)", "above 15 (1)", "`set`"].iter().all(|part| said.contains(part)), "{said}");
+    assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(0));
+
+    let import = Import::follow(&source, node, &["--skip-unsupported"]);
+    import.says("following");
+    run(&mut client, &["SET high 2", "SELECT 0", "RENAME array moved", "SADD set a", "HSET hash a 1"]);
+    run(&mut client, &[&format!("HSET hash {long} 1"), "HSET hash b 1", "INCR plain"]);
+    import.switch_over();
+    run(&mut client, &["DEL moved set hash", "SELECT 16", "FLUSHDB", "SELECT 0"]);
+    assert_same(source.address, node.resp, 1);
+
+    assert_ends(&mut command(&source.url(), node, &[]), 1, "--over");
+    for (write, reason) in [("ARSET array 0 x", "unsupported command ARSET"), ("FLUSHALL", "did not come from")] {
+        run(&mut client, &["DEL array"]);
+        let mut import = Import::follow(&source, node, &["--over"]);
+        import.says("following");
+        run(&mut client, &[write]);
+        import.exits(1);
+        import.says(reason);
+    }
+    assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(1));
+}
+
+#[test]
+fn a_node_of_a_redis_cluster_is_copied_only_as_a_shard() {
+    let bus = free_port().to_string();
+    let Some(source) = Source::start("redis-server", &["--cluster-enabled", "yes", "--cluster-port", &bus]) else {
+        return;
+    };
+    let cluster = Cluster::start(1);
+    run(&mut cluster.connect(0), &["SET of-another-shard 1"]);
+    assert_ends(&mut command(&source.url(), &cluster.nodes[0], &["--over"]), 1, "--shard");
+    assert_ends(&mut command(&source.url(), &cluster.nodes[0], &["--shard"]), 0, "imported 0 keys");
+}
+
+#[test]
+fn the_source_may_require_tls_and_a_password() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = |name: &str, content: &str| {
+        fs::write(directory.path().join(name), content).expect("it is written");
+        directory.path().join(name).to_str().expect("a plain path").to_owned()
+    };
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let (cert, key) = (file("cert", &identity.cert.pem()), file("key", &identity.signing_key.serialize_pem()));
+    let port = free_port().to_string();
+    let flags = ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &cert];
+    let Some(source) = Source::start("redis-server", &flags) else { return };
+    let mut client = source.connect();
+    run(&mut client, &["SET key 1", "ACL SETUSER mover on >s3cr@t +psync +replconf", "CONFIG SET requirepass other"]);
+    let cluster = Cluster::start(1);
+    let import = |credentials: &str, flags: &[&str]| {
+        command(&format!("rediss://{credentials}127.0.0.1:{port}"), &cluster.nodes[0], flags)
+    };
+    let tls = ["--over", "--cacert", &cert, "--cert", &cert, "--key", &key];
+    assert_ends(&mut import("", &[]), 1, "--cacert");
+    assert_ends(&mut import("", &tls), 1, "--password-file");
+    let said = assert_ends(&mut import("mover:mistyped@", &tls), 1, "WRONGPASS");
+    assert!(!said.contains("mistyped"), "{said}");
+    assert_ends(&mut import("mover:s3cr%40t@", &tls), 0, "imported 1 keys");
+    assert_ends(import("", &tls).env("REDISCLI_AUTH", "other"), 0, "imported 1 keys");
+    let password = file("password", "s3cr@t\n");
+    assert_ends(import("", &tls).args(["--user", "mover", "--password-file", &password]), 0, "imported 1 keys");
+    assert_eq!(run(&mut cluster.connect(0), &["EXISTS key"]), Reply::Integer(1));
+}
