@@ -123,7 +123,7 @@ fn run(page: &str, cluster: bool) {
 
 #[test]
 fn commands_run() {
-    let needed = ["unshare", "ip", "redis-cli", "curl", "openssl", "pkill"];
+    let needed = ["unshare", "ip", "redis-cli", "redis-server", "curl", "openssl", "pkill"];
     if needed.iter().any(|program| tools::find(&[program]).is_none()) {
         return;
     }
