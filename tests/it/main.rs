@@ -61,4 +61,5 @@ mod standalone;
 mod tidy;
 mod typed_scripts;
 mod typed_streams;
+mod users;
 mod voters;

@@ -138,7 +138,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 35] = [
+    pub const ALL: [Mutant; 36] = [
         Mutant::InvalidateBeforeReply,
         Mutant::KeepCacheInNewEpoch,
         Mutant::HideDroppedWrites,
@@ -172,6 +172,7 @@ impl Mutant {
         Mutant::AnswerFirst,
         Mutant::AnnounceTableEarly,
         Mutant::ScriptOnOldTable,
+        Mutant::ExecSkipsChecks,
         Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
     ];

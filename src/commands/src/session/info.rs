@@ -244,6 +244,11 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("pubsub_patterns", stats.patterns);
     text.line("pubsubshard_channels", stats.shard_channels);
     text.line("total_error_replies", telemetry.commands().errors().values().sum::<u64>());
+    let denials = telemetry.acl_log().denials;
+    text.line("acl_access_denied_auth", denials.auth);
+    text.line("acl_access_denied_cmd", denials.command);
+    text.line("acl_access_denied_key", denials.key);
+    text.line("acl_access_denied_channel", denials.channel);
 }
 
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {

@@ -3,6 +3,10 @@
 //! Each piece of code returns its own number. A node must find a script once any node has acknowledged its SCRIPT LOAD,
 //! and also while the node itself is loading the script, because clients send both commands in one pipeline. FCALL must
 //! never run a version of the function that an acknowledged FUNCTION LOAD has replaced.
+//!
+//! `users.rs` does the same for the users in the catalog.
+
+mod users;
 
 use super::violation;
 use crate::checks::Violation;
@@ -46,6 +50,7 @@ pub(crate) struct CatalogWorkload {
     pending: BTreeMap<u64, (NodeId, Request)>,
     acknowledged: Vec<Code>,
     is_stopped: bool,
+    users: users::UsersWorkload,
 }
 
 impl CatalogWorkload {
@@ -58,6 +63,7 @@ impl CatalogWorkload {
             pending,
             acknowledged,
             is_stopped: false,
+            users: users::UsersWorkload::new(seed, splits),
         }
     }
 
@@ -68,11 +74,12 @@ impl CatalogWorkload {
 
     /// Whether all live nodes have answered.
     pub(crate) fn is_idle(&self) -> bool {
-        self.pending.is_empty()
+        self.pending.is_empty() && self.users.is_idle()
     }
 
     /// Sends the next requests. Call this ten times a second.
     pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        self.users.step(cluster, self.is_stopped)?;
         self.pending.retain(|_, (node, _)| cluster.lives(*node));
         let Some(node) = self.random.pick(&cluster.live()).filter(|_| !self.is_stopped) else {
             return Ok(());
@@ -107,6 +114,7 @@ impl CatalogWorkload {
 
     /// Calls all acknowledged code once more.
     pub(crate) fn audit(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        self.users.audit(cluster)?;
         self.acknowledged.clone().into_iter().try_for_each(|code| self.call_everywhere(cluster, code))
     }
 
@@ -116,6 +124,7 @@ impl CatalogWorkload {
 
     /// Takes this client's replies out of `cluster.replies`, and checks them.
     pub(crate) fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        self.users.take_replies(cluster)?;
         while let Some(at) = cluster.replies.iter().position(|(_, request_id, _)| request_id.sink == SINK) {
             let (_, request_id, reply) = cluster.replies.remove(at);
             if let Some((node, request)) = self.pending.remove(&request_id.number) {

@@ -38,4 +38,5 @@ mod stop;
 mod stream;
 mod takeover;
 mod transaction;
+mod users;
 mod voter;

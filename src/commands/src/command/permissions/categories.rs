@@ -26,7 +26,8 @@ pub(crate) fn categories_of(spec: &CommandSpec) -> Categories {
     };
     let speed = if spec.flags.has(Flags::FAST) { FAST } else { SLOW };
     // Whether a script reads is decided for each command that it calls.
-    let reads = if matches!(spec.route, Route::Script(_)) { Categories::NONE } else { READ };
+    let is_script = matches!(spec.route, Route::Script(_));
+    let reads = if is_script || spec.name.starts_with("cluster|") { Categories::NONE } else { READ };
     by_subject(spec)
         | speed
         | flag(Flags::READONLY, reads)
@@ -50,7 +51,10 @@ fn by_subject(spec: &CommandSpec) -> Categories {
             SCRIPTING | WRITE
         }
         (_, _, "function" | "script") => SCRIPTING,
-        (_, _, "object") => KEYSPACE,
+        (_, _, "object" | "dbsize") => KEYSPACE,
+        (_, "cluster|count-failure-reports" | "cluster|replicas" | "cluster|slaves", _) => ADMIN | DANGEROUS,
+        (_, "lolwut", _) => READ,
+        (_, "xcfgset" | "xidmprecord", _) => STREAM | WRITE,
         (_, _, "xgroup" | "xinfo") => STREAM,
         (_, _, "memory") => Categories::NONE,
         (_, "sort" | "sort_ro", _) => SORTABLE.into_iter().fold(DANGEROUS, |all, one| all | one),

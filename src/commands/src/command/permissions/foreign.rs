@@ -3,7 +3,8 @@
 /// Commands and subcommands, separated by spaces.
 const NAMES: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop \
-    arring arscan arseek arset bgrewriteaof client|import-source clusterscan cluster|addslots cluster|addslotsrange \
+    arring arscan arseek arset bgrewriteaof client|import-source client|no-touch \
+    clusterscan cluster|addslots cluster|addslotsrange \
     cluster|bumpepoch cluster|cancelslotmigrations cluster|delslots cluster|delslotsrange cluster|failover \
     cluster|flushslot cluster|flushslots cluster|forget cluster|getslotmigrations cluster|meet cluster|migrateslots \
     cluster|migration cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot \

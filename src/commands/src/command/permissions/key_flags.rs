@@ -59,6 +59,7 @@ pub(crate) fn flags_of_key(
         )
         | ("type" | "watch" | "xlen" | "zcard" | "memory|usage" | "rd.version", _)
         | ("object|encoding" | "object|freq" | "object|idletime" | "object|refcount", _) => LOOK,
+        ("xcfgset" | "xidmprecord", _) => UPDATE,
         ("pfcount", _) => READ_AND_CACHE,
         ("pfmerge", 0) => READ_AND_INSERT,
         ("xreadgroup" | "pfmerge", _) => READ,

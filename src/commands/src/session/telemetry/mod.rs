@@ -134,6 +134,7 @@ impl Telemetry {
     /// Resets the command statistics and the error counts. The slow log is not cleared.
     pub fn reset(&self) {
         *self.commands.borrow_mut() = Commands::default();
+        self.acl_log().denials = super::Denials::default();
     }
 
     /// The minimum duration of commands in the slow log, in microseconds. A negative value disables the slow log.

@@ -1,0 +1,182 @@
+//! A client that changes users at random nodes, and logs in at all nodes.
+//!
+//! Several nodes add passwords to one user at the same time, and every acknowledged password must work afterwards. A
+//! user whose deletion was acknowledged must never log in again. No user may read a forbidden key through `RD.EXEC`.
+
+use crate::checks::Violation;
+use crate::cluster::Cluster;
+use crate::random::Random;
+use crate::workload::redis::{Node, encode};
+use crate::workload::requests::PendingRequests;
+use crate::workload::tracked_engine::TrackedEngine;
+use crate::workload::violation;
+use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits};
+use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_engine::sink::EngineSink;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Range;
+
+/// The reply sinks of this client, which no other client uses. Each command has its own connection.
+const SINKS: Range<u64> = 1 << 44..1 << 45;
+/// On average, one of this many steps changes users.
+const STEPS_PER_CHANGE: u64 = 40;
+/// On average, one of this many steps checks an earlier change.
+const STEPS_PER_CHECK: u64 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    /// Adds the password with this number to the user `shared`.
+    AddPassword(u64),
+    /// Creates the user with this number.
+    Create(u64),
+    /// Deletes the user with this number.
+    Delete(u64),
+}
+
+/// The client that changes users.
+#[derive(Debug)]
+pub(super) struct UsersWorkload {
+    random: Random,
+    /// True if both sides of a split may continue, so that a new incarnation may lack acknowledged changes.
+    splits: bool,
+    sent: u64,
+    /// The changes in progress, by their reply sinks.
+    pending: BTreeMap<u64, (NodeId, Change)>,
+    /// The changes that must be in effect, each with the incarnation that acknowledged it.
+    acknowledged: Vec<(Change, Incarnation)>,
+}
+
+impl UsersWorkload {
+    pub(super) fn new(seed: u64, splits: bool) -> UsersWorkload {
+        let (pending, acknowledged) = Default::default();
+        UsersWorkload { random: Random::new(seed.rotate_left(32)), splits, sent: 0, pending, acknowledged }
+    }
+
+    /// Whether all live nodes have answered.
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Sends the next changes unless the run is ending, and checks an earlier one.
+    pub(super) fn step(&mut self, cluster: &mut Cluster, is_stopped: bool) -> Result<(), Violation> {
+        self.pending.retain(|_, (node, _)| cluster.lives(*node));
+        if !is_stopped && self.random.below(STEPS_PER_CHANGE) == 0 {
+            let created = self.acknowledged.iter().find_map(|&(change, _)| match change {
+                Change::Create(number) => Some(number),
+                _ => None,
+            });
+            let (first, second) = (Change::AddPassword(self.sent), Change::AddPassword(self.sent + 1));
+            let changes = match (self.random.below(2), created) {
+                (0, _) => vec![first, second],
+                (_, Some(number)) => vec![Change::Delete(number)],
+                (_, None) => vec![Change::Create(self.sent)],
+            };
+            changes.into_iter().for_each(|change| self.send(cluster, change));
+        }
+        match self.random.pick(&self.acknowledged) {
+            Some(change) if self.random.below(STEPS_PER_CHECK) == 0 => self.check(cluster, change),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks all acknowledged changes.
+    pub(super) fn audit(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        self.acknowledged.clone().into_iter().try_for_each(|change| self.check(cluster, change))
+    }
+
+    /// Takes this client's replies out of `cluster.replies`.
+    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        while let Some(at) =
+            cluster.replies.iter().position(|(_, request_id, _)| SINKS.contains(&request_id.sink))
+        {
+            let (_, request_id, reply) = cluster.replies.remove(at);
+            if let Some((node, change)) = self.pending.remove(&request_id.sink)
+                && !reply.starts_with(b"-")
+                && cluster.lives(node)
+            {
+                let change = (change, cluster.engine(node).table().incarnation);
+                self.acknowledged.push(change);
+                self.check(cluster, change)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, cluster: &mut Cluster, change: Change) {
+        let mut nodes = cluster.live();
+        nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::USERS);
+        let Some(node) = self.random.pick(&nodes) else { return };
+        let command = match change {
+            Change::AddPassword(number) => format!("ACL SETUSER shared on >{number} +rd.exec +get ~allowed"),
+            Change::Create(number) => format!("ACL SETUSER user{number} on >{number} +rd.exec +get ~allowed"),
+            Change::Delete(number) => {
+                // From now on, the user may or may not exist.
+                self.acknowledged.retain(|(change, _)| *change != Change::Create(number));
+                format!("ACL DELUSER user{number}")
+            }
+        };
+        if self.ask(cluster, node, &[&command]).is_empty() {
+            self.pending.insert(SINKS.start + self.sent, (node, change));
+        }
+    }
+
+    /// Logs in at every node that can serve clients.
+    fn check(
+        &mut self,
+        cluster: &mut Cluster,
+        (change, incarnation): (Change, Incarnation),
+    ) -> Result<(), Violation> {
+        let (login, expected) = match change {
+            Change::AddPassword(number) => (format!("AUTH shared {number}"), "+OK\r\n-NOPERM"),
+            Change::Create(number) => (format!("AUTH user{number} {number}"), "+OK\r\n-NOPERM"),
+            Change::Delete(number) => (format!("AUTH user{number} {number}"), "-WRONGPASS"),
+        };
+        let commands = [&login, "RD.EXEC READ 0 0 2 GET forbidden"];
+        let commands = if matches!(change, Change::Delete(_)) { &commands[..1] } else { &commands[..] };
+        for node in cluster.live() {
+            if serves(cluster, node)
+                && (!self.splits || cluster.engine(node).table().incarnation == incarnation)
+            {
+                let replies = self.ask(cluster, node, commands);
+                if !replies.starts_with(expected) {
+                    let detail = format!("after {change:?}, {node} answers {commands:?} with {replies:?}");
+                    return Err(violation(
+                        cluster,
+                        "every node enforces acknowledged changes of users",
+                        detail,
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends commands on a new connection, and returns the replies that arrive at once.
+    fn ask(&mut self, cluster: &mut Cluster, node: NodeId, commands: &[&str]) -> String {
+        self.sent += 1;
+        let (sink, address) = (SINKS.start + self.sent, SocketAddr::from(([127, 0, 0, 1], 1)));
+        let words = |command: &&str| encode(&command.split(' ').map(str::as_bytes).collect::<Vec<&[u8]>>());
+        let input: Vec<u8> = commands.iter().flat_map(words).collect();
+        cluster.input(node, |engine, now| {
+            let mut connection =
+                Connection::new(ConnectionId(sink), address, address, now, None, ConnectionLimits::default());
+            let operations = &mut PendingRequests::default();
+            connection.receive(
+                &input,
+                &mut Node(TrackedEngine { sink: EngineSink { engine, now, sink }, operations }),
+            );
+            String::from_utf8_lossy(connection.output()).into_owned()
+        })
+    }
+}
+
+/// Whether a node can serve keys, and is not about to fetch a partition table that a member has announced.
+fn serves(cluster: &Cluster, node: NodeId) -> bool {
+    let engine = cluster.engine(node);
+    let table = engine.table();
+    cluster.runs(node)
+        && engine.is_ready()
+        && engine.sees_majority()
+        && engine.peers().iter().all(|(_, peer)| peer.table_version <= table.version)
+}

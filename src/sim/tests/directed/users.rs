@@ -1,0 +1,128 @@
+//! Tests that users reach every node, survive faults, and are seeded from ACL files.
+
+use super::disks::{cluster, empty_cluster, node_spec};
+use ringdove_commands::command::parse_acl_file;
+use ringdove_commands::session::UsersState;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::workload::Connections;
+
+const FILE: &str = "user default off\nuser admin on >root ~* &* +@all\nuser app on >pw ~a* +@all";
+
+/// Sends each list of commands on its own connection, all at once. Returns the last reply of each connection.
+fn ask_all(cluster: &mut Cluster, clients: &[(NodeId, &[&str])]) -> Vec<String> {
+    let mut connections = Connections::default();
+    let mut received = Vec::new();
+    for &(node, commands) in clients {
+        let id = connections.connect(cluster, node);
+        commands.iter().for_each(|command| connections.send(cluster, id, command));
+        received.push((id, commands.len(), Vec::new()));
+    }
+    for _ in 0..20_000 {
+        connections.serve(cluster);
+        received.iter_mut().for_each(|(id, _, replies)| replies.extend(connections.take(*id)));
+        if received.iter().all(|(_, count, replies)| replies.len() == *count) {
+            return received.into_iter().filter_map(|(.., mut replies)| replies.pop()).collect();
+        }
+        cluster.run(1_000);
+    }
+    panic!("replies are missing: {received:?}");
+}
+
+fn ask(cluster: &mut Cluster, node: NodeId, commands: &[&str]) -> String {
+    ask_all(cluster, &[(node, commands)]).remove(0)
+}
+
+fn start_with_file(cluster: &mut Cluster, machine: u16) -> NodeId {
+    let node = cluster.start_on(node_spec(machine));
+    cluster.input(node, |engine, _| engine.set_acl_file(parse_acl_file(FILE.as_bytes()).unwrap()));
+    node
+}
+
+/// Runs until all nodes serve. Meanwhile, no node may claim to know its users while the default user is on.
+fn run_closed(cluster: &mut Cluster) {
+    let is_done = |cluster: &Cluster| {
+        let mut known = cluster.live();
+        known.retain(|&node| cluster.engine(node).users_state() == UsersState::Known);
+        for &node in &known {
+            let default = cluster.engine(node).table().catalog.user("default");
+            assert!(default.is_some_and(|(_, user)| !user.is_enabled), "{node} is open");
+        }
+        known == cluster.live() && whole(cluster)
+    };
+    assert!(cluster.run_until(60 * SECOND_US, is_done));
+}
+
+#[test]
+fn concurrent_changes_add_up_although_the_leader_dies() {
+    for seed in 0..3 {
+        let (mut cluster, mut nodes) = cluster(seed, 3);
+        cluster.run(3 * SECOND_US);
+        nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
+        cluster.network.config.duplicate_per_million = 300_000;
+        if seed > 0 {
+            cluster.crash(nodes[0]);
+        }
+        let changes: [(NodeId, &[&str]); 3] = [
+            (nodes[1], &["ACL SETUSER u ~a"]),
+            (nodes[2], &["ACL SETUSER u on (+get ~b)"]),
+            (nodes[1], &["ACL SETUSER u +set"]),
+        ];
+        assert_eq!(ask_all(&mut cluster, &changes), ["+OK"; 3]);
+        for &node in &nodes[1..] {
+            let list = ask(&mut cluster, node, &["ACL LIST"]);
+            assert!(
+                list.ends_with("user u on ~a resetchannels -@all +set (~b resetchannels -@all +get)"),
+                "{list}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_primary_checks_the_scripts_of_another_nodes_client() {
+    let (mut cluster, nodes) = cluster(4, 3);
+    cluster.run(3 * SECOND_US);
+    assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~* +@all -del"]), "+OK");
+    for &node in &nodes {
+        let reply = ask(&mut cluster, node, &["AUTH u x", "EVAL return(redis.pcall('del','k')) 1 k"]);
+        assert_eq!(reply, "-ERR ACL failure in script: User u has no permissions to run the 'del' command");
+    }
+}
+
+#[test]
+fn a_file_seeds_a_cluster_and_undoes_no_change_after_a_power_cut() {
+    for count in [1, 3] {
+        let mut cluster = empty_cluster(5, 2, Mutation::default());
+        let nodes: Vec<NodeId> = (0..count).map(|machine| start_with_file(&mut cluster, machine)).collect();
+        run_closed(&mut cluster);
+        assert_eq!(ask(&mut cluster, nodes[0], &["AUTH app pw", "GET a"]), "$-1");
+        assert_eq!(ask(&mut cluster, nodes[0], &["AUTH admin root", "ACL DELUSER app"]), ":1");
+        nodes.iter().for_each(|&node| cluster.cut_power(node));
+        // Only the first node has the file now, and one node is new.
+        start_with_file(&mut cluster, 0);
+        for machine in 1..=count {
+            cluster.start_on(node_spec(machine));
+        }
+        run_closed(&mut cluster);
+        for node in cluster.live() {
+            assert_eq!(ask(&mut cluster, node, &["AUTH admin root", "ACL USERS"]), "*2 $5 admin $7 default");
+        }
+    }
+}
+
+#[test]
+fn a_node_with_a_file_does_not_join_a_cluster_at_level_3() {
+    let mut cluster = empty_cluster(6, 2, Mutation::default());
+    cluster.level_max = Level(3);
+    let old = cluster.start_on(node_spec(0));
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.level_max = Level::NEWEST;
+    let new = start_with_file(&mut cluster, 1);
+    cluster.run(10 * SECOND_US);
+    assert_eq!(cluster.engine(new).level_without_users(), Some(Level(3)));
+    assert_ne!(cluster.engine(new).users_state(), UsersState::Known);
+    assert_eq!(cluster.engine(old).table().members.len(), 1);
+}
