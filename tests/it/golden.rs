@@ -251,7 +251,10 @@ fn without_added(said: &str) -> String {
 
 /// Removes the fields that level 4 has added.
 fn without_level_4(said: &str) -> String {
-    said.replace(", stores: Stores { of: {}, voters: [] }, catalog: Catalog(Unchanged(t0))", "")
+    said.replace(
+        ", stores: Stores { of: {}, voters: [] }, catalog: Catalog(Unchanged(t0)), map_slots: []",
+        "",
+    )
 }
 
 fn recorded(level: Level) -> String {

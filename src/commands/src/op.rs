@@ -32,6 +32,8 @@ pub struct Op<'a> {
     pub exactly_once: Option<RequestTag>,
     /// True if this is an exactly-once write that was sent before, to a node that never reported its outcome.
     pub may_have_run: bool,
+    /// True if the reads of this operation do not count as uses of their keys (`CLIENT NO-TOUCH ON`).
+    pub no_touch: bool,
     /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
@@ -110,7 +112,7 @@ impl<'a> Op<'a> {
         args: &'a [&'a [u8]],
     ) -> Op<'a> {
         let (exactly_once, may_have_run, key_hash, large) = (None, false, None, None);
-        Op { spec, partition, map, proto, exactly_once, may_have_run, key_hash, args, large }
+        Op { spec, partition, map, proto, exactly_once, may_have_run, no_touch: false, key_hash, args, large }
     }
 
     /// How long the operation may block, in microseconds; 0 if its command is not a blocking command.
@@ -153,6 +155,10 @@ pub const IN_DOUBT: Failure =
 /// The error for a write that was retried after the primary had discarded its deduplication record.
 pub const FORGOTTEN: Failure =
     Failure { outcome: OpOutcome::Forgotten, error: "INDOUBT The retried request is no longer remembered" };
+
+/// The error for an operation that names a map by an id which the map had before it was destroyed.
+pub const MAP_DESTROYED: &str =
+    "TRYAGAIN The map was destroyed while the command was on its way; the command was not run";
 
 /// An encoded reply, with the outcome of its operation. Short replies, which are the most common, are stored inline
 /// without an allocation.
@@ -277,6 +283,8 @@ const FLAG_RELAY: u8 = 16;
 const FLAG_WAITS: u8 = 32;
 /// The operation is idempotent: running it again has no further effect.
 const FLAG_REPEATABLE: u8 = 64;
+/// Reads do not count as uses. Exists since level 4.
+const FLAG_NO_TOUCH: u8 = 128;
 const HEAD: usize = 5;
 const FLAGS_AT: usize = 4;
 /// Bytes of an exactly-once tag.
@@ -290,6 +298,7 @@ pub struct OpenedOp<'a> {
     proto: Proto,
     exactly_once: Option<RequestTag>,
     may_have_run: bool,
+    no_touch: bool,
     args: Args<'a>,
 }
 
@@ -308,6 +317,7 @@ impl OpenedOp<'_> {
         Op {
             exactly_once: self.exactly_once,
             may_have_run: self.may_have_run,
+            no_touch: self.no_touch,
             ..Op::new(self.spec, self.partition, self.map, self.proto, &self.args)
         }
     }
@@ -330,6 +340,7 @@ impl OwnedOp {
         flags |= if op.may_have_run { FLAG_MAY_HAVE_RUN } else { 0 };
         flags |= if op.wait_us() > 0 { FLAG_WAITS } else { 0 };
         flags |= if op.spec.flags.has(Flags::REPEATABLE) { FLAG_REPEATABLE } else { 0 };
+        flags |= if op.no_touch { FLAG_NO_TOUCH } else { 0 };
         encoded.push(flags);
         if let Some(id) = op.exactly_once {
             encoded.extend_from_slice(&id.client.0.to_le_bytes());
@@ -353,6 +364,11 @@ impl OwnedOp {
     /// Records that the operation was sent to a node that never reported its outcome.
     pub fn set_may_have_run(&mut self) {
         self.encoded[FLAGS_AT] |= FLAG_MAY_HAVE_RUN;
+    }
+
+    /// Lets the operation's reads count as uses, for a receiver that may not know `CLIENT NO-TOUCH`.
+    pub fn clear_no_touch(&mut self) {
+        self.encoded[FLAGS_AT] &= !FLAG_NO_TOUCH;
     }
 
     /// Sets whether a receiver that isn't the primary should forward the operation. A sender asks for this when it has
@@ -484,7 +500,8 @@ impl<'a> EncodedOp<'a> {
         let spec = command::resolve(&args).ok()?;
         let proto = if flags & FLAG_RESP3 != 0 { Proto::Resp3 } else { Proto::Resp2 };
         let may_have_run = flags & FLAG_MAY_HAVE_RUN != 0;
-        Some(OpenedOp { spec, partition, map, proto, exactly_once, may_have_run, args })
+        let no_touch = flags & FLAG_NO_TOUCH != 0;
+        Some(OpenedOp { spec, partition, map, proto, exactly_once, may_have_run, no_touch, args })
     }
 }
 

@@ -27,6 +27,10 @@ impl Level {
     pub const STAND_INS: Level = Level(4);
     /// From this level on, primaries tell each other how cold the entries are that they could evict.
     pub const EVICTION_OFFERS: Level = Level(4);
+    /// From this level on, a named map that only Olric's clients have used can be destroyed.
+    pub const TEMPORARY_MAPS: Level = Level(4);
+    /// From this level on, `CLIENT NO-TOUCH` also applies to forwarded commands.
+    pub const NO_TOUCH: Level = Level(4);
     /// From this level on, streams exist.
     pub const STREAMS: Level = Level(4);
     /// From this level on, primaries run Lua scripts.

@@ -10,18 +10,18 @@ mod apply;
 mod checks;
 mod codec;
 mod incarnations;
+mod maps;
 mod stores;
 #[cfg(test)]
 mod tests;
 
 pub use apply::Applied;
+pub use maps::{MapChange, MapSlot};
 pub use stores::Stores;
 
 use crate::catalog::{Catalog, CatalogRequest};
 use crate::database::DatabaseMaps;
-use crate::ids::{
-    Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId,
-};
+use crate::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId};
 use crate::notifications::Classes;
 use crate::text::{Quoted, cleaned};
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,7 @@ pub struct Table {
     pub partitions: Vec<Arc<Assignment>>,
     /// The node that started this incarnation; `None` in a cluster's first incarnation.
     pub carried_by: Option<NodeId>,
-    /// The named maps; `maps[i]` is [`MapId`] `i + 1`. Map 0, the unnamed one, has no entry.
+    /// The named maps, indexed by their [slots](crate::ids::MapId::slot). A free slot has an empty name.
     pub maps: Vec<MapDefinition>,
     /// The last [`RETIRED_COUNT_MAX`] members that were removed, oldest first. Node ids are never reused, so a node
     /// that finds its own id here starts over as a new node.
@@ -80,6 +80,8 @@ pub struct Table {
     pub stores: Stores,
     /// The scripts and function libraries. Exists since level 4.
     pub catalog: Catalog,
+    /// The states of the slots in `maps`. Missing slots at the end hold permanent maps. Exists since level 4.
+    pub map_slots: Vec<MapSlot>,
 }
 
 /// Settings that are fixed when a cluster forms. Only the replica counts may change later.
@@ -369,7 +371,7 @@ pub enum TableChange {
         /// The nodes of the other replicas.
         backups: Vec<NodeId>,
     },
-    /// Defines a named map, or changes its defaults.
+    /// Defines a named map, or changes its defaults. The map is permanent afterwards.
     DefineMap(MapDefinition),
     /// Clears `ever_three`, so that any survivor may continue alone again. Proposed when members have left on purpose
     /// and the cluster has had fewer than three for a long time.
@@ -427,6 +429,8 @@ pub enum TableChange {
     },
     /// Applies a member's request to change the catalog. Requires level 4.
     Catalog(NodeId, CatalogRequest),
+    /// Creates or destroys a temporary map. Requires level 4.
+    Map(MapChange),
 }
 
 /// A request to swap two databases.
@@ -459,6 +463,7 @@ impl Table {
             places: DatabaseMaps::default(),
             swaps: BTreeMap::new(),
             stores: Stores::default(),
+            map_slots: Vec::new(),
             catalog: Catalog::default(),
         }
     }
@@ -476,26 +481,6 @@ impl Table {
     /// The partition of a slot.
     pub fn partition_of(&self, slot: Slot) -> PartitionId {
         slot.partition(self.settings.partitions)
-    }
-
-    /// The id of a named map.
-    pub fn map_id(&self, name: &str) -> Option<MapId> {
-        let index = self.maps.iter().position(|map| map.name == name)?;
-        Some(MapId(index as u16 + 1))
-    }
-
-    /// Whether a map of this name exists or may be added.
-    pub fn accepts_map(&self, name: &str) -> bool {
-        let fits = (1..=NAME_BYTES_MAX).contains(&name.len()) && self.maps.len() < MAP_COUNT_MAX;
-        fits || self.map_id(name).is_some()
-    }
-
-    /// The defaults of a map; none for the unnamed or an unknown one.
-    pub fn map_defaults(&self, map: MapId) -> MapDefaults {
-        match map.0 {
-            0 => MapDefaults::default(),
-            n => self.maps.get(usize::from(n) - 1).map(|map| map.defaults).unwrap_or_default(),
-        }
     }
 
     /// Whether `node` is a member that is not `Down`.

@@ -25,6 +25,7 @@ mod follow_up;
 mod frames;
 mod installer;
 mod journal_state;
+mod maps;
 mod messages;
 mod outages;
 mod persistence;
@@ -65,6 +66,7 @@ use ringdove_core::table::{Member, Table, TableEntry};
 use ringdove_core::time::Now;
 use schedule::TickSchedule;
 use seals::PendingSeals;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -130,7 +132,10 @@ pub struct Engine {
     seals: PendingSeals,
     /// The partitions that this node cannot serve, and for how long.
     outages: Outages,
+    /// What the primaries could evict for nodes that are nearly full.
     offers: Offers,
+    /// The connections that have sent CLIENT NO-TOUCH ON.
+    no_touch: BTreeSet<ConnectionId>,
     /// The sizes of the databases that this node is the primary of.
     databases: Databases,
     /// A reusable buffer for the replies of forwarded and parked operations.
@@ -153,6 +158,7 @@ impl Engine {
             seals: PendingSeals::default(),
             outages: Outages::default(),
             offers: Offers::default(),
+            no_touch: BTreeSet::new(),
             databases: Databases::default(),
             scratch: Vec::new(),
         }

@@ -457,6 +457,7 @@ impl TableStep {
             swaps,
             stores,
             catalog,
+            map_slots,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -465,6 +466,7 @@ impl TableStep {
             && before.partitions.len() == partitions.len()
             && before.members == *members
             && before.maps == *maps
+            && before.map_slots == *map_slots
             && before.stores == *stores
             && before.catalog.version() == catalog.version()
             && before.retired == *retired

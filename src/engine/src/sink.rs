@@ -42,7 +42,8 @@ impl Backend for EngineSink<'_> {
     }
 
     #[inline(always)]
-    fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+    fn submit(&mut self, request_id: OpId, mut op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        op.no_touch = self.engine.is_no_touch(ConnectionId(self.sink));
         self.engine.submit(self.now, self.request_id(request_id), &op, out)
     }
 

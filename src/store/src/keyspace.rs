@@ -44,7 +44,7 @@ pub struct KeyspaceContext<'a> {
     pub entropy: u64,
     /// The fencing token for a lock that this command takes.
     pub token: FencingToken,
-    /// The named maps; `maps[i]` is [`MapId`] `i + 1`. This is not a slice, because a slice would add a word to the
+    /// The named maps, indexed by [`MapId::slot`]. This is not a slice, because a slice would add a word to the
     /// context of every command.
     pub maps: &'a Vec<MapDefinition>,
     /// Which map stores each database.
@@ -58,10 +58,7 @@ pub struct KeyspaceContext<'a> {
 impl KeyspaceContext<'_> {
     /// The default settings of a map. The unnamed map and unknown maps have none set.
     pub fn map_defaults(&self, map: MapId) -> MapDefaults {
-        match map.0 {
-            0 => MapDefaults::default(),
-            n => self.maps.get(usize::from(n) - 1).map(|map| map.defaults).unwrap_or_default(),
-        }
+        map.slot().and_then(|slot| self.maps.get(slot)).map(|map| map.defaults).unwrap_or_default()
     }
 }
 

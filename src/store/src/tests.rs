@@ -118,7 +118,7 @@ fn assert_same(a: (&Shard, &Arena), b: (&Shard, &Arena)) {
 struct Modelled {
     value: Vec<u8>,
     expire_at_ms: u64,
-    used_s: u64,
+    used_ms: u64,
 }
 
 #[test]
@@ -140,9 +140,10 @@ fn model_run(seed: u64) {
         let name = format!("key:{}", random.below(keys)).into_bytes();
         let key = KeyRef::new(map, &name);
         let now_ms = primary.now.wall_ms;
-        // The store records the last use in whole seconds, so the model rounds idle times in the same way.
+        // The store records the last use in ticks of its access clock, so the model rounds in the same way.
+        let used_ms = now_ms - Usage::new(now_ms).idle_ms(now_ms);
         let gone = |map: MapId, entry: &Modelled| {
-            let is_idle = map == SESSIONS && (now_ms / 1_000 - entry.used_s).saturating_sub(1) >= 10;
+            let is_idle = map == SESSIONS && now_ms - entry.used_ms >= 11_000;
             (entry.expire_at_ms != 0 && entry.expire_at_ms <= now_ms) || is_idle
         };
         let at = (map, name.clone());
@@ -157,14 +158,14 @@ fn model_run(seed: u64) {
                 let expires = random.below(3) == 0;
                 let expire_at_ms = if expires { now_ms + random.below(30_000) } else { 0 };
                 keyspace.put(key, Value::string(&value), expire_at_ms);
-                model.insert(at, Modelled { value, expire_at_ms, used_s: now_ms / 1_000 });
+                model.insert(at, Modelled { value, expire_at_ms, used_ms });
             }
             40..65 => {
                 let found = keyspace.get(key).map(|view| (view.value.bytes.to_vec(), view.expire_at_ms));
                 let modelled = model.get_mut(&at);
                 assert_eq!(found, modelled.as_ref().map(|entry| (entry.value.clone(), entry.expire_at_ms)));
                 if let Some(entry) = modelled {
-                    entry.used_s = now_ms / 1_000;
+                    entry.used_ms = used_ms;
                 }
             }
             65..78 => assert_eq!(keyspace.delete(key), model.remove(&at).is_some()),
@@ -173,7 +174,7 @@ fn model_run(seed: u64) {
                 let modelled = model.get_mut(&at);
                 assert_eq!(keyspace.set_expiry(key, expire_at_ms), modelled.is_some());
                 if let Some(entry) = modelled {
-                    entry.expire_at_ms = expire_at_ms;
+                    (entry.expire_at_ms, entry.used_ms) = (expire_at_ms, used_ms);
                 }
             }
             88..92 => {
@@ -211,7 +212,7 @@ fn model_run(seed: u64) {
         live.insert((view.map, view.key.to_vec()));
     });
     model.retain(|(map, _), entry| {
-        let is_idle = *map == SESSIONS && (now_ms / 1_000 - entry.used_s).saturating_sub(1) >= 10;
+        let is_idle = *map == SESSIONS && now_ms - entry.used_ms >= 11_000;
         !is_idle && (entry.expire_at_ms == 0 || entry.expire_at_ms > now_ms)
     });
     assert_eq!(live, model.keys().cloned().collect());

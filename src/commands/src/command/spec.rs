@@ -250,6 +250,7 @@ pub enum SessionOp {
     ClientKill,
     ClientList,
     ClientNoEvict,
+    ClientNoTouch,
     ClientPause,
     ClientReply,
     ClientSetInfo,

@@ -131,6 +131,7 @@ pub(super) fn answer(
         | Op::ClientKill
         | Op::ClientList
         | Op::ClientNoEvict
+        | Op::ClientNoTouch
         | Op::ClientReply
         | Op::ClientSetInfo
         | Op::ClientSetName

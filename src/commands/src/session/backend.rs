@@ -38,6 +38,8 @@ pub enum ClientRequest<'a> {
     },
     /// Turns CLIENT TRACKING off.
     StopTracking,
+    /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.
+    NoTouch(bool),
     /// Ends MONITOR.
     StopMonitoring,
     /// Shows this line to the monitors of all nodes.

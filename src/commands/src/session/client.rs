@@ -58,6 +58,11 @@ pub(super) fn client(
         }
         SessionOp::ClientList => list(session, &args[2..], host, reply)?,
         SessionOp::ClientKill => return kill::kill(session, &args[2..], host, reply),
+        SessionOp::ClientNoTouch => {
+            session.info.no_touch = on_or_off(args[2])?;
+            host.backend().request(ClientRequest::NoTouch(session.info.no_touch));
+            reply.ok();
+        }
         SessionOp::ClientNoEvict => {
             session.info.no_evict = on_or_off(args[2])?;
             reply.ok();
@@ -215,6 +220,9 @@ fn unblock(args: &[&[u8]]) -> Result<Answer, CommandError> {
 /// RESET: ends tracking and MONITOR.
 pub(super) fn reset(session: &mut Session, backend: &mut impl Backend) {
     tracking::stop(session, backend);
+    if std::mem::take(&mut session.info.no_touch) {
+        backend.request(ClientRequest::NoTouch(false));
+    }
     if std::mem::take(&mut session.info.is_monitor) {
         backend.request(ClientRequest::StopMonitoring);
     }
@@ -236,6 +244,7 @@ pub(super) fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
         ('B', info.tracking.as_ref().is_some_and(|options| options.mode == TrackingMode::Broadcast)),
         ('r', info.read_only),
         ('e', info.no_evict),
+        ('T', info.no_touch),
     ];
     let flags: String = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };

@@ -203,6 +203,12 @@ pub trait Host: NodeInfo {
     /// Defines a map that the partition table doesn't have yet. Completes the operation `op_id` with `+OK` once the
     /// table has the map, or with an error if it can't be defined.
     fn open_map(&mut self, op_id: OpId, name: &str);
+    /// Completes the operation `op_id` with `+OK` once the partition table lists all maps that exist now, or with an
+    /// error.
+    fn refresh_maps(&mut self, op_id: OpId);
+    /// Frees the name of a temporary map. Completes the operation `op_id` with `+OK` once all nodes know that, or with an
+    /// error.
+    fn destroy_map(&mut self, op_id: OpId, map: MapId);
 }
 
 /// A replica on this node.
@@ -260,6 +266,8 @@ pub struct ClientInfo {
     pub is_blocked: bool,
     /// Whether the client has sent CLIENT NO-EVICT ON.
     pub no_evict: bool,
+    /// Whether the client has sent CLIENT NO-TOUCH ON.
+    pub no_touch: bool,
     /// Whether the client has sent READONLY, and no READWRITE since then.
     pub read_only: bool,
     /// The options of CLIENT TRACKING, if it is on.

@@ -83,6 +83,7 @@ impl Session {
             queued: None,
             is_blocked: false,
             no_evict: false,
+            no_touch: false,
             read_only: false,
             tracking: None,
             is_redirect_broken: false,

@@ -17,9 +17,8 @@ use ringdove_core::pubsub::{Delivery, Publication, Registry};
 use ringdove_core::resp::Proto;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_core::script::ScriptHash;
-use ringdove_core::table::TableChange;
 use ringdove_core::table::{
-    Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
+    Assignment, ClusterSettings, MapChange, Member, MemberStatus, Survival, Table, TableChange,
 };
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
@@ -159,7 +158,7 @@ impl TestNode {
     pub fn open_maps(&mut self, connection: &mut Connection) {
         for (op_id, name) in std::mem::take(&mut self.opening) {
             if self.table.map_id(&name).is_none() {
-                self.table.maps.push(MapDefinition { name, defaults: MapDefaults::default() });
+                self.table.apply(&[TableChange::Map(MapChange::Create(name))]);
             }
             connection.complete(op_id, b"+OK\r\n", self);
         }
@@ -424,6 +423,13 @@ impl Host for TestNode {
     }
     fn swap(&mut self, op_id: OpId, databases: [u8; 2]) {
         self.table.places.swap(databases);
+        self.slept.push((op_id, 0));
+    }
+    fn refresh_maps(&mut self, op_id: OpId) {
+        self.slept.push((op_id, 0));
+    }
+    fn destroy_map(&mut self, op_id: OpId, map: MapId) {
+        self.table.apply(&[TableChange::Map(MapChange::Destroy(map))]);
         self.slept.push((op_id, 0));
     }
     fn open_map(&mut self, op_id: OpId, name: &str) {

@@ -413,6 +413,8 @@ fn flags_of_clients() {
     assert_eq!(flags_after("GET k"), "x");
     assert_eq!(flags_after("DISCARD\r\nREADONLY"), "r");
     assert_eq!(flags_after("CLIENT NO-EVICT on"), "re");
+    assert_eq!(flags_after("CLIENT NO-TOUCH on"), "reT");
+    assert_eq!(flags_after("CLIENT NO-TOUCH off"), "re");
     assert_eq!(flags_after("READWRITE\r\nSUBSCRIBE a"), "Pe");
     assert_eq!(flags_after("HELLO 3"), "Pe");
     assert_eq!(flags_after("RESET"), "N");

@@ -4,8 +4,8 @@
 //! arrives twice, or comes from a deposed leader.
 
 use super::{
-    Assignment, CopyCounts, EligibleReplica, HOLDERS_MAX, MEMBER_COUNT_MAX, MapDefinition, Member,
-    MemberStatus, NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
+    Assignment, CopyCounts, EligibleReplica, HOLDERS_MAX, MEMBER_COUNT_MAX, Member, MemberStatus,
+    NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
 };
 use crate::database::DatabaseMaps;
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
@@ -109,6 +109,7 @@ impl Table {
                     })
             }
             TableChange::DefineMap(definition) => self.define_map(definition),
+            TableChange::Map(change) => self.change_map(change),
             TableChange::Shrunk => {
                 let applies = self.has_shrunk();
                 self.ever_three &= !applies;
@@ -442,20 +443,6 @@ impl Table {
             self.swaps.insert(by, number);
         }
         applies
-    }
-
-    fn define_map(&mut self, definition: &MapDefinition) -> bool {
-        if !self.accepts_map(&definition.name) {
-            return false;
-        }
-        let known = self.maps.iter_mut().find(|map| map.name == definition.name);
-        if let Some(map) = known {
-            let changed = map.defaults != definition.defaults;
-            map.defaults = definition.defaults;
-            return changed;
-        }
-        self.maps.push(definition.clone());
-        true
     }
 }
 

@@ -48,13 +48,7 @@ impl Table {
             let named = member.name.len().max(zone_bytes) <= NAME_BYTES_MAX;
             check(named, || format!("{node} has a name that is too long"))?;
         }
-        for (index, map) in self.maps.iter().enumerate() {
-            let named = (1..=NAME_BYTES_MAX).contains(&map.name.len());
-            check(named, || format!("map {index} has a bad name"))?;
-            let twin = self.maps[..index].iter().any(|other| other.name == map.name);
-            check(!twin, || format!("two maps named {}", map.name))?;
-        }
-        Ok(())
+        self.check_maps()
     }
 
     fn check_partition(&self, partition: PartitionId) -> Result<(), String> {

@@ -20,7 +20,7 @@ const HEAD_COUNT: usize = 2;
 /// The number of trailing fields added in level 3.
 const LEVEL_3_COUNT: usize = 3;
 /// The number of trailing fields added in level 4.
-const LEVEL_4_COUNT: usize = 2;
+const LEVEL_4_COUNT: usize = 3;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -40,6 +40,7 @@ impl Serialize for Table {
             swaps,
             stores,
             catalog,
+            map_slots,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
@@ -67,6 +68,7 @@ impl Serialize for Table {
         if *level >= Level::DURABLE {
             fields.serialize_element(stores)?;
             fields.serialize_element(catalog)?;
+            fields.serialize_element(map_slots)?;
         }
         fields.end()
     }
@@ -114,10 +116,11 @@ impl<'de> Visitor<'de> for TableVisitor {
             places = take(&mut fields)?;
             swaps = take(&mut fields)?;
         }
-        let (mut stores, mut catalog) = Default::default();
+        let (mut stores, mut catalog, mut map_slots) = Default::default();
         if level >= Level::DURABLE {
             stores = take(&mut fields)?;
             catalog = take(&mut fields)?;
+            map_slots = take(&mut fields)?;
         }
         Ok(Table {
             incarnation,
@@ -135,6 +138,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             swaps,
             stores,
             catalog,
+            map_slots,
         })
     }
 }

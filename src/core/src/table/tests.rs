@@ -255,7 +255,7 @@ fn maps_and_names_are_bounded() {
     let entry: TableEntry = (0..=MAP_COUNT_MAX).map(|i| define(format!("map {i}"))).collect();
     let applied = table.apply(&entry);
     assert_eq!((applied.applied, applied.skipped), (MAP_COUNT_MAX, 1));
-    assert_eq!(table.map_id("map 0"), Some(MapId(1)));
+    assert_eq!(table.map_id("map 0"), Some(crate::ids::MapId(1)));
     assert!(table.accepts_map("map 0") && !table.accepts_map("another"));
     let mut long = member(3);
     long.zone = Some("z".repeat(NAME_BYTES_MAX + 1));

@@ -6,7 +6,7 @@
 use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::notifications::Classes;
-use ringdove_core::table::{CopyCounts, MapDefinition, Swap};
+use ringdove_core::table::{CopyCounts, MapChange, MapDefinition, Swap};
 use serde::{Deserialize, Serialize};
 
 /// A member's report to the controller. The sender repeats it until the partition table shows the result.
@@ -79,6 +79,8 @@ pub enum Report {
     Stop,
     /// Clients change scripts or functions. From level 4 on.
     Catalog(CatalogRequest),
+    /// Olric's clients create or destroy a map. From level 4 on.
+    Map(MapChange),
 }
 
 impl Report {
@@ -87,6 +89,7 @@ impl Report {
         match self {
             Report::SetReplicas(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
             Report::Catalog(_) => Level::SCRIPTS,
+            Report::Map(_) => Level::TEMPORARY_MAPS,
             _ => Level::FIRST,
         }
     }

@@ -8,7 +8,7 @@ use super::message::Report;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
-    Assignment, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
+    Assignment, CopyCounts, MapChange, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
     Table, TableChange,
 };
 use ringdove_core::time::Now;
@@ -30,6 +30,7 @@ pub(super) struct Requests {
     /// primary's.
     lagging: BTreeMap<(PartitionId, NodeId), (Epoch, bool)>,
     maps: Vec<MapDefinition>,
+    map_changes: Vec<MapChange>,
     replicas: Option<CopyCounts>,
     notifications: Option<Classes>,
 }
@@ -97,6 +98,11 @@ impl Requests {
                 self.maps.push(definition);
                 Urgency::Soon
             }
+            Report::Map(change) if table.is_changed_by(&change) && self.map_changes.len() < MAPS_MAX => {
+                self.map_changes.retain(|wanted| *wanted != change);
+                self.map_changes.push(change);
+                Urgency::Now
+            }
             Report::SetReplicas(replicas) => {
                 self.replicas = Some(replicas);
                 Urgency::Soon
@@ -111,6 +117,7 @@ impl Requests {
             | Report::Lagging { .. }
             | Report::Leave
             | Report::DefineMap(_)
+            | Report::Map(_)
             | Report::AcceptLoss
             | Report::Held(_)
             | Report::Merged { .. }
@@ -226,6 +233,10 @@ impl Requests {
         for map in &self.maps {
             draft.push(TableChange::DefineMap(map.clone()));
         }
+        // The members repeat these requests, so the controller need not keep them.
+        for change in self.map_changes.drain(..) {
+            draft.push(TableChange::Map(change));
+        }
         if let Some(replicas) = self.replicas.take().filter(|_| draft.table.level >= Level(3)) {
             draft.push(TableChange::SetReplicas(replicas));
         }
@@ -239,14 +250,14 @@ fn has_valid_name(definition: &MapDefinition) -> bool {
     (1..=NAME_BYTES_MAX).contains(&definition.name.len())
 }
 
-/// Whether a definition changes the defaults of a map, or adds a map without exceeding `MAP_COUNT_MAX`.
+/// Whether a definition changes the defaults of a map, makes a map permanent, or adds a map for which there is room.
 fn changes_table(definition: &MapDefinition, table: &Table) -> bool {
-    match table.map_id(&definition.name) {
+    match table.permanent_map_id(&definition.name) {
         // A definition without defaults comes from a node that doesn't know the map yet.
         Some(id) => {
             definition.defaults != MapDefaults::default() && table.map_defaults(id) != definition.defaults
         }
-        None => table.maps.len() < MAP_COUNT_MAX,
+        None => table.accepts_map(&definition.name),
     }
 }
 

@@ -22,6 +22,8 @@ impl Engine {
                 node.deliver_invalidations();
             }
             ClientRequest::StopTracking => node.stop_tracking(connection),
+            ClientRequest::NoTouch(true) => _ = self.no_touch.insert(connection),
+            ClientRequest::NoTouch(false) => _ = self.no_touch.remove(&connection),
             ClientRequest::StopMonitoring => node.stop_monitoring(connection),
             ClientRequest::ShowCommand(line) => node.report_activity(&[Activity::Command(line)]),
             ClientRequest::AwaitEndOfPause => node.clients.await_end_of_pause(connection),
@@ -67,6 +69,13 @@ impl Engine {
     pub fn close_connection(&mut self, connection: ConnectionId) {
         self.registry_mut().close(connection.0);
         self.node.close_connection(connection);
+        self.no_touch.remove(&connection);
+    }
+
+    /// Whether a connection has sent CLIENT NO-TOUCH ON.
+    #[inline(always)]
+    pub(crate) fn is_no_touch(&self, connection: ConnectionId) -> bool {
+        !self.no_touch.is_empty() && self.no_touch.contains(&connection)
     }
 
     /// The services that currently need to see each command.

@@ -139,6 +139,9 @@ impl Lane {
                 partition.install(&mut self.state, assignment);
                 self.state.outbox.wake(partition.id);
             }
+            if before.map_slots != table.map_slots {
+                partition.clear_destroyed_maps(&mut self.state);
+            }
         }
     }
 }

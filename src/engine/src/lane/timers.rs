@@ -126,6 +126,7 @@ impl Lane {
             if partition.is_primary() {
                 // Later partitions may use the part of the work limit that earlier ones leave unused.
                 left = left.saturating_sub(partition.sweep(state, left / (slice - turn)));
+                partition.clear_destroyed_maps(state);
                 if maps_bounded {
                     partition.trim_maps(state);
                 }

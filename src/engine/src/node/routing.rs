@@ -65,6 +65,9 @@ impl Node {
         } else {
             OwnedOp::new(op, &self.view.table.places)
         };
+        if self.view.table.level < Level::NO_TOUCH {
+            op.clear_no_touch();
+        }
         if op.encoded().0.len() > OPERATION_BYTES_MAX {
             append_error(out, COMMAND_TOO_LONG);
             return Executed::Done;

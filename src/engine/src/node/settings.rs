@@ -8,7 +8,7 @@ use crate::peers::Peers;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
-    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Swap, Table,
+    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapChange, MapDefaults, MapDefinition, Swap, Table,
 };
 
 /// How often a request is repeated until the partition table shows its result.
@@ -29,6 +29,8 @@ pub enum SwapError {
 pub(crate) struct ControllerRequests {
     /// The named maps that are not defined yet.
     pending_maps: Vec<MapDefinition>,
+    /// The changes to temporary maps that the partition table doesn't show yet.
+    pending_map_changes: Vec<MapChange>,
     /// Replica counts that an operator has requested. Kept until the partition table shows them.
     pending_replicas: Option<CopyCounts>,
     /// This node's pending request to swap two databases.
@@ -59,6 +61,20 @@ impl ControllerRequests {
             self.pending_maps.push(definition.clone());
             queues.report(Report::DefineMap(definition));
         }
+    }
+
+    /// Requests a change to a temporary map, if the change applies to the partition table.
+    pub(crate) fn change_map(&mut self, view: &NodeView, queues: &mut WorkQueues, change: MapChange) {
+        let pending = &mut self.pending_map_changes;
+        if view.table.is_changed_by(&change) && !pending.contains(&change) && pending.len() < MAP_COUNT_MAX {
+            pending.push(change.clone());
+            queues.report(Report::Map(change));
+        }
+    }
+
+    /// Stops repeating a request to change a temporary map.
+    pub(crate) fn drop_map_change(&mut self, change: &MapChange) {
+        self.pending_map_changes.retain(|wanted| wanted != change);
     }
 
     /// The cluster's settings, with the replica counts that this node has requested if that request is still pending.
@@ -174,6 +190,9 @@ impl ControllerRequests {
         if let Some(swap) = self.pending_swap {
             queues.report(Report::Swap(swap));
         }
+        for change in &self.pending_map_changes {
+            queues.report(Report::Map(change.clone()));
+        }
         for wanted in self.pending_maps.clone() {
             queues.report(Report::DefineMap(wanted));
         }
@@ -186,7 +205,9 @@ impl ControllerRequests {
         self.pending_swap = self.pending_swap.filter(|wanted| wanted.number > last_swap);
         self.pending_notifications =
             self.pending_notifications.filter(|wanted| *wanted != table.notifications);
-        self.pending_maps
-            .retain(|wanted| table.map_id(&wanted.name).is_none() && table.accepts_map(&wanted.name));
+        self.pending_map_changes.retain(|change| table.is_changed_by(change));
+        self.pending_maps.retain(|wanted| {
+            table.permanent_map_id(&wanted.name).is_none() && table.accepts_map(&wanted.name)
+        });
     }
 }

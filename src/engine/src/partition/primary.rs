@@ -33,7 +33,7 @@ use blocked::{Blocked, Recheck};
 use pending::Pending;
 use replies::{Release, ReleaseCondition};
 use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources};
-use ringdove_commands::op::{FORGOTTEN, Op};
+use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op};
 use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::key::KeyRef;
@@ -337,7 +337,7 @@ impl Primary {
     fn read_at_once(&self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
         let Context { lane, replica, .. } = cx;
         let &[_, key] = op.args else { return false };
-        if op.map != MapId(0) || !self.pending.is_empty() || !self.leased(lane) {
+        if op.map != MapId(0) || op.no_touch || !self.pending.is_empty() || !self.leased(lane) {
             return false;
         }
         let (key, now, entropy) = (first_key(op, key), lane.view.now, lane.random());
@@ -366,7 +366,12 @@ impl Primary {
     ) -> bool {
         let Context { lane, replica, .. } = cx;
         let may_idle = op.map != MapId(0) && lane.view.table.map_defaults(op.map).idle_ms > 0;
-        if may_idle || !op.spec.accepts(op.args.len()) || !self.pending.is_empty() || !self.leased(lane) {
+        if may_idle
+            || op.no_touch
+            || !op.spec.accepts(op.args.len())
+            || !self.pending.is_empty()
+            || !self.leased(lane)
+        {
             return false;
         }
         let (key, now, entropy) = (first_key(op, op.args[1]), lane.view.now, lane.random());
@@ -447,6 +452,10 @@ impl Primary {
         out: &mut Vec<u8>,
     ) -> Result<Executed, Recheck> {
         let start = out.len();
+        if op.map != MapId(0) && cx.lane.view.table.is_destroyed(op.map) {
+            ReplyWriter::new(out, op.proto).error(MAP_DESTROYED);
+            return Ok(Executed::Done);
+        }
         if op.spec.is_write() {
             if let Some(executed) = self.answer_retry(cx, op, reply_to, out) {
                 return Ok(executed);
@@ -465,6 +474,7 @@ impl Primary {
         let (logged, ((lookups, hits), at_ms)) = self.with_keyspace(cx, |keys| {
             keys.arena_bytes_max = arena_bytes_max;
             let Op { args, map, proto, key_hash, large, .. } = *op;
+            keys.counts_uses = !op.no_touch;
             command::execute(op.spec, Request { args, map, proto, key_hash, large, sources }, keys, out);
             (keys.lookups_and_hits(), keys.retry_at_ms())
         });

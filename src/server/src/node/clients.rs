@@ -14,7 +14,7 @@ use ringdove_core::client_wire::{
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
-use ringdove_core::table::{MapDefaults, MapDefinition, Table};
+use ringdove_core::table::{MapDefaults, Table};
 use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -162,7 +162,7 @@ impl AwaitedMaps {
     /// Answers the pending requests for each map that now exists in `table`, or that can no longer be created.
     fn open(&mut self, table: &Table, session: &mut ClientSession) {
         self.0.retain(|name, requests| {
-            let map = table.map_id(name);
+            let map = table.permanent_map_id(name);
             if map.is_none() && table.accepts_map(name) {
                 return true;
             }
@@ -228,7 +228,7 @@ impl ClientHost for Host<'_> {
         let table = self.sink.engine.table();
         let is_known = match map.database() {
             Some(number) => number == 0 || table.level >= Level(3),
-            None => usize::from(map.0) <= table.maps.len(),
+            None => table.map_definition(map).is_some(),
         };
         if !is_known {
             return Some(Outcome::Refused(Refusal::UnknownMap));
@@ -250,9 +250,7 @@ impl ClientHost for Host<'_> {
         // The request is answered once the partition table contains the map. The connection's task checks every new
         // table.
         self.maps.0.entry(name.to_owned()).or_default().push(request_id);
-        if self.sink.engine.table().map_id(name).is_none() {
-            self.sink.engine.define_map(self.sink.now, MapDefinition { name: name.to_owned(), defaults });
-        }
+        self.sink.engine.open_map(self.sink.now, name, defaults);
     }
 
     fn subscribe(&mut self, is_pattern: bool, name: &[u8]) -> Result<(), String> {
@@ -277,7 +275,7 @@ mod tests {
     use ringdove_core::client_wire::ToNode;
     use ringdove_core::client_wire::frame::{self, FromNode};
     use ringdove_core::ids::Incarnation;
-    use ringdove_core::table::{ClusterSettings, MAP_COUNT_MAX, Survival, TableChange};
+    use ringdove_core::table::{ClusterSettings, MAP_COUNT_MAX, MapDefinition, Survival, TableChange};
 
     impl ClientHost for AwaitedMaps {
         fn prefetch(&mut self, _keys: &[(PartitionId, u64)], _writes: bool) {}

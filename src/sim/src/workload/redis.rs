@@ -140,4 +140,6 @@ impl Host for Node<'_> {
     fn await_agreement(&mut self, _: OpId) {}
     fn swap(&mut self, _: OpId, _: [u8; 2]) {}
     fn open_map(&mut self, _: OpId, _: &str) {}
+    fn refresh_maps(&mut self, _: OpId) {}
+    fn destroy_map(&mut self, _: OpId, _: ringdove_core::ids::MapId) {}
 }

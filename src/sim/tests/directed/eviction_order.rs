@@ -2,12 +2,13 @@
 
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
+use ringdove_commands::session::{Backend, ClientRequest, OpId};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::NodeId;
-use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::sink::EngineSink;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, arrived, formed_with, whole};
 use ringdove_store::EvictionPolicy;
@@ -35,20 +36,16 @@ impl Cache {
     fn call(&mut self, database: u16, command: &str) -> String {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         self.requests += 1;
-        let (request_id, mut out) = (RequestId { sink: 1, number: self.requests }, Vec::new());
+        let (number, mut out) = (self.requests, Vec::new());
         let submitted = self.cluster.input(self.nodes[0], |engine, now| {
             let (spec, table) = (command::resolve(&args).expect("a command"), engine.table());
             let spread = Spread { map: table.places.map_of(database), partitions: table.settings.partitions };
             let partition = spread.partition(spec.keys.of(&args).next().expect("a key"));
-            Some(engine.submit(
-                now,
-                request_id,
-                &Op::new(spec, partition, spread.map, Proto::Resp2, &args),
-                &mut out,
-            ))
+            let op = Op::new(spec, partition, spread.map, Proto::Resp2, &args);
+            Some(EngineSink { engine, now, sink: 1 }.submit(OpId(number), op, &mut out))
         });
         if submitted.and_then(Submitted::outcome).is_none() {
-            out = arrived(&mut self.cluster, request_id.number).expect("an answer");
+            out = arrived(&mut self.cluster, number).expect("an answer");
         }
         String::from_utf8_lossy(&out).trim_end().to_owned()
     }
@@ -178,4 +175,32 @@ fn object_reports_what_the_policy_uses() {
     assert_eq!(cache.call(0, "OBJECT IDLETIME k"), ":120");
     assert_eq!(cache.call(0, "EXPIRE k 100"), ":1");
     assert_eq!(cache.call(0, "OBJECT IDLETIME k"), ":0");
+}
+
+#[test]
+fn reads_after_no_touch_are_no_uses_even_if_they_are_forwarded() {
+    let mut cache = Cache::new(EvictionPolicy::AllKeysLru, 3);
+    let no_touch = |cache: &mut Cache, is_on| {
+        cache.cluster.input(cache.nodes[0], |engine, now| {
+            EngineSink { engine, now, sink: 1 }.request(ClientRequest::NoTouch(is_on));
+        });
+    };
+    // The keys have primaries on all nodes.
+    for key in 0..10 {
+        cache.write(0, &format!("s{key}"), 1, "");
+        assert_eq!(cache.call(0, &format!("HSET h{key} f v")), ":1");
+        no_touch(&mut cache, true);
+        cache.cluster.run(2 * SECOND_US);
+        for (read, key) in
+            [("GET", format!("s{key}")), ("STRLEN", format!("s{key}")), ("HLEN", format!("h{key}"))]
+        {
+            cache.call(0, &format!("{read} {key}"));
+            assert_eq!(cache.call(0, &format!("OBJECT IDLETIME {key}")), ":2", "{read}");
+        }
+        cache.call(0, &format!("TOUCH s{key}"));
+        assert_eq!(cache.call(0, &format!("OBJECT IDLETIME s{key}")), ":0");
+        no_touch(&mut cache, false);
+        cache.call(0, &format!("HLEN h{key}"));
+        assert_eq!(cache.call(0, &format!("OBJECT IDLETIME h{key}")), ":0");
+    }
 }

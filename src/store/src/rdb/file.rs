@@ -52,7 +52,8 @@ pub struct NamedMap {
 impl NamedMap {
     /// Looks up the map `id` in `maps` and assigns its database number.
     pub fn new(id: MapId, maps: &[MapDefinition]) -> NamedMap {
-        let definition = usize::from(id.0).checked_sub(1).and_then(|index| maps.get(index)).cloned();
+        let definition =
+            id.slot().and_then(|slot| maps.get(slot)).filter(|map| !map.name.is_empty()).cloned();
         let unknown = || MapDefinition { name: format!("map {}", id.0), defaults: MapDefaults::default() };
         let database = DATABASES.saturating_add(id.0.saturating_sub(1));
         NamedMap { database, definition: definition.unwrap_or_else(unknown) }

@@ -69,6 +69,7 @@ const CLIENT: &[CommandSpec] = &[
     CommandSpec::session(C, "client|kill", -3, ADMIN, Op::ClientKill, "2.4.0", "Kill the connection of a client"),
     CommandSpec::session(C, "client|list", -2, ADMIN, Op::ClientList, "2.4.0", "Get the list of client connections"),
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Set client eviction mode for the current connection"),
+    CommandSpec::session(C, "client|no-touch", 3, NO_SCRIPT, Op::ClientNoTouch, "7.2.0", "Set whether the reads of the current connection count as uses of their keys"),
     CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes")
         .with_usage("<timeout-ms> [WRITE|ALL]"),
     CommandSpec::session(C, "client|reply", 3, NO_SCRIPT, Op::ClientReply, "3.2.0", "Instruct the server whether to reply to commands"),

@@ -3,22 +3,40 @@
 
 use super::{Connection, Pending, Pipeline, State, op_id};
 use crate::command::{CommandError, DMapOp, has_dmap_prefix};
+use crate::op::LargeArgs;
 use crate::session::backend::Backend;
 use crate::session::olric::{Progress, Translation, map_name};
 use crate::session::{Host, OpId};
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::table::MAP_COUNT_MAX;
 
 /// A command that waits for a partition, or for its map to exist.
 #[derive(Debug)]
 pub(super) struct Translated {
     op: DMapOp,
     translation: Translation,
-    /// `None` until the map exists. Until then, nothing has been sent to a partition.
-    map: Option<MapId>,
+    /// The operation ID of the command's requests to the host.
+    first: OpId,
+    stage: Stage,
+    /// Whether the client has disconnected.
+    is_cancelled: bool,
     /// The command's name and arguments, as far as they are still needed.
     args: Vec<Vec<u8>>,
+}
+
+/// What a command waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The creation of its map.
+    Naming,
+    /// A partition table that is certain to list the map if the map exists.
+    Refreshing,
+    /// The partitions of this map.
+    Running(MapId),
+    /// The removal of its map from the partition table.
+    Freeing,
 }
 
 /// The operation ID of operations for a client that has disconnected.
@@ -34,8 +52,7 @@ pub(super) fn is_olric_command(command: &[u8]) -> bool {
 }
 
 impl Pipeline {
-    /// Begins an Olric command on a map. The first use of a map creates the map for the whole cluster. Even a read
-    /// requests the creation, because the map may already exist although the local partition table doesn't list it yet.
+    /// Begins an Olric command on a map.
     pub(super) fn translate(
         &mut self,
         op: DMapOp,
@@ -43,17 +60,18 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
-        let name = map_name(op, args, host.table())?;
+        let name = map_name(op, args)?;
         let (proto, first) = (self.session.proto(), op_id(self.next, 0));
-        let mut translation = Translation::new(op, args, proto, first, host.backend())?;
-        let map = host.table().map_id(name);
-        let progress = match map {
-            Some(map) => translation.begin(map, args, Some(&self.large), host.backend(), &mut self.scratch),
-            None => {
-                host.open_map(first, name);
-                Progress::Waiting(0)
-            }
+        let translation = Translation::new(op, args, proto, first, host.backend())?;
+        let mut translated = Translated {
+            op,
+            translation,
+            first,
+            stage: Stage::Naming,
+            args: Vec::new(),
+            is_cancelled: false,
         };
+        let progress = translated.begin(name, args, Some(&self.large), host, &mut self.scratch);
         let bytes = match progress {
             Progress::Waiting(bytes) => bytes,
             Progress::Sleeping(us) => {
@@ -65,17 +83,16 @@ impl Pipeline {
                 return Ok(());
             }
         };
-        let (has_more_steps, is_barrier) = match map {
-            Some(_) => (translation.has_more_steps(), translation.is_barrier()),
-            None => (true, true),
+        let (has_more_steps, is_barrier) = match translated.stage {
+            Stage::Running(_) => {
+                (translated.translation.has_more_steps(), translated.translation.is_barrier())
+            }
+            _ => (true, true),
         };
         let needed = if has_more_steps { args } else { &args[..args.len().min(ARGS_TO_ANSWER)] };
-        let args = needed.iter().map(|arg| arg.to_vec()).collect();
+        translated.args = needed.iter().map(|arg| arg.to_vec()).collect();
         self.pending_bytes += bytes;
-        self.push(
-            State::Translating(bytes, Box::new(Translated { op, translation, map, args })),
-            wants_reply,
-        );
+        self.push(State::Translating(bytes, Box::new(translated)), wants_reply);
         // Later commands must not run before the remaining steps of this one.
         self.barrier = is_barrier;
         Ok(())
@@ -110,13 +127,74 @@ impl Connection {
             }
             if let State::Translating(_, translated) = &mut pending.state {
                 let args: Vec<&[u8]> = translated.args.iter().map(Vec::as_slice).collect();
-                translated.translation.give_up(translated.map, &args, DISCARDED, host.backend());
+                let map = if let Stage::Running(map) = translated.stage { Some(map) } else { None };
+                translated.is_cancelled = true;
+                translated.translation.give_up(map, &args, DISCARDED, host.backend());
             }
         }
     }
 }
 
 impl Translated {
+    /// Looks the map up, and starts the command. Only a command that stores a key creates its map. Other commands find
+    /// nothing in an absent map, but first make sure that the local partition table is not merely late.
+    fn begin(
+        &mut self,
+        name: &str,
+        args: &[&[u8]],
+        large: Option<&LargeArgs>,
+        host: &mut impl Host,
+        out: &mut Vec<u8>,
+    ) -> Progress {
+        let start = out.len();
+        if let Some(map) = host.table().map_id(name) {
+            self.stage = Stage::Running(map);
+            let progress = self.translation.begin(map, args, large, host.backend(), out);
+            return self.free_name(progress, map, host, out, start);
+        }
+        let is_current = self.stage == Stage::Refreshing;
+        let is_answered = self.translation.answer_without_map(args, out);
+        if !is_answered && host.table().accepts_map(name) {
+            self.stage = Stage::Naming;
+            host.open_map(self.first, name);
+            return Progress::Waiting(0);
+        }
+        if !is_current {
+            out.truncate(start);
+            self.stage = Stage::Refreshing;
+            host.refresh_maps(self.first);
+            return Progress::Waiting(0);
+        }
+        if !is_answered {
+            let error = format!(
+                "INVALIDARGUMENT invalid argument: there are {MAP_COUNT_MAX} maps already, and no more are possible"
+            );
+            ReplyWriter::new(out, Proto::default()).error(&error);
+        }
+        Progress::Done
+    }
+
+    /// Frees the name of a temporary map that `DM.DESTROY` has emptied, and holds back the reply `out[start..]` until
+    /// then. Returns `progress` in all other cases.
+    fn free_name(
+        &mut self,
+        progress: Progress,
+        map: MapId,
+        host: &mut impl Host,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Progress {
+        let is_emptied =
+            self.op == DMapOp::Destroy && progress == Progress::Done && out.get(start) == Some(&b'+');
+        if !is_emptied || self.is_cancelled || !host.table().is_temporary(map) {
+            return progress;
+        }
+        out.truncate(start);
+        self.stage = Stage::Freeing;
+        host.destroy_map(self.first, map);
+        Progress::Waiting(0)
+    }
+
     /// Handles the reply to the command's latest request, and runs the command's next step.
     pub(super) fn take(
         &mut self,
@@ -124,27 +202,22 @@ impl Translated {
         host: &mut impl Host,
         out: &mut Vec<u8>,
     ) -> Progress {
-        let args: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
-        if let Some(map) = self.map {
-            return self.translation.take(map, &args, answer, host.backend(), out);
-        }
-        let (.., reply) = answer;
-        if reply.first() == Some(&b'-') {
-            out.extend_from_slice(reply);
-            return Progress::Done;
-        }
-        let map = map_name(self.op, &args, host.table()).map(|name| host.table().map_id(name));
-        match map {
-            Ok(Some(map)) => {
-                self.map = Some(map);
-                self.translation.begin(map, &args, None, host.backend(), out)
+        let (owned, start, (.., reply)) = (std::mem::take(&mut self.args), out.len(), answer);
+        let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
+        let progress = match (self.stage, map_name(self.op, &args)) {
+            (Stage::Running(map), _) => {
+                let progress = self.translation.take(map, &args, answer, host.backend(), out);
+                self.free_name(progress, map, host, out, start)
+            }
+            (Stage::Naming | Stage::Refreshing, Ok(name)) if reply.first() != Some(&b'-') => {
+                self.begin(name, &args, None, host, out)
             }
             _ => {
-                let error =
-                    "CLUSTERQUORUM this node has switched to another cluster; the command was not run";
-                ReplyWriter::new(out, Proto::default()).error(error);
+                out.extend_from_slice(reply);
                 Progress::Done
             }
-        }
+        };
+        self.args = owned;
+        progress
     }
 }

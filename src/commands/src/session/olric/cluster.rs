@@ -11,9 +11,10 @@ use crate::session::host::NodeInfo;
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Assignment, Member};
+use xxhash_rust::xxh64::xxh64;
 
 /// How many low bits of a member's start time (in nanoseconds) are taken from its node id. These bits span 18 minutes.
-/// Clients use the start time as the member's id and may ask a different node each time, so all nodes must report the
+/// Clients derive the member's id from the start time and may ask a different node each time, so all nodes must report the
 /// same value. Nodes know each other's start times only to within seconds, so the real low bits would differ.
 const BIRTH_BITS: u32 = 40;
 
@@ -29,6 +30,12 @@ pub(super) fn birth_ns(node_info: &impl NodeInfo, node: NodeId) -> i64 {
     let digits = node.0 & ((1 << BIRTH_BITS) - 1);
     let spans = (began_ms.saturating_mul(1_000_000) + HALF).saturating_sub(digits) >> BIRTH_BITS;
     i64::try_from(spans << BIRTH_BITS | digits).unwrap_or(i64::MAX)
+}
+
+/// A member's id in Olric. Clients compute this id themselves from the reply to CLUSTER.MEMBERS: it is the XXH64 hash of
+/// the birth date, as many zero bytes as the name is long, and the name.
+pub(super) fn member_id(name: &str, birth_ns: i64) -> u64 {
+    xxh64(&[&birth_ns.to_be_bytes(), &vec![0; name.len()][..], name.as_bytes()].concat(), 0)
 }
 
 /// The live members that answer Olric's clients, oldest first.

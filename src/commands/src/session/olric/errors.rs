@@ -26,6 +26,10 @@ pub(super) fn write(error: &str, reply: &mut ReplyWriter<'_>) {
 
 /// A ringdove error in Olric's form. The text after the first word stays the same.
 pub(in crate::session) fn translate(error: &str) -> String {
+    if error == crate::op::MAP_DESTROYED {
+        // The client retries by itself, and its node then looks the name up again.
+        return error.to_owned();
+    }
     let (word, text) = error.split_once(' ').unwrap_or((error, ""));
     let word = match word {
         // TRYAGAIN would make the client retry by itself, but this command has already waited for the maximum time.

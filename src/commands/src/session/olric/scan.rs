@@ -105,7 +105,7 @@ impl Scan {
     }
 }
 
-fn write(next: u64, keys: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+pub(super) fn write(next: u64, keys: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     reply.array(2);
     reply.bulk(next.to_string().as_bytes());
     reply.array(keys.len());

@@ -4,7 +4,7 @@
 //! here are 0, or null or empty where that is allowed.
 
 use super::arguments::invalid;
-use super::cluster::{birth_ns, by_birth, coordinator, name};
+use super::cluster::{birth_ns, by_birth, coordinator, member_id, name};
 use crate::command::CommandError;
 use crate::session::host::{LocalReplica, NodeInfo};
 use ringdove_core::ids::NodeId;
@@ -32,7 +32,10 @@ pub(in crate::session) fn stats(
     };
     let (table, figures) = (node_info.table(), node_info.stats());
     let shown = |node: NodeId| match table.members.get(&node) {
-        Some(member) => json!({ "name": name(member), "id": node.0, "birthdate": birth_ns(node_info, node) }),
+        Some(member) => {
+            let (name, birth_ns) = (name(member), birth_ns(node_info, node));
+            json!({ "name": name, "id": member_id(&name, birth_ns), "birthdate": birth_ns })
+        }
         None => json!({ "name": "", "id": 0, "birthdate": 0 }),
     };
     let (mut partitions, mut backups, mut entries) = (Map::new(), Map::new(), 0);
@@ -44,7 +47,7 @@ pub(in crate::session) fn stats(
         maps_shown += replica.maps.len();
         let maps = if maps_shown <= MAPS_SHOWN_MAX { replica.maps } else { &[] };
         let maps = maps.iter().filter_map(|&(map, length)| {
-            let definition = table.maps.get(usize::from(map.0).checked_sub(1)?)?;
+            let definition = table.map_definition(map)?;
             let size = json!({ "allocated": 0, "inuse": 0, "garbage": 0 });
             let map = json!({ "length": length, "slab_info": size, "num_tables": 1 });
             Some((definition.name.clone(), map))
@@ -59,8 +62,9 @@ pub(in crate::session) fn stats(
         let side = if replica.is_primary { &mut partitions } else { &mut backups };
         side.insert(replica.partition.0.to_string(), shown);
     });
-    let members =
-        by_birth(node_info).into_iter().map(|(member, _)| (member.node.0.to_string(), shown(member.node)));
+    let members = by_birth(node_info)
+        .into_iter()
+        .map(|(member, birth_ns)| (member_id(&name(member), birth_ns).to_string(), shown(member.node)));
     let runtime = shows_runtime.then(|| {
         json!({
             "goos": if cfg!(target_os = "linux") { "linux" } else { "" },

@@ -300,6 +300,74 @@ fn scans_go_through_one_partition_at_a_time() {
 }
 
 #[test]
+fn commands_that_store_nothing_create_no_map() {
+    let (mut node, mut connection) = node();
+    let maps = node.table.maps.clone();
+    let commands = [
+        "GET ? k",
+        "GET ? k RW",
+        "DEL ? k",
+        "EXPIRE ? k 1",
+        "PUT ? k v XX",
+        "CAS ? k a b",
+        "UNLOCK ? k 00",
+        "LOCKLEASE ? k 00 1",
+        "SCAN 0 ? 0",
+        "DESTROY ?",
+    ];
+    for command in commands {
+        let [empty, absent] = ["m", "absent"].map(|map| {
+            connection.receive(format!("DM.{}\r\n", command.replace('?', map)).as_bytes(), &mut node);
+            node.take_turns(&mut connection);
+            sent(&mut connection)
+        });
+        assert!(!absent.is_empty() && absent == empty, "{command}: {absent} instead of {empty}");
+    }
+    assert!(node.opening.is_empty() && node.table.maps == maps);
+}
+
+#[test]
+fn a_read_finds_a_map_that_its_node_did_not_know_yet() {
+    let (mut node, mut connection) = node();
+    script_on(&mut node, &mut connection, "DM.PUT brief k v => +OK");
+    let late = node.table.maps.pop().expect("the map");
+    connection.receive(b"DM.GET brief k\r\n", &mut node);
+    node.table.maps.push(late);
+    node.take_turns(&mut connection);
+    assert_eq!(sent(&mut connection), "$1 v");
+}
+
+#[test]
+fn destroy_frees_the_name_of_a_temporary_map_only() {
+    let (mut node, mut connection) = node();
+    connection.receive(b"DM.PUT new k v\r\n", &mut node);
+    node.open_maps(&mut connection);
+    assert_eq!(sent(&mut connection), "+OK");
+    script_on(&mut node, &mut connection, "DM.DESTROY new => +OK \n DM.DESTROY m => +OK");
+    assert!(node.table.map_id("new").is_none() && node.table.map_id("m").is_some());
+}
+
+#[test]
+fn stats_lists_members_under_the_ids_that_clients_compute() {
+    let (mut node, mut connection) = node();
+    let Reply::Bulk(stats) = send(&mut node, &mut connection, &[b"stats"]) else { panic!("no JSON") };
+    let stats: serde_json::Value = serde_json::from_slice(&stats).expect("JSON");
+    let Reply::Array(members) = send(&mut node, &mut connection, &[b"cluster.members"]) else {
+        panic!("no list")
+    };
+    assert!(!members.is_empty());
+    for member in members {
+        let Reply::Array(fields) = member else { panic!("{member:?}") };
+        let [Reply::Bulk(name), Reply::Integer(birth_ns), _] = &fields[..] else { panic!("{fields:?}") };
+        let mut hashed = birth_ns.to_be_bytes().to_vec();
+        hashed.resize(8 + name.len(), 0);
+        hashed.extend(name);
+        let id = xxhash_rust::xxh64::xxh64(&hashed, 0);
+        assert_eq!(stats["cluster_members"][id.to_string()]["id"], id);
+    }
+}
+
+#[test]
 fn a_map_begins_with_its_first_use() {
     let (mut node, mut connection) = node();
     connection.receive(b"DM.PUT new k v\r\nDM.GET new k\r\nPING\r\n", &mut node);

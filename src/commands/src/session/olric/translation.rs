@@ -11,7 +11,7 @@ use crate::session::host::OpId;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
-use ringdove_core::table::{NAME_BYTES_MAX, Table};
+use ringdove_core::table::NAME_BYTES_MAX;
 
 /// The maximum number of consecutive requests for one command. A command starts again only if another client has
 /// changed the key, so each retry means that some other command has succeeded.
@@ -46,21 +46,13 @@ pub(in crate::session) enum Progress {
 /// The name of the map that a command uses.
 ///
 /// # Errors
-/// If the name is invalid, or the map doesn't exist and the maximum number of maps is reached.
-pub(in crate::session) fn map_name<'a>(
-    op: DMapOp,
-    args: &[&'a [u8]],
-    table: &Table,
-) -> Result<&'a str, CommandError> {
+/// If the name is invalid.
+pub(in crate::session) fn map_name<'a>(op: DMapOp, args: &[&'a [u8]]) -> Result<&'a str, CommandError> {
     let refuse = |text: String| CommandError::Text(format!("INVALIDARGUMENT invalid argument: {text}"));
     let name = std::str::from_utf8(args[if op == DMapOp::Scan { 2 } else { 1 }]);
     let name = name.ok().filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
     let name =
         name.ok_or_else(|| refuse(format!("the name of a map has 1 to {NAME_BYTES_MAX} bytes of UTF-8")))?;
-    if !table.accepts_map(name) {
-        let count = table.maps.len();
-        return Err(refuse(format!("there are {count} maps already, and no more are possible")));
-    }
     Ok(name)
 }
 
@@ -86,6 +78,12 @@ impl Translation {
             )));
         }
         Ok(Translation { work, proto, first, request_count: 0, parts: None })
+    }
+
+    /// Appends the reply for a map that does not exist. Returns false, and appends nothing, if the command has to create
+    /// the map.
+    pub fn answer_without_map(&self, args: &[&[u8]], out: &mut Vec<u8>) -> bool {
+        self.work.answer_without_map(args, &mut ReplyWriter::new(out, self.proto))
     }
 
     /// Whether more requests may follow the first reply.

@@ -3,7 +3,7 @@
 use super::arguments::{self, Expiry, KEY_BYTES_MAX, PutOptions, invalid};
 use super::entry::Entry;
 use super::errors::{self, KEY_FOUND, KEY_NOT_FOUND, KEY_TOO_LARGE, LOCK_NOT_ACQUIRED, NO_SUCH_LOCK};
-use super::scan::Scan;
+use super::scan::{self, Scan};
 use super::words::Words;
 use crate::command::{CommandError, DMapOp};
 use ringdove_core::ids::PartitionId;
@@ -197,6 +197,27 @@ impl Work {
         let Work::Lock { token, is_cancelled, .. } = self else { return None };
         *is_cancelled = true;
         Some(Words::of("RD.UNLOCK").and(args[KEY]).bytes(token))
+    }
+
+    /// Writes the reply for a map that does not exist. Returns false, and writes nothing, if the command would store a
+    /// key and therefore has to create the map.
+    pub fn answer_without_map(&self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> bool {
+        match self {
+            Work::Get { .. } | Work::Expire { .. } | Work::Put(PutOptions { xx: true, nx: false, .. }) => {
+                reply.error(KEY_NOT_FOUND);
+            }
+            Work::Del => reply.integer(0),
+            Work::Destroy { .. } => reply.ok(),
+            Work::Unlock { .. } | Work::Lease { .. } => reply.error(NO_SUCH_LOCK),
+            Work::Scan(_) => scan::write(0, &[], reply),
+            Work::Cas { .. } if !args[VALUE].is_empty() => {
+                reply.array(2);
+                reply.integer(0);
+                reply.null();
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// The first request, if there is one.

@@ -1,7 +1,9 @@
-//! Evicts entries at the primary, which replicates each eviction as a delete.
+//! Deletes entries that no client has deleted: the victims of eviction, and the entries of destroyed maps. Only the
+//! primary does this, and it replicates the deletes.
 
 use crate::lane::LaneState;
 use crate::partition::Partition;
+use ringdove_core::ids::MapId;
 use ringdove_store::{Candidate, Keyspace};
 
 impl Partition {
@@ -19,6 +21,21 @@ impl Partition {
     /// Evicts some entries of the maps that exceed their own memory limits.
     pub fn trim_maps(&mut self, lane: &mut LaneState) {
         self.evict_with(lane, |keys| keys.trim_maps());
+    }
+
+    /// Deletes the entries that were written to a map while it was being destroyed.
+    pub fn clear_destroyed_maps(&mut self, lane: &mut LaneState) {
+        if lane.view.table.map_slots.is_empty() {
+            return;
+        }
+        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return };
+        let maps = cx.replica.shard.named_maps();
+        let destroyed: Vec<MapId> = maps.filter(|&map| cx.lane.view.table.is_destroyed(map)).collect();
+        for map in destroyed {
+            let (logged, ()) = primary.with_keyspace(&mut cx, |keys| keys.clear(map));
+            primary.account(&mut cx, logged);
+            primary.serve(&mut cx);
+        }
     }
 
     /// Runs `evict`, and returns the number of entries that it has deleted.

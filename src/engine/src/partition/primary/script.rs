@@ -225,6 +225,7 @@ impl Primary {
                 Some(undo_log) => keys.resume_transaction(undo_log),
                 None => keys.begin_transaction(),
             }
+            keys.counts_uses = !op.no_touch;
             let slice = script.run.advance(&mut env, op, keys, out);
             let written_bytes = (keys.logged() > 0).then(|| keys.logged_bytes());
             script.undo_log = keys.pause_transaction();

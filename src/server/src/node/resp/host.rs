@@ -13,10 +13,10 @@ use ringdove_commands::session::{
 };
 use ringdove_core::acl::User;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::pubsub::{Kind, Registry};
-use ringdove_core::table::{ClusterSettings, MapDefaults, Table};
+use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::partition::primary::ReplyBytes;
 use ringdove_engine::sink::EngineSink;
@@ -283,6 +283,26 @@ impl NodeInfo for RespHost<'_> {
     }
 }
 
+impl RespHost<'_> {
+    /// Completes a request with the result of `work`, as one of Olric's replies. `failure` describes a timeout.
+    fn await_maps(
+        &self,
+        request_id: OpId,
+        failure: &'static str,
+        work: impl Future<Output = Result<(), Error>> + 'static,
+    ) {
+        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
+        tokio::task::spawn_local(async move {
+            let reply = match work.await {
+                Ok(()) => "+OK\r\n".to_owned(),
+                Err(Error::MapRefused(reason)) => format!("-INVALIDARGUMENT invalid argument: {reason}\r\n"),
+                Err(error) => format!("-CLUSTERQUORUM {failure}: {error}\r\n"),
+            };
+            sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
+        });
+    }
+}
+
 impl Host for RespHost<'_> {
     #[inline(always)]
     fn backend(&mut self) -> &mut impl Backend {
@@ -430,15 +450,22 @@ impl Host for RespHost<'_> {
     }
 
     fn open_map(&mut self, request_id: OpId, name: &str) {
-        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let (core, name) = (self.front.core.clone(), name.to_owned());
-        tokio::task::spawn_local(async move {
-            let reply = match maps::open(core, &name, MapDefaults::default()).await {
-                Ok(_) => "+OK\r\n".to_owned(),
-                Err(Error::MapRefused(reason)) => format!("-INVALIDARGUMENT invalid argument: {reason}\r\n"),
-                Err(error) => format!("-CLUSTERQUORUM the map is not defined yet: {error}\r\n"),
-            };
-            sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
+        self.await_maps(request_id, "the map is not defined yet", async move {
+            maps::create(core, &name).await.map(drop)
         });
+    }
+
+    fn refresh_maps(&mut self, request_id: OpId) {
+        self.await_maps(
+            request_id,
+            "it is unknown whether the map exists",
+            maps::refresh(self.front.core.clone()),
+        );
+    }
+
+    fn destroy_map(&mut self, request_id: OpId, map: MapId) {
+        let destroying = maps::destroy(self.front.core.clone(), map);
+        self.await_maps(request_id, "the map is empty, but may still have its name", destroying);
     }
 }
