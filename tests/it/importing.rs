@@ -43,7 +43,9 @@ impl Import {
     #[track_caller]
     fn says(&self, part: &str) {
         eventually(part, DEADLINE, || {
-            self.lines.find(|line| line.contains(part).then_some(())).ok_or_else(|| self.lines.all().join("\n"))
+            self.lines
+                .find(|line| line.contains(part).then_some(()))
+                .ok_or_else(|| self.lines.all().join("\n"))
         });
     }
 
@@ -159,7 +161,10 @@ fn a_broken_connection_is_continued_while_the_backlog_allows() {
     let (cluster, mut client) = (Cluster::start(1), source.connect());
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
     import.says("following");
-    run(&mut client, &["SELECT 3", "SET lease 1 EX 140", "RPUSH list 1", "CLIENT KILL TYPE replica", "RPUSH list 2"]);
+    run(
+        &mut client,
+        &["SELECT 3", "SET lease 1 EX 140", "RPUSH list 1", "CLIENT KILL TYPE replica", "RPUSH list 2"],
+    );
     import.says("reconnected");
     import.catches_up(&source);
     assert_eq!(run(&mut cluster.connect(0), &["SELECT 3", "LLEN list"]), Reply::Integer(2));
@@ -196,7 +201,8 @@ fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
     let mut cluster = Cluster::with_flags(3, &["--partitions", "16"]);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
     import.says("following");
-    let write = |database: u32| [format!("SELECT {database}"), "INCR counter".to_owned(), "RPUSH list x".to_owned()];
+    let write =
+        |database: u32| [format!("SELECT {database}"), "INCR counter".to_owned(), "RPUSH list x".to_owned()];
     let commands = (0..1_000).flat_map(|_| (0..16).flat_map(write));
     let commands: Vec<_> = commands.map(|command| command.split(' ').map(Into::into).collect()).collect();
     // Build up a backlog, so that writes to every database are in flight when the node dies.
@@ -219,9 +225,15 @@ fn unsupported_data_is_refused_or_skipped() {
     let Some(source) = Source::start("redis-server-8", &["--databases", "17"]) else { return };
     let (cluster, mut client) = (Cluster::with_flags(1, &["--max-key-size", "1kb"]), source.connect());
     let (node, long) = (&cluster.nodes[0], "x".repeat(2_000));
-    run(&mut client, &["SET plain 1", "ARSET array 0 x", &format!("SADD set {long}"), "SELECT 16", "SET high 1"]);
+    run(
+        &mut client,
+        &["SET plain 1", "ARSET array 0 x", &format!("SADD set {long}"), "SELECT 16", "SET high 1"],
+    );
     let said = assert_ends(&mut command(&source.url(), node, &[]), 1, "Nothing was written");
-    assert!(["arrays (1)", "size limits (1)", "above 15 (1)", "`set`"].iter().all(|part| said.contains(part)), "{said}");
+    assert!(
+        ["arrays (1)", "size limits (1)", "above 15 (1)", "`set`"].iter().all(|part| said.contains(part)),
+        "{said}"
+    );
     assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(0));
 
     let import = Import::follow(&source, node, &["--skip-unsupported"]);
@@ -233,7 +245,9 @@ fn unsupported_data_is_refused_or_skipped() {
     assert_same(source.address, node.resp, 1);
 
     assert_ends(&mut command(&source.url(), node, &[]), 1, "--over");
-    for (write, reason) in [("ARSET array 0 x", "unsupported command ARSET"), ("FLUSHALL", "did not come from")] {
+    for (write, reason) in
+        [("ARSET array 0 x", "unsupported command ARSET"), ("FLUSHALL", "did not come from")]
+    {
         run(&mut client, &["DEL array"]);
         let mut import = Import::follow(&source, node, &["--over"]);
         import.says("following");
@@ -247,7 +261,8 @@ fn unsupported_data_is_refused_or_skipped() {
 #[test]
 fn a_node_of_a_redis_cluster_is_copied_only_as_a_shard() {
     let bus = free_port().to_string();
-    let Some(source) = Source::start("redis-server", &["--cluster-enabled", "yes", "--cluster-port", &bus]) else {
+    let Some(source) = Source::start("redis-server", &["--cluster-enabled", "yes", "--cluster-port", &bus])
+    else {
         return;
     };
     let cluster = Cluster::start(1);
@@ -264,12 +279,17 @@ fn the_source_may_require_tls_and_a_password() {
         directory.path().join(name).to_str().expect("a plain path").to_owned()
     };
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
-    let (cert, key) = (file("cert", &identity.cert.pem()), file("key", &identity.signing_key.serialize_pem()));
+    let (cert, key) =
+        (file("cert", &identity.cert.pem()), file("key", &identity.signing_key.serialize_pem()));
     let port = free_port().to_string();
-    let flags = ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &cert];
+    let flags =
+        ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &cert];
     let Some(source) = Source::start("redis-server", &flags) else { return };
     let mut client = source.connect();
-    run(&mut client, &["SET key 1", "ACL SETUSER mover on >s3cr@t +psync +replconf", "CONFIG SET requirepass other"]);
+    run(
+        &mut client,
+        &["SET key 1", "ACL SETUSER mover on >s3cr@t +psync +replconf", "CONFIG SET requirepass other"],
+    );
     let cluster = Cluster::start(1);
     let import = |credentials: &str, flags: &[&str]| {
         command(&format!("rediss://{credentials}127.0.0.1:{port}"), &cluster.nodes[0], flags)
@@ -282,6 +302,10 @@ fn the_source_may_require_tls_and_a_password() {
     assert_ends(&mut import("mover:s3cr%40t@", &tls), 0, "imported 1 keys");
     assert_ends(import("", &tls).env("REDISCLI_AUTH", "other"), 0, "imported 1 keys");
     let password = file("password", "s3cr@t\n");
-    assert_ends(import("", &tls).args(["--user", "mover", "--password-file", &password]), 0, "imported 1 keys");
+    assert_ends(
+        import("", &tls).args(["--user", "mover", "--password-file", &password]),
+        0,
+        "imported 1 keys",
+    );
     assert_eq!(run(&mut cluster.connect(0), &["EXISTS key"]), Reply::Integer(1));
 }

@@ -40,7 +40,9 @@ fn directories_and_compressed_dumps_of_real_servers_are_restored() {
         source.write(1, 1_500);
         run(&mut client, &["CONFIG SET appendonly yes"]);
         eventually("the base file is written", DEADLINE, || match run(&mut client, &["INFO persistence"]) {
-            Reply::Bulk(info) if String::from_utf8_lossy(&info).contains("aof_rewrite_in_progress:0") => Ok(()),
+            Reply::Bulk(info) if String::from_utf8_lossy(&info).contains("aof_rewrite_in_progress:0") => {
+                Ok(())
+            }
             _ => Err(String::new()),
         });
         source.write(2, 1_500);
@@ -67,7 +69,9 @@ fn an_append_only_file_is_loaded_up_to_its_last_complete_transaction() {
     let (cluster, directory) = (Cluster::start(1), tempfile::tempdir().expect("a directory"));
     let file = directory.path().join("appendonly.aof");
     // The key `a` has expired by its own time, but a later command removed that expiry.
-    let snapshot = |mark: &[u8]| [b"REDIS0009\xfa", mark, b"\x011\xfc\x09\0\0\0\0\0\0\0\0\x01a\x011\xff", &[0; 8]].concat();
+    let snapshot = |mark: &[u8]| {
+        [b"REDIS0009\xfa", mark, b"\x011\xfc\x09\0\0\0\0\0\0\0\0\x01a\x011\xff", &[0; 8]].concat()
+    };
     let commands = log(&["INCR a", "PERSIST a", "SET gone 1 PXAT 9", "INCR gone", "RENAME a b"]);
     let unfinished = [&log(&["MULTI", "INCR b"])[..], b"*1\r\n$4\r\nEX"].concat();
     for start in [snapshot(b"\x0caof-preamble"), log(&["SELECT 0", "SET a 1", "PEXPIREAT a 9"])] {

@@ -83,7 +83,8 @@ impl Source {
 
     /// Runs this many random writes.
     pub fn write(&self, seed: u64, count: usize) {
-        let (templates, mut random) = (WRITES.split(['|', '\n']).collect::<Vec<_>>(), StdRng::seed_from_u64(seed));
+        let (templates, mut random) =
+            (WRITES.split(['|', '\n']).collect::<Vec<_>>(), StdRng::seed_from_u64(seed));
         let mut commands = Vec::new();
         for _ in 0..count {
             let template = templates[random.random_range(..templates.len())];
@@ -163,7 +164,8 @@ fn value(read: &mut impl FnMut(String) -> Vec<String>, key: &str) -> Vec<String>
             for group in read(format!("XINFO GROUPS {key}")).chunks(12) {
                 items.extend_from_slice(&group[..8]);
                 let pending = read(format!("XPENDING {key} {} - + 10000", group[1]));
-                items.extend(pending.chunks(4).map(|entry| format!("{} {} {}", entry[0], entry[1], entry[3])));
+                items
+                    .extend(pending.chunks(4).map(|entry| format!("{} {} {}", entry[0], entry[1], entry[3])));
             }
             items
         }
