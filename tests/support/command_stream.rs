@@ -442,7 +442,7 @@ impl CommandStream {
             3 => (vec!["DELEX", key, condition[0], condition[1]], &["x"]),
             4 => (vec![self.pick(&["DELEX", "DIGEST", "GET", "PERSIST"]), key], &[]),
             5..7 => (
-                vec!["MSETEX", self.pick(&["2", "2", "2", "1", "3", "0"]), key, value, other, "v"],
+                vec!["MSETEX", self.pick(&["2", "2", "2", "1", "9", "0"]), key, value, other, "v"],
                 &["NX", "XX", "KEEPTTL", "EX 1000", "PXAT 4000000000000", "EX 0", "GET"],
             ),
             7..11 => (

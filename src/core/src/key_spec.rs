@@ -25,7 +25,7 @@ pub enum Movable {
     /// The argument at this index is the number of keys (`numkeys`), and the keys follow it, as in EVAL, ZUNIONSTORE
     /// and BLMPOP.
     Counted(u8),
-    /// Like `Counted`, but each key is followed by its value, as in MSETEX.
+    /// Like `Counted`, but each key is followed by its value, as in MSETEX. If pairs are missing, there are no keys.
     CountedPairs(u8),
     /// The keys are the first half of the arguments after the word STREAMS, as in XREAD.
     Streams,
@@ -109,8 +109,8 @@ impl KeySpec {
 }
 
 impl Movable {
-    /// The arguments from the first to the last movable key. If `numkeys` exceeds the number of remaining arguments,
-    /// returns all remaining arguments.
+    /// The arguments from the first to the last movable key. If the `numkeys` of `Counted` exceeds the number of
+    /// remaining arguments, returns all remaining arguments.
     #[inline]
     fn of<'a>(self, args: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
         let behind = |at: usize| args.get(at + 1..).unwrap_or_default();
@@ -120,8 +120,10 @@ impl Movable {
                 let (at, keys) = (usize::from(at), behind(usize::from(at)));
                 let count = args.get(at).and_then(|count| parse_integer(count));
                 let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or_default();
-                let each = if matches!(self, Movable::Counted(_)) { 1 } else { 2 };
-                &keys[..count.saturating_mul(each).min(keys.len())]
+                match self {
+                    Movable::CountedPairs(_) => keys.get(..count.saturating_mul(2)).unwrap_or_default(),
+                    _ => &keys[..count.min(keys.len())],
+                }
             }
             Movable::Streams => {
                 let word = stream_options(args).find(|&at| args[at].eq_ignore_ascii_case(b"STREAMS"));
@@ -216,6 +218,7 @@ mod tests {
         check(union, "ZUNIONSTORE c", &["c"]);
         check(KeySpec::NONE.and(Movable::Counted(2)), "BLMPOP 0 1 a LEFT", &["a"]);
         check(KeySpec::NONE.and(Movable::CountedPairs(1)), "MSETEX 2 a x b c NX", &["a", "b"]);
+        check(KeySpec::NONE.and(Movable::CountedPairs(1)), "MSETEX 3 a x b c NX", &[]);
     }
 
     #[test]

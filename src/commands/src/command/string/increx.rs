@@ -182,7 +182,8 @@ fn increment<N: Number>(e: &mut Execution<'_, '_>, options: &Options<'_>) -> Res
     }
     let old_ms = entry.map(|entry| entry.expire_at_ms);
     let (new, applied) = match old.plus(amount) {
-        Some(sum) if lower <= sum && sum <= upper => (sum, amount),
+        // Rounding can make the applied increment differ from the given one.
+        Some(sum) if lower <= sum && sum <= upper => (sum, sum.minus(old).unwrap_or(amount)),
         _ if !options.saturates => {
             write_numbers(&mut e.reply, old, N::ZERO);
             return Ok(());

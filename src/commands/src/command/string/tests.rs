@@ -273,6 +273,8 @@ fn increx_limits_a_rate() {
         INCREX n BYFLOAT 9 UBOUND 7.4 SATURATE PERSIST => *2 $3 7.4 $3 5.4
         PTTL n => :-1
         INCREX n => -ERR value is not an integer or out of range
+        SET n 9223372036854775801 => +OK
+        INCREX n BYFLOAT 0.1 => *2 $19 9223372036854775801 $1 0
         ",
     );
 }
