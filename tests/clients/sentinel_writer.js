@@ -11,6 +11,9 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const [library, password, sentinelPassword, ...addresses] = process.argv.slice(2);
 const nodes = addresses.map((address) => ({ host: address.split(':')[0], port: Number(address.split(':')[1]) }));
 
+// node-redis logs some errors to standard output.
+console.log = console.error;
+
 /** @param {unknown} error */
 function report(error) {
   console.error(Date.now(), String(error));
@@ -41,7 +44,7 @@ const connectors = {
     const client = createSentinel({
       name: 'mymaster',
       sentinelRootNodes: nodes,
-      nodeClientOptions: { password, pingInterval: 1000, socket: { socketTimeout: 2000 } },
+      nodeClientOptions: { password, pingInterval: 1000, socket: { socketTimeout: 2000, reconnectStrategy: 100 } },
       sentinelClientOptions: { password: sentinelPassword, pingInterval: 250, socket: { socketTimeout: 1000 } },
     });
     client.on('error', report);
@@ -55,7 +58,7 @@ async function main() {
   const write = await connectors[library]();
   for (let number = 0; ; number++) {
     const beganMs = Date.now();
-    await write(String(number)).then(() => console.log(`${number} ${beganMs} ${Date.now()}`), report);
+    await write(String(number)).then(() => process.stdout.write(`${number} ${beganMs} ${Date.now()}\n`), report);
     await sleep(50);
   }
 }

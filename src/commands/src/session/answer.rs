@@ -109,7 +109,7 @@ pub(super) fn answer(
         Op::Wait => wait(args, host, reply)?,
         Op::Info => return Ok(info::info(&args[1..], telemetry, host, reply)),
         Op::Admin(op) => return administration::administer(op, args, host, reply),
-        Op::Sentinel(op) => sentinel::sentinel(op, args, host, reply)?,
+        Op::Sentinel(op) => return sentinel::sentinel(op, args, host, reply),
         Op::Help => {
             let container = spec.name.split('|').next().unwrap_or_default();
             match lookup(container.as_bytes()) {

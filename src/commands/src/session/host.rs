@@ -37,6 +37,15 @@ pub enum ConfigSetError {
 pub enum NodeTask {
     /// INFO: count the keys of the whole cluster, and complete this reply.
     FinishInfo(PartialInfo),
+    /// SENTINEL: find out whether a member answers right now, and send the matching one of two encoded replies.
+    Probe {
+        /// The member.
+        node: NodeId,
+        /// The reply if the member answers.
+        if_alive: Vec<u8>,
+        /// The reply if it doesn't.
+        otherwise: Vec<u8>,
+    },
     /// SAVE: sync the journals of all replicas.
     Save,
     /// BGSAVE: as `Save`, but reply at once.

@@ -4,8 +4,9 @@
 //! [`master`] chooses it. A node that cannot vouch for a master refuses in the way that makes each client ask the next
 //! sentinel.
 
+use super::answer::Answer;
 use super::cluster::redis_id;
-use super::host::{Host, NodeInfo};
+use super::host::{Host, NodeInfo, NodeTask};
 use super::mode::ServerMode;
 use super::state::Session;
 use crate::command::{CommandError, CommandSpec, Route, SentinelOp, SessionOp};
@@ -88,15 +89,41 @@ pub fn switch_events(name: &str, old: &Member, new: &Member, table: &Table) -> V
 }
 
 /// Answers a subcommand of SENTINEL.
+///
+/// A node names another member only if that member answers a probe, and otherwise names itself. Clients ask right after
+/// they have lost their master, before any failure detector knows, and node-redis never gives up on a dead address.
 pub(super) fn sentinel(
     op: SentinelOp,
     args: &[&[u8]],
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+) -> Result<Answer, CommandError> {
     host.note_sentinel_client();
+    let named_in = |mode| master(host.table(), host.me(), mode, host.condition());
+    let named = named_in(host.mode());
+    let names_master = matches!(op, SentinelOp::MasterAddress | SentinelOp::Master | SentinelOp::Masters);
+    let Some(other) = named.filter(|member| names_master && member.node != host.me()) else {
+        return write_reply(op, args, named, host, reply).map(|()| Answer::Written);
+    };
+    let [if_alive, otherwise] = [named, named_in(ServerMode::Cluster)].map(|master| {
+        let mut encoded = Vec::new();
+        let mut writer = ReplyWriter::new(&mut encoded, reply.proto);
+        if let Err(error) = write_reply(op, args, master, host, &mut writer) {
+            writer.error(&error.to_string());
+        }
+        encoded
+    });
+    Ok(Answer::Task(NodeTask::Probe { node: other.node, if_alive, otherwise }))
+}
+
+fn write_reply(
+    op: SentinelOp,
+    args: &[&[u8]],
+    master: Option<&Member>,
+    host: &impl NodeInfo,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
     let (table, names, condition) = (host.table(), host.master_names(), host.condition());
-    let master = master(table, host.me(), host.mode(), condition);
     let name = args.get(2).and_then(|given| names.iter().find(|name| name.as_bytes() == *given));
     let others = || table.live_members().filter(|member| member.node != host.me());
     match (op, name, master) {
@@ -202,6 +229,29 @@ mod tests {
         sent(&mut connection)
     }
 
+    /// The replies if the named node answers a probe, and if it doesn't.
+    fn replies(node: &mut TestNode, op: SentinelOp, args: &[&[u8]]) -> [String; 2] {
+        let mut out = Vec::new();
+        let replies = match sentinel(op, args, node, &mut ReplyWriter::new(&mut out, Default::default())) {
+            Ok(Answer::Task(NodeTask::Probe { if_alive, otherwise, .. })) => [if_alive, otherwise],
+            Ok(_) => [out.clone(), out],
+            Err(error) => [(); 2].map(|()| format!("-{error}").into()),
+        };
+        replies.map(|reply| String::from_utf8_lossy(&reply).replace("\r\n", " ").trim_end().to_owned())
+    }
+
+    #[test]
+    fn a_primary_that_does_not_answer_is_not_named() {
+        let mut node = TestNode::new(1);
+        node.mode = ServerMode::Standalone;
+        Arc::make_mut(&mut node.table.partitions[0]).primary = NodeId(2);
+        for (condition, expected) in [(Condition::Serving, "127.0.0.1"), (Condition::Stopping, "IDONTKNOW")] {
+            node.condition = condition;
+            let [_, otherwise] = replies(&mut node, SentinelOp::MasterAddress, &[b"", b"", b"mymaster"]);
+            assert!(otherwise.contains(expected), "{otherwise}");
+        }
+    }
+
     #[test]
     fn a_node_names_a_usable_master_or_refuses() {
         use Condition::{CutOff, Serving, Starting, Stopping};
@@ -221,8 +271,8 @@ mod tests {
             let mut node = TestNode::new(1);
             (node.mode, node.condition) = (mode, condition);
             Arc::make_mut(&mut node.table.partitions[0]).primary = NodeId(primary);
-            let address = reply(&mut node, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
-            let masters = reply(&mut node, "SENTINEL MASTERS");
+            let [address, _] = replies(&mut node, SentinelOp::MasterAddress, &[b"", b"", b"mymaster"]);
+            let [masters, _] = replies(&mut node, SentinelOp::Masters, &[b"", b""]);
             match named {
                 Some(number) => {
                     assert_eq!(address, format!("*2 $9 127.0.0.{number} $4 6379"));

@@ -1,5 +1,5 @@
-//! Questions that a node asks other members on behalf of a Redis client: how many keys they hold, and whether their
-//! journals are synced. They belong to level 4.
+//! Questions that a node asks other members on behalf of a Redis client: whether they are alive, how many keys they
+//! hold, and whether their journals are synced. They belong to level 4.
 //!
 //! The questions travel as requests of the mesh, like the messages of Raft. A node has at most one survey of each kind
 //! in progress, which all waiting clients share, so that clients cannot crowd Raft out.
@@ -19,15 +19,17 @@ use tokio::time::Instant;
 /// The requests. No request of Raft begins with their first byte.
 const COUNT_KEYS: &[u8] = &[0x85, 1];
 const SYNC_JOURNAL: &[u8] = &[0x85, 2];
+const PROBE: &[u8] = &[0x85, 3];
 
-/// How long INFO waits for the other primaries. Clients send INFO when they connect, so it must not wait for a failover.
-const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long INFO and SENTINEL wait for another member. Clients send both when they connect, with short timeouts. A
+/// client may wait twice as long, because it first waits for the survey in progress.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a member may take to sync its journal.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether a request of another member is a question of this module.
 pub fn is_question(request: &[u8]) -> bool {
-    request == COUNT_KEYS || request == SYNC_JOURNAL
+    [COUNT_KEYS, SYNC_JOURNAL, PROBE].contains(&request)
 }
 
 /// Answers a question of another member.
@@ -37,7 +39,8 @@ pub async fn answer(core: &NodeCore, question: &[u8]) -> Bytes {
             let KeyCounts { keys, expiring, subexpiring } = core.inspect(|engine, _| own_keys(engine));
             postcard::to_stdvec(&[keys, expiring, subexpiring])
         }
-        _ => postcard::to_stdvec(&sync_own(core).await),
+        SYNC_JOURNAL => postcard::to_stdvec(&sync_own(core).await),
+        _ => postcard::to_stdvec(&true),
     };
     encoded.unwrap_or_default().into()
 }
@@ -99,15 +102,23 @@ pub struct Durability {
 /// The surveys of one node.
 #[derive(Default)]
 pub struct Surveys {
+    /// The member that has answered the latest probe.
+    alive: Shared<Option<NodeId>>,
     keys: Shared<KeyCounts>,
     durability: Shared<Durability>,
 }
 
 impl Surveys {
+    /// Whether `node` has answered a request that was sent after this call.
+    pub async fn probe(&self, core: &NodeCore, node: NodeId) -> bool {
+        let survey = async { ask::<bool>(core, node, PROBE, SHORT_TIMEOUT).await.map(|_| node) };
+        self.alive.fresh(survey).await == Some(node)
+    }
+
     /// Counts the keys of the whole cluster. For a primary that doesn't answer in time, the count is the one that the
     /// primary reported last, which says nothing about expiry times.
     pub async fn count_keys(&self, core: &NodeCore) -> KeyCounts {
-        let of_primary = async |node: NodeId| match ask::<[_; 3]>(core, node, COUNT_KEYS, COUNT_TIMEOUT).await
+        let of_primary = async |node: NodeId| match ask::<[_; 3]>(core, node, COUNT_KEYS, SHORT_TIMEOUT).await
         {
             Some([keys, expiring, subexpiring]) => KeyCounts { keys, expiring, subexpiring },
             None => core.inspect(|engine, _| {

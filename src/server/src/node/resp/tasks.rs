@@ -1,5 +1,5 @@
-//! Performs the commands of Redis clients that need the disk or other members: SAVE and its relatives, and INFO for the
-//! whole dataset.
+//! Performs the commands of Redis clients that need the disk or other members: SAVE and its relatives, SENTINEL, and
+//! INFO for the whole dataset.
 
 use super::RespSink;
 use crate::node::surveys::{Durability, Surveys};
@@ -37,6 +37,10 @@ impl Tasks {
         }
         let reply = match task {
             NodeTask::FinishInfo(info) => info.finish(&self.surveys.count_keys(&core).await),
+            NodeTask::Probe { node, if_alive, otherwise } => match self.surveys.probe(&core, node).await {
+                true => if_alive,
+                false => otherwise,
+            },
             NodeTask::Save => match self.save(&core).await {
                 Ok(()) => b"+OK\r\n".into(),
                 Err(reason) => format!("-ERR {reason}\r\n").into(),
