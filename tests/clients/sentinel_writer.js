@@ -44,7 +44,7 @@ const connectors = {
     const client = createSentinel({
       name: 'mymaster',
       sentinelRootNodes: nodes,
-      nodeClientOptions: { password, pingInterval: 1000, socket: { socketTimeout: 2000, reconnectStrategy: 100 } },
+      nodeClientOptions: { password, pingInterval: 1000, socket: { socketTimeout: 2000, reconnectStrategy: false } },
       sentinelClientOptions: { password: sentinelPassword, pingInterval: 250, socket: { socketTimeout: 1000 } },
     });
     client.on('error', report);
