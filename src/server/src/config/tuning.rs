@@ -59,6 +59,9 @@ const PARAMETERS: &[(&str, &str, Values)] = &[
     ("lazyfree-lazy-user-flush", "no", Values::Switch),
     ("maxmemory-eviction-tenacity", "10", Values::Integer(0, 100)),
     ("maxmemory-samples", "5", Values::Integer(1, 64)),
+    // Eviction would behave differently with other values.
+    ("lfu-decay-time", "1", Values::Fixed("access frequencies always fall by one per minute")),
+    ("lfu-log-factor", "10", Values::Fixed("access frequencies always grow at Redis's default rate")),
     // Redis's files.
     ("aof-rewrite-incremental-fsync", "yes", Values::Switch),
     ("aof-use-rdb-preamble", "yes", Values::Switch),

@@ -10,8 +10,10 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::sink::EngineSink;
 use ringdove_sim::cluster::Cluster;
+use ringdove_sim::random::Random;
 use ringdove_sim::testing::{SECOND_US, arrived, formed_with, whole};
 use ringdove_store::EvictionPolicy;
+use std::collections::BTreeMap;
 
 const BYTES_MAX: u64 = 2 << 20;
 const SESSIONS: u64 = 100;
@@ -99,6 +101,53 @@ fn hot_keys_outlive_a_cache_whose_primary_is_another_node() {
         let mut cache = Cache::new(policy, 3);
         cache.write_sessions(" EX 86400");
         assert_eq!(cache.churn(1, ""), 0, "{policy}");
+    }
+}
+
+/// The number of hits that an exact LRU cache of `capacity` keys has in the second half of `requests`.
+fn hits_of_exact_lru(requests: &[usize], capacity: usize) -> usize {
+    let (mut by_age, mut used_at, mut hits) = (BTreeMap::new(), BTreeMap::new(), 0);
+    for (time, &key) in requests.iter().enumerate() {
+        let before = used_at.insert(key, time);
+        let is_hit = before.is_some_and(|before| by_age.remove(&before).is_some());
+        hits += usize::from(is_hit && time >= requests.len() / 2);
+        by_age.insert(time, key);
+        if by_age.len() > capacity {
+            by_age.pop_first();
+        }
+    }
+    hits
+}
+
+/// At the higher rate, the cache replaces its contents several times within one tick of the access clock.
+#[test]
+fn a_skewed_workload_in_several_databases_hits_about_as_often_as_with_exact_lru() {
+    const REQUESTS: usize = 30_000;
+    let mut random = Random::new(1);
+    // A Zipf distribution over about 10,000 keys: the logarithm of a key's rank is uniform.
+    let requests: Vec<usize> = (0..REQUESTS)
+        .map(|_| 10f64.powf(random.below(1 << 20) as f64 / f64::from(1 << 18)) as usize)
+        .collect();
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        for reads_per_s in [5_000, 500_000] {
+            let (mut cache, mut hits) = (Cache::new(policy, 1), 0);
+            for (number, rank) in requests.iter().enumerate() {
+                let database = rank.ilog10() as u16;
+                match cache.call(database, &format!("STRLEN k{rank}")).as_str() {
+                    ":0" => cache.write(database, &format!("k{rank}"), 2_000, ""),
+                    _ => hits += usize::from(number >= REQUESTS / 2),
+                }
+                if number % 100 == 0 {
+                    cache.cluster.run(100 * SECOND_US / reads_per_s);
+                }
+            }
+            let partitions = cache.cluster.engine(cache.nodes[0]).partitions().iter();
+            let keys = partitions.filter_map(|partition| Some(partition.replica.as_ref()?.shard.len())).sum();
+            let percent = |hits: usize| 200.0 * hits as f64 / REQUESTS as f64;
+            let (ours, exact) = (percent(hits), percent(hits_of_exact_lru(&requests, keys)));
+            println!("{policy}, {reads_per_s} reads/s, {keys} keys: {ours:.1}%, with exact LRU {exact:.1}%");
+            assert!(ours > exact - 2.0);
+        }
     }
 }
 

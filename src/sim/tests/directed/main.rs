@@ -7,6 +7,7 @@ mod clients;
 mod clocks;
 mod collection;
 mod database;
+mod destroyed_map;
 mod disks;
 mod eviction;
 mod eviction_order;

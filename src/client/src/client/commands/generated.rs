@@ -46,6 +46,7 @@ pub(super) const COMMANDS: &[Command] = &[
         command("kill", -3),
         command("list", -2),
         command("no-evict", 3),
+        command("no-touch", 3),
         command("pause", -3),
         command("reply", 3),
         command("setinfo", 4),
