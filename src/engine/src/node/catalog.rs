@@ -319,6 +319,9 @@ impl CatalogClient {
                     _ => self.waiters.end(queues, waiter, IN_DOUBT.into()),
                 }
             }
+            if view.table.incarnation.0 == 0 {
+                self.end_abandoned_updates(queues);
+            }
         } else if before.catalog.version() == catalog.version() {
             return;
         }
@@ -333,6 +336,21 @@ impl CatalogClient {
             for mut waiter in sent.waiters {
                 waiter.refusal = receipt.refusal.clone().filter(|_| waiter.update.change().may_be_refused());
                 self.propagation.add(catalog.version(), waiter);
+            }
+        }
+    }
+
+    /// Fails the updates that were meant for a cluster which this node has abandoned. The users of the next cluster may
+    /// not allow them. SCRIPT LOAD continues, because a script has no effect until an authorized client runs it.
+    fn end_abandoned_updates(&mut self, queues: &mut WorkQueues) {
+        let sent = self.in_flight.take().into_iter().flat_map(|sent| sent.waiters);
+        let waiting = std::mem::take(&mut self.queued).into_iter().chain(std::mem::take(&mut self.compiling));
+        for (waiter, failure) in
+            sent.map(|waiter| (waiter, IN_DOUBT)).chain(waiting.map(|waiter| (waiter, UNAVAILABLE)))
+        {
+            match waiter.update.change() {
+                CatalogChange::LoadScript(_) => self.queued.push_back(waiter),
+                _ => self.waiters.end(queues, waiter, failure.into()),
             }
         }
     }

@@ -49,6 +49,11 @@ impl ControllerRequests {
         self.last_report_us = 0;
     }
 
+    /// Stops repeating all requests.
+    pub(crate) fn drop_all(&mut self) {
+        *self = ControllerRequests { swaps: self.swaps, ..ControllerRequests::default() };
+    }
+
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
     pub(crate) fn define_map(&mut self, view: &NodeView, queues: &mut WorkQueues, definition: MapDefinition) {
         let is_wanted = self.pending_maps.iter().any(|wanted| wanted.name == definition.name);

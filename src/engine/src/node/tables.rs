@@ -8,6 +8,7 @@ use super::{Node, Output};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
+use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use std::sync::Arc;
 
@@ -288,6 +289,9 @@ impl Node {
             self.addresses.forget(&mut self.queues, node);
             self.abort_forwarded_to(node);
         }
+        if before.incarnation.0 == 0 && table.catalog.users().next().is_some() {
+            self.refuse_unauthorized_requests();
+        }
         self.requests.drop_completed(&self.view, &table);
         self.catalog.table_installed(&self.view, &mut self.peers, &mut self.queues, before);
         if before.incarnation == table.incarnation
@@ -321,6 +325,17 @@ impl Node {
         }
         let live = |table: &Table| table.live_members().map(|member| member.node).collect::<Vec<_>>();
         live(before) != live(&table)
+    }
+
+    /// Refuses the requests that are left from a cluster which this node has abandoned. Their clients were never checked
+    /// against the users of the cluster that the node has just entered.
+    fn refuse_unauthorized_requests(&mut self) {
+        self.requests.drop_all();
+        for partition in self.router.parked_partitions() {
+            for parked in self.router.unpark(partition) {
+                self.expire(parked.reply_to, parked.op.encoded(), Unavailable::NoPrimary);
+            }
+        }
     }
 
     /// Leaves the current incarnation for that of `table`. Returns whether this node keeps its replicas. Survivors of a

@@ -6,7 +6,7 @@ use ringdove_commands::session::UsersState;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::testing::{SECOND_US, formed, whole};
 use ringdove_sim::workload::Connections;
 
 const FILE: &str = "user default off\nuser admin on >root ~* &* +@all\nuser app on >pw ~a* +@all";
@@ -125,4 +125,32 @@ fn a_node_with_a_file_does_not_join_a_cluster_at_level_3() {
     assert_eq!(cluster.engine(new).level_without_users(), Some(Level(3)));
     assert_ne!(cluster.engine(new).users_state(), UsersState::Known);
     assert_eq!(cluster.engine(old).table().members.len(), 1);
+}
+
+/// A node without seeds first forms a cluster of its own, which has no users.
+#[test]
+fn commands_for_an_abandoned_cluster_do_not_run_in_one_with_users() {
+    let (mut cluster, nodes) = formed(7, *empty_cluster(0, 2, Mutation::default()).settings(), 3);
+    cluster.run(10 * SECOND_US);
+    assert_eq!(ask(&mut cluster, nodes[0], &["RPUSH jobs 1", "ACL SETUSER default >pw"]), "+OK");
+    let new = cluster.start_unlinked(node_spec(3), true);
+    cluster.run(3 * SECOND_US);
+    let (own, mut connections) = (cluster.engine(new).table().incarnation, Connections::default());
+    let send = |connections: &mut Connections, cluster: &mut Cluster, command: &str| {
+        let id = connections.connect(cluster, new);
+        connections.send(cluster, id, command);
+    };
+    send(&mut connections, &mut cluster, "BLPOP jobs 0");
+    nodes.iter().for_each(|&node| cluster.connect(node, new));
+    for number in 0..2_000 {
+        if cluster.engine(new).table().incarnation == own {
+            send(&mut connections, &mut cluster, &format!("ACL SETUSER early{number} on"));
+            cluster.run(500);
+        }
+    }
+    assert!(cluster.run_until(60 * SECOND_US, whole));
+    cluster.run(3 * SECOND_US);
+    connections.serve(&mut cluster);
+    assert_eq!(ask(&mut cluster, new, &["AUTH pw", "ACL USERS"]), "*1 $7 default");
+    assert_eq!(ask(&mut cluster, new, &["AUTH pw", "LLEN jobs"]), ":1");
 }

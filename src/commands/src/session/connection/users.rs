@@ -18,7 +18,16 @@ impl Connection {
 impl Pipeline {
     #[inline(always)]
     pub(super) fn follow_users(&mut self, host: &mut impl Host) {
-        if !self.session.login.is_current(host.table()) && self.session.follow_users(host) == Err(Revoked) {
+        if !self.session.login.is_current(host.table()) {
+            self.verify_login(host);
+        }
+    }
+
+    #[cold]
+    fn verify_login(&mut self, host: &mut impl Host) {
+        let is_busy = self.session.is_authenticated() && (!self.pending.is_empty() || self.split.is_some());
+        // The commands of a client that now has to authenticate must not continue.
+        if self.session.follow_users(host) == Err(Revoked) || (is_busy && !self.session.is_authenticated()) {
             self.revoke(host);
         }
     }
@@ -27,7 +36,7 @@ impl Pipeline {
     #[cold]
     fn revoke(&mut self, host: &mut impl Host) {
         (self.closing, self.split) = (true, None);
-        if !self.pending.back().is_some_and(|pending| pending.name.starts_with("acl|")) {
+        if !self.pending.iter().all(|pending| pending.name.starts_with("acl|")) || self.pending.is_empty() {
             host.kill(self.session.info.id);
         }
     }
