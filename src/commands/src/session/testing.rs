@@ -87,8 +87,13 @@ impl TestNode {
         table.level = Level::NEWEST;
         for assignment in &mut table.partitions {
             let isr = vec![NodeId(1), NodeId(2)];
-            *assignment =
-                Arc::new(Assignment { epoch: Epoch(1), primary: NodeId(1), isr, ..Assignment::default() });
+            *assignment = Arc::new(Assignment {
+                epoch: Epoch(1),
+                origin: Epoch(1),
+                primary: NodeId(1),
+                isr,
+                ..Assignment::default()
+            });
         }
         TestNode {
             now: Now { mono_us: 5_000_000, wall_ms: START_MS },
