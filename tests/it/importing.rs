@@ -5,7 +5,7 @@ use crate::harness::process::{Lines, Process, ringdove};
 use crate::harness::wait::eventually;
 use crate::redis_source::{DEADLINE, Source, assert_same, free_port, load_library, run};
 use ringdove::types::Reply;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::fs;
 use std::process::{Child, Command, Stdio};
 
@@ -51,6 +51,12 @@ impl Import {
 
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("our own child");
+    }
+
+    /// Suspends the import, and waits until all its threads have stopped.
+    fn pause(&self) {
+        self.signal(Signal::STOP);
+        waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).expect("our own child");
     }
 
     /// Waits until the source knows that the cluster has all writes so far.
@@ -107,7 +113,7 @@ fn follows_all_writes(program: &str) {
         client.call(&[&b"RESTORE"[..], b"restored", b"140000", &dump]).expect("a reply");
         import.catches_up(&source);
         // Stopping the import must also apply the writes that it has not received yet.
-        import.signal(Signal::STOP);
+        import.pause();
         source.write(seed + 2, 1_000);
         import.signal(Signal::CONT);
         import.switch_over();
@@ -142,7 +148,7 @@ fn a_key_that_the_source_renews_survives_a_delay() {
     run(&mut client, &["FLUSHALL", "SET kept 1 PX 1500", "HSETEX hash PX 1500 FIELDS 2 kept 1 gone 1"]);
     run(&mut client, &["SET gone 1 PX 1500"]);
     import.catches_up(&source);
-    import.signal(Signal::STOP);
+    import.pause();
     run(&mut client, &["PERSIST kept", "INCR kept", "HPERSIST hash FIELDS 1 kept"]);
     eventually("the other key expires", DEADLINE, || {
         (run(&mut client, &["EXISTS gone"]) == Reply::Integer(0)).then_some(()).ok_or(String::new())
@@ -169,7 +175,7 @@ fn a_broken_connection_is_continued_while_the_backlog_allows() {
     import.catches_up(&source);
     assert_eq!(run(&mut cluster.connect(0), &["SELECT 3", "LLEN list"]), Reply::Integer(2));
 
-    import.signal(Signal::STOP);
+    import.pause();
     run(&mut client, &["CLIENT KILL TYPE replica"]);
     for _ in 0..100 {
         run(&mut client, &[&format!("SET long {}", "x".repeat(10_000))]);
@@ -186,6 +192,7 @@ fn stopping_without_the_source_is_not_reported_as_success() {
     let Some(source) = Source::start("redis-server", &[]) else { return };
     let cluster = Cluster::start(1);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+    import.says("following");
     import.catches_up(&source);
     drop(source);
     import.says("reconnecting");
@@ -206,7 +213,7 @@ fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
     let commands = (0..1_000).flat_map(|_| (0..16).flat_map(write));
     let commands: Vec<_> = commands.map(|command| command.split(' ').map(Into::into).collect()).collect();
     // Build up a backlog, so that writes to every database are in flight when the node dies.
-    import.signal(Signal::STOP);
+    import.pause();
     for commands in commands.chunks(48 * 50) {
         source.connect().pipeline(commands).expect("replies");
     }

@@ -160,9 +160,9 @@ fn value(read: &mut impl FnMut(String) -> Vec<String>, key: &str) -> Vec<String>
         }
         "stream" => {
             let mut items = read(format!("XRANGE {key} - +"));
-            // Redis 7.0 does not replicate how many entries a group has read, so leave out that count and the lag.
+            // Not every server replicates how many entries a group has read, or a consumer that has read nothing.
             for group in read(format!("XINFO GROUPS {key}")).chunks(12) {
-                items.extend_from_slice(&group[..8]);
+                items.extend([&group[..2], &group[4..8]].concat());
                 let pending = read(format!("XPENDING {key} {} - + 10000", group[1]));
                 items
                     .extend(pending.chunks(4).map(|entry| format!("{} {} {}", entry[0], entry[1], entry[3])));
