@@ -34,3 +34,23 @@ fn a_result_that_does_not_fit_is_refused_and_nothing_is_written() {
     assert!(say("SETRANGE out 60000000 x").starts_with("OOM "));
     assert_eq!(say("COPY v1 out"), "");
 }
+
+#[test]
+fn a_compressed_payload_that_does_not_fit_is_refused() {
+    // A string in LZF: one literal byte, and then copies of 264 bytes that each take 3 bytes.
+    let copies = 40_000u32;
+    let mut value = vec![0, 0xC3];
+    for length in [2 + 3 * copies, 1 + 264 * copies] {
+        value.push(0x80);
+        value.extend(length.to_be_bytes());
+    }
+    value.extend([0, b'x']);
+    value.extend([0xE0, 0xFF, 0].repeat(copies as usize));
+    let command: [&[u8]; 4] = [b"RESTORE", b"k", b"0", &ringdove_store::rdb::seal(&value)];
+
+    let cluster = Cluster::with_flags(1, &["--max-memory", "8mb"]);
+    let mut resp = cluster.connect(0);
+    assert!(resp.call(&command).unwrap().error().is_some_and(|error| error.starts_with("OOM ")));
+    resp.words("CONFIG SET maxmemory 32mb").unwrap();
+    assert_eq!(resp.call(&command).unwrap().error(), None);
+}

@@ -18,6 +18,9 @@ use ringdove_store::{EntryKind, Value, rdb};
 const G: Group = Group::GENERIC;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNBOUNDED);
 
+/// RESTORE decodes a value of this size even if the value cannot fit, so that the error is the usual `OOM`.
+const DECODED_BYTES_MIN: u64 = 16 << 20;
+
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
@@ -90,7 +93,13 @@ fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     let ttl_ms = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     let ttl_ms = u64::try_from(ttl_ms).map_err(|_| CommandError::err("Invalid TTL value, must be >= 0"))?;
-    let dumped = rdb::decode(e.args[3], REPLY_BYTES_MAX).map_err(CommandError::err)?;
+    // A compressed payload can be far shorter than its value. The decoder counts compressed strings twice.
+    let room_bytes =
+        e.keys.room_bytes().saturating_add(e.keys.look(key).map_or(0, |entry| entry.value.len() as u64));
+    let bytes_max =
+        room_bytes.saturating_add(DECODED_BYTES_MIN).saturating_mul(2).min(REPLY_BYTES_MAX as u64);
+    let dumped = rdb::decode(e.args[3], bytes_max as usize).map_err(CommandError::err)?;
+    e.reserve(key, dumped.items.iter().map(<[u8]>::len).sum())?;
     let expire_at_ms = match ttl_ms {
         0 => e.default_expiry(),
         _ if options.is_absolute => ttl_ms,
