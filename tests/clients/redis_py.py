@@ -136,7 +136,7 @@ def messages(protocol):
             heard = [listener.get_message(timeout=5) for _ in range(2)]
             equal({message["type"] for message in heard}, {"message", "pmessage"})
             equal({message["data"] for message in heard}, {str(number).encode()})
-    equal(clients[0].pubsub_numsub("news"), [(b"news", 1)])
+    equal(clients[0].pubsub_numsub("news"), [(b"news", len(clients))])
     for listener in listeners:
         listener.close()
 

@@ -1,7 +1,7 @@
 //! Tests client-side caching with redis-py, and the CLIENT commands that reach the connections of other nodes.
 
 use crate::harness::cluster::Cluster;
-use crate::harness::resp::encode;
+use crate::harness::resp::{Resp, encode};
 use crate::harness::tools;
 use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
@@ -40,6 +40,7 @@ for value in b"first", b"second", b"third":
     for key in keys:
         until("the write succeeds", lambda: writer.set(key, value))
     until(f"all reads return {value} from the cache", lambda: is_cached(value))
+assert observer.info("stats")["tracking_total_keys"] > 0
 "#;
 
 #[test]
@@ -90,4 +91,24 @@ fn a_client_id_names_a_connection_at_any_node() {
 
     once(format!("CLIENT KILL ID {id}"), Reply::Integer(1));
     assert!(client.reply().is_err());
+}
+
+#[tokio::test]
+async fn a_pause_delays_the_writes_of_an_embedded_node() {
+    let node = ringdove::Node::builder().ephemeral_ports().start().await.unwrap();
+    let (map, address) = (node.map::<str, u64>("counts").await.unwrap(), node.addresses().resp);
+    let say = |command: &'static str| {
+        let ask = move || match Resp::connect(address).unwrap().words(command).unwrap() {
+            Reply::Error(error) => Err(error),
+            _ => Ok(()),
+        };
+        tokio::task::spawn_blocking(move || eventually(command, Duration::from_secs(30), ask))
+    };
+    say("CLIENT PAUSE 600000 WRITE").await.unwrap();
+    let mut write = std::pin::pin!(map.set("key", &1).into_future());
+    assert!(tokio::time::timeout(Duration::from_millis(200), &mut write).await.is_err());
+    assert_eq!(map.get("key").await.unwrap(), None);
+    say("CLIENT UNPAUSE").await.unwrap();
+    write.await.unwrap();
+    node.shutdown().await;
 }

@@ -83,8 +83,8 @@ fn info_has_the_expiring_keys_of_each_database() {
             assert!(client.words(&format!("SET k{key} v{expiry}")).unwrap().error().is_none());
         }
     }
-    let expected = "# Keyspace\r\ndb0:keys=3,expires=1,avg_ttl=0\r\ndb1:keys=3,expires=2,avg_ttl=0\r\n\
-                    db7:keys=3,expires=0,avg_ttl=0\r\n";
+    let expected = "# Keyspace\r\ndb0:keys=3,expires=1,avg_ttl=0,subexpiry=0\r\ndb1:keys=3,expires=2,avg_ttl=0,subexpiry=0\r\n\
+                    db7:keys=3,expires=0,avg_ttl=0,subexpiry=0\r\n";
     assert_eq!(cluster.connect(0).words("INFO keyspace").unwrap(), Reply::Bulk(expected.into()));
 }
 

@@ -134,11 +134,15 @@ fn the_rust_client_resubscribes_on_another_node() {
         assert_eq!([heard(&mut news).await, heard(&mut news).await], ["weather fair", "news first"]);
         assert_eq!(heard(&mut all).await, "news first");
 
-        let counts = |node: usize| {
+        for node in 0..3 {
             let reply = cluster.connect(node).words("PUBSUB NUMSUB weather").expect("a count");
-            texts(reply)[1].clone()
+            assert_eq!(texts(reply)[1], "Integer(1)");
+        }
+        let has_subscriber = |node: usize| {
+            let info = cluster.connect(node).words("INFO stats").expect("a text");
+            matches!(info, Reply::Bulk(text) if String::from_utf8_lossy(&text).contains("pubsub_channels:2"))
         };
-        let at = (0..3).find(|&node| counts(node) == "Integer(1)").expect("somewhere");
+        let at = (0..3).find(|&node| has_subscriber(node)).expect("somewhere");
         cluster.nodes[at].kill();
         assert_eq!(heard(&mut news).await, "Some(MayHaveMissed)");
         // Commands continue through the other nodes, too.

@@ -57,6 +57,10 @@ fn stored_parameters_apply_to_nodes_without_their_own_setting() {
     awaits(&mut pinned, "CONFIG GET cluster-enabled", " no");
     assert!(say(&mut pinned, "CONFIG GET maxmemory").ends_with("$1 0"));
 
+    assert_eq!(say(&mut first, "CONFIG SET stream-node-max-entries 10"), "+OK");
+    awaits(&mut second, "CONFIG GET stream-node-max-entries", "$2 10");
+    assert_eq!(say(&mut first, "CONFIG UNSET stream-node-max-entries"), "+OK");
+
     let late = cluster.add();
     awaits(&mut cluster.connect(late), "CONFIG GET slowlog-max-len", "$1 9");
     cluster.settle();

@@ -10,7 +10,7 @@ mod tracking;
 
 pub use pause::{Pause, PauseMode};
 pub use query::{ClientType, KillFilter, Query, Question, Tally};
-pub use tracking::{INVALIDATION_CHANNEL, Pushes, TrackingMode, TrackingOptions};
+pub use tracking::{INVALIDATION_CHANNEL, Pushes, TrackingCounts, TrackingMode, TrackingOptions};
 
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};

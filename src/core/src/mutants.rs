@@ -34,7 +34,8 @@ pub enum Mutant {
     TrimIncludesHeader,
     /// A key that is invalidated while a tracking client reads it is not invalidated again after the reply.
     InvalidateBeforeReply,
-    /// A new epoch of a partition invalidates nothing in the caches of clients.
+    /// A new epoch of a partition invalidates nothing in the caches of clients. This mutant and the next are for
+    /// `src/sim/tests/directed/clients.rs`.
     KeepCacheInNewEpoch,
     /// The numbers in a feed do not reveal that messages were dropped while the link was down.
     HideDroppedWrites,
@@ -138,10 +139,8 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 36] = [
+    pub const ALL: [Mutant; 34] = [
         Mutant::InvalidateBeforeReply,
-        Mutant::KeepCacheInNewEpoch,
-        Mutant::HideDroppedWrites,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,

@@ -47,11 +47,7 @@ impl Slots {
 /// Fails if the server doesn't answer, its answer is malformed, or some slot has no primary.
 pub async fn primaries(asked: &RespTarget, keys: u64) -> Result<Vec<RespTarget>, Failure> {
     let with_address = |Failure(why)| Failure(format!("{asked}: {why}"));
-    let reply = match asked.ask(&[b"CLUSTER", b"SLOTS"]).await {
-        // A server in standalone mode serves all keys.
-        Err(Failure(why)) if why.contains("cluster support disabled") => return Ok(vec![asked.clone()]),
-        reply => reply.map_err(with_address)?,
-    };
+    let reply = asked.ask(&[b"CLUSTER", b"SLOTS"]).await.map_err(with_address)?;
     let (addresses, slots) = table(&reply, &asked.address.host).map_err(with_address)?;
     require_keys(&addresses, &slots, keys).map_err(with_address)?;
     let target = |(address, primary)| asked.other(address, Share { slots: slots.clone(), primary });

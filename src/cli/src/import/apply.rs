@@ -105,7 +105,8 @@ impl Applier {
         }
         let (key, new_ms) = (&command[1], number(&command[2]).unwrap_or(0));
         let fields = &command[2 + field_options(&command).count()..];
-        let stored = self.target.call(map, [&command!["HPEXPIRETIME", key], fields].concat()).await?;
+        let stored =
+            self.target.call(map, [command!["HPEXPIRETIME", key].as_slice(), fields].concat()).await?;
         let meets = |stored: &Reply| match *stored {
             Reply::Integer(ms @ 0..) if has(b"GT") => new_ms > self.expiries.original(ms as u64),
             Reply::Integer(ms @ 0..) => new_ms < self.expiries.original(ms as u64),

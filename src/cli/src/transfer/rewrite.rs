@@ -63,7 +63,7 @@ pub fn rewrite(mut command: Command, now_ms: u64) -> Option<Vec<Command>> {
         }
         // A condition on fields is kept, because Valkey also lists the fields for which it did not hold.
         (name @ (b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT"), [key, amount, rest @ ..]) => {
-            [&command!["HPEXPIREAT", key, time(&name[1..], amount)?], rest].concat()
+            [command!["HPEXPIREAT", key, time(&name[1..], amount)?].as_slice(), rest].concat()
         }
         (b"HSETEX" | b"HGETEX", _) => {
             for at in field_options(&command).collect::<Vec<usize>>() {
@@ -118,7 +118,7 @@ fn set_options(options: &[Vec<u8>], now_ms: u64) -> Option<Command> {
 }
 
 fn sets(pairs: &[Vec<u8>], options: &[Vec<u8>]) -> Option<Vec<Command>> {
-    let set = |pair: &[Vec<u8>]| [&command!["SET"], pair, options].concat();
+    let set = |pair: &[Vec<u8>]| [command!["SET"].as_slice(), pair, options].concat();
     pairs.len().is_multiple_of(2).then(|| pairs.chunks(2).map(set).collect())
 }
 

@@ -11,6 +11,7 @@ use super::host::{ConfigSetError, Host, NodeInfo};
 use super::telemetry::Telemetry;
 use crate::command::CommandError;
 use ringdove_core::glob::glob_matches_any_case;
+use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 
@@ -21,6 +22,8 @@ const SLOW_LEN_BOUND: i64 = 100_000;
 
 /// The parameter that selects the keyspace notifications that all nodes publish.
 pub const EVENTS: &str = "notify-keyspace-events";
+/// The parameter with the size of the blocks that approximate trimming removes from a stream.
+pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
 
 /// The names that earlier versions of Redis gave to parameters, each with the current name.
 const OLD_NAMES: [(&str, &str); 9] = [
@@ -105,6 +108,15 @@ pub(super) fn set(
     let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
     let parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
     let answer = apply(parameters, telemetry, host)?;
+    // Any node may be the primary of a stream, so all nodes need the same size of blocks.
+    if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN)
+        && host.table().level >= Level::STREAMS
+    {
+        return Ok(stored::configure(
+            [(names.swap_remove(at), Some(values[at].to_string()))].into_iter(),
+            reply,
+        ));
+    }
     if answer == Answer::Written {
         reply.ok();
     }

@@ -7,7 +7,7 @@ use super::{PartialInfo, StoredParameters};
 pub use crate::op::{Op, Submitted};
 use ringdove_core::acl::User;
 pub use ringdove_core::clients::ConnectionId;
-use ringdove_core::clients::TrackingOptions;
+use ringdove_core::clients::{TrackingCounts, TrackingOptions};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::pubsub::{Counts, Registry};
@@ -395,6 +395,8 @@ pub struct Stats {
     pub shard_channels: u64,
     /// Messages that were published at this node.
     pub published: u64,
+    /// The state of client-side caching.
+    pub tracking: TrackingCounts,
     /// Processor time in user mode, in microseconds.
     pub cpu_user_us: u64,
     /// Processor time in the kernel, in microseconds.

@@ -243,6 +243,9 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("pubsub_channels", stats.channels);
     text.line("pubsub_patterns", stats.patterns);
     text.line("pubsubshard_channels", stats.shard_channels);
+    text.line("tracking_total_keys", stats.tracking.keys);
+    text.line("tracking_total_items", stats.tracking.readers);
+    text.line("tracking_total_prefixes", stats.tracking.prefixes);
     text.line("total_error_replies", telemetry.commands().errors().values().sum::<u64>());
     let denials = telemetry.acl_log().denials;
     text.line("acl_access_denied_auth", denials.auth);

@@ -61,7 +61,7 @@ pub use acl::{AclLog, Denials, NO_ACL_FILE, UsersState};
 pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
 pub use calls::{Call, Calls};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
-pub use config::{EVENTS, StoredParameters};
+pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};
 pub use connection::{Connection, ConnectionLimits};
 pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,

@@ -179,7 +179,8 @@ impl Session {
     /// Like [`Session::abort_transaction`], and returns the error for the client. An invalid EXEC also ends the transaction.
     #[cold]
     pub(super) fn refuse_command(&mut self, error: CommandError) -> CommandError {
-        if matches!(error, CommandError::Arity("exec")) && end(self, "EXEC").is_ok() {
+        if matches!(error, CommandError::Arity("exec")) {
+            let _outside_a_transaction = end(self, "EXEC");
             let reason = "wrong number of arguments for 'exec' command";
             return CommandError::Text(format!("EXECABORT Transaction discarded because of: {reason}"));
         }

@@ -33,6 +33,17 @@ pub struct TrackingOptions {
     pub redirect: Option<ConnectionId>,
 }
 
+/// The size of a node's tracking state, as INFO shows it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TrackingCounts {
+    /// The keys that clients have read.
+    pub keys: usize,
+    /// The readers of all keys together.
+    pub readers: usize,
+    /// The distinct prefixes of clients in [`TrackingMode::Broadcast`].
+    pub prefixes: usize,
+}
+
 /// The messages that wait for one connection, other than those of publish/subscribe.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Pushes {

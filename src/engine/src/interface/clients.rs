@@ -4,7 +4,7 @@ use super::Engine;
 use crate::lane::Activity;
 use crate::node::Purpose;
 use ringdove_commands::session::{ClientRequest, ClusterRequest, Oversight};
-use ringdove_core::clients::{ConnectionId, Pushes, Query, Question, Tally};
+use ringdove_core::clients::{ConnectionId, Pushes, Query, Question, Tally, TrackingCounts};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
@@ -63,6 +63,11 @@ impl Engine {
         // The connection's own writes may have invalidated keys.
         self.collect();
         self.node.take_pushes(connection, replied_before)
+    }
+
+    /// The size of the state of client-side caching.
+    pub fn tracking_counts(&self) -> TrackingCounts {
+        self.node.clients.tracking_counts()
     }
 
     /// Forgets a closed connection, with its subscriptions and its tracking state.

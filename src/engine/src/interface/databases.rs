@@ -42,7 +42,7 @@ fn count_in(shard: &Shard, arena: &Arena, map: MapId, property: Property) -> u64
     let (mut seen, mut found) = (0, 0);
     shard.scan(arena, 0, SAMPLE_ENTRIES, |entry| {
         seen += usize::from(entry.map == map);
-        found += usize::from(entry.map == map && (property.holds)(&entry));
+        found += usize::from(entry.map == map && (property.holds)(entry));
     });
     (keys * found / seen.max(1)).clamp(least, most) as u64
 }

@@ -36,7 +36,7 @@ use crate::partition::primary::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use queries::Queries;
-use ringdove_core::clients::{ConnectionId, Pushes};
+use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use std::collections::BTreeSet;
@@ -74,6 +74,10 @@ impl Clients {
             writes: starting.writes || self.tracking.is_used(),
             commands: starting.commands || !self.monitors.is_empty(),
         }
+    }
+
+    pub(crate) fn tracking_counts(&self) -> TrackingCounts {
+        self.tracking.counts()
     }
 
     /// Wakes a connection when the current pause ends or changes.

@@ -4,13 +4,10 @@ use crate::config::tuning::{Tuning, integer};
 use crate::config::{
     Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of,
 };
-use ringdove_commands::session::ConfigSetError;
+use ringdove_commands::session::{ConfigSetError, STREAM_BLOCK_LEN};
 use ringdove_core::table::REPLICAS_MAX;
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// The size of the blocks that approximate trimming removes from a stream. Only the engine stores this parameter.
-pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
 
 /// The value of [`STREAM_BLOCK_LEN`] among `parameters`, if it is there and valid.
 pub fn stream_block_len(parameters: &[(&str, &str)]) -> Option<u32> {

@@ -68,7 +68,11 @@ fn operations_wait_while_many_replies_are_on_their_way() {
 #[test]
 fn an_operation_too_large_for_a_frame_is_refused() {
     let (mut cluster, _, other) = pair(3);
-    let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain([&b"k"[..]; 80]).collect();
+    let keys: Vec<String> = (0..80).map(|number| format!("{{k}}copy{number}")).collect();
+    for key in &keys {
+        assert_eq!(call(&mut cluster, other, 1, &[b"COPY", b"k", key.as_bytes()]), b":1\r\n");
+    }
+    let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
     let refused = |reply: Vec<u8>| reply.starts_with(b"-ERR ") && reply.ends_with(b" at a time\r\n");
     assert!(refused(call(&mut cluster, other, 1, &mget)));
     let long = vec![b'v'; 40 << 20];

@@ -136,7 +136,10 @@ pub(in crate::session) fn list(node_info: &impl NodeInfo, reply: &mut ReplyWrite
     }
 }
 
-fn configure(changes: impl Iterator<Item = (String, Option<String>)>, reply: &mut ReplyWriter<'_>) -> Answer {
+pub(super) fn configure(
+    changes: impl Iterator<Item = (String, Option<String>)>,
+    reply: &mut ReplyWriter<'_>,
+) -> Answer {
     let changes: BTreeMap<_, _> = changes.map(|(name, value)| (format!("{PREFIX}{name}"), value)).collect();
     if changes.is_empty() {
         reply.ok();

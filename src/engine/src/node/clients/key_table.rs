@@ -21,6 +21,8 @@ type Keys = BTreeMap<Arc<[u8]>, Readers>;
 pub(super) struct KeyTable {
     partitions: BTreeMap<PartitionId, Keys>,
     bytes: usize,
+    /// The number of readers of all keys together.
+    pub reader_count: usize,
     /// The key that was evicted last. Eviction cycles through all keys, so that no key is evicted again and again.
     evicted: Option<(PartitionId, Arc<[u8]>)>,
 }
@@ -30,12 +32,17 @@ fn entry_bytes(key: &[u8], readers: &Readers) -> usize {
 }
 
 impl KeyTable {
+    pub fn key_count(&self) -> usize {
+        self.partitions.values().map(Keys::len).sum()
+    }
+
     pub fn insert(&mut self, partition: PartitionId, key: Arc<[u8]>, reader: ConnectionId) {
         let key_bytes = key.len();
         let readers = self.partitions.entry(partition).or_default().entry(key).or_default();
         if let Err(at) = readers.binary_search(&reader) {
             self.bytes +=
                 size_of::<ConnectionId>() + if readers.is_empty() { ENTRY_BYTES + key_bytes } else { 0 };
+            self.reader_count += 1;
             readers.insert(at, reader);
         }
     }
@@ -43,12 +50,14 @@ impl KeyTable {
     pub fn remove(&mut self, partition: PartitionId, key: &[u8]) -> Option<(Arc<[u8]>, Readers)> {
         let (key, readers) = self.partitions.get_mut(&partition)?.remove_entry(key)?;
         self.bytes -= entry_bytes(&key, &readers);
+        self.reader_count -= readers.len();
         Some((key, readers))
     }
 
     pub fn remove_partition(&mut self, partition: PartitionId) -> Keys {
         let keys = self.partitions.remove(&partition).unwrap_or_default();
         self.bytes -= keys.iter().map(|(key, readers)| entry_bytes(key, readers)).sum::<usize>();
+        self.reader_count -= keys.values().map(Readers::len).sum::<usize>();
         keys
     }
 
@@ -98,6 +107,6 @@ mod tests {
         }
         assert!(evicted.len() > 50 && evicted.is_sorted_by(|a, b| a < b), "{evicted:?}");
         (0..3).for_each(|partition| drop(table.remove_partition(PartitionId(partition))));
-        assert_eq!(table.bytes, 0);
+        assert_eq!((table.bytes, table.reader_count, table.key_count()), (0, 0, 0));
     }
 }

@@ -4,7 +4,7 @@ use super::key_table::{KeyTable, Readers};
 use super::reads::Reads;
 use super::subscriptions::SILENCE_US;
 use crate::lane::NodeView;
-use ringdove_core::clients::{ConnectionId, TrackingMode, TrackingOptions};
+use ringdove_core::clients::{ConnectionId, TrackingCounts, TrackingMode, TrackingOptions};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
@@ -66,6 +66,14 @@ impl Tracking {
     /// Whether this node needs the feeds of other nodes.
     pub fn is_used(&self) -> bool {
         !self.clients.is_empty() || !self.targets.is_empty()
+    }
+
+    pub fn counts(&self) -> TrackingCounts {
+        TrackingCounts {
+            keys: self.keys.key_count(),
+            readers: self.keys.reader_count,
+            prefixes: self.prefixes.len(),
+        }
     }
 
     /// Takes the invalidations that the other methods have produced.

@@ -9,7 +9,7 @@ use ringdove_client::error::Error;
 use ringdove_commands::session::sentinel::Condition;
 use ringdove_commands::session::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica,
-    NodeInfo, NodeTask, OpId, Stats, StoredParameters,
+    NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
 };
 use ringdove_core::acl::User;
 use ringdove_core::database::DATABASES;
@@ -145,6 +145,7 @@ impl NodeInfo for RespHost<'_> {
             patterns: self.sink.engine.registry().names(Kind::Pattern).len() as u64,
             shard_channels: self.sink.engine.registry().names(Kind::Shard).len() as u64,
             published: stats.published,
+            tracking: self.sink.engine.tracking_counts(),
             cpu_user_us: process.cpu_user_us,
             cpu_system_us: process.cpu_system_us,
             keys: databases.iter().sum(),
@@ -194,7 +195,7 @@ impl NodeInfo for RespHost<'_> {
         visit("replicas", &settings.replicas.to_string());
         visit("min-copies", &settings.min_copies.to_string());
         visit("hold-level", yes_or_no(config.holds_level));
-        visit(parameters::STREAM_BLOCK_LEN, &config.stream_block_len_max.to_string());
+        visit(STREAM_BLOCK_LEN, &config.stream_block_len_max.to_string());
         visit(EVENTS, &self.sink.engine.notifications().to_string());
     }
 
