@@ -85,9 +85,17 @@ fn a_client_id_names_a_connection_at_any_node() {
 
     once("CLIENT PAUSE 600000 WRITE".into(), Reply::Simple("OK".into()));
     client.send(&encode(&["SET", "k", "v"])).unwrap();
+    // The paused write of a client that has given up never runs.
+    let mut impatient = cluster.connect(0);
+    let Reply::Integer(gone) = impatient.words("CLIENT ID").unwrap() else { panic!("no ID") };
+    impatient.send(&encode(&["SET", "abandoned", "v"])).unwrap();
+    drop(impatient);
+    once(format!("CLIENT LIST ID {gone}"), Reply::Bulk(Vec::new()));
     once("EXISTS k".into(), Reply::Integer(0));
     once("CLIENT UNPAUSE".into(), Reply::Simple("OK".into()));
     assert_eq!(client.reply().unwrap(), Reply::Simple("OK".into()));
+
+    once("EXISTS k abandoned".into(), Reply::Integer(1));
 
     once(format!("CLIENT KILL ID {id}"), Reply::Integer(1));
     assert!(client.reply().is_err());

@@ -31,7 +31,8 @@ fn statistics_are_current() {
         for (keys, command) in [(1, "SET a 1"), (2, "SET b 1 EX 100"), (2, "SET a 2")] {
             assert!(resp.words(command).unwrap().error().is_none());
             let expires = keys - 1;
-            let expected = format!("# Keyspace\r\ndb0:keys={keys},expires={expires},avg_ttl=0\r\n");
+            let expected =
+                format!("# Keyspace\r\ndb0:keys={keys},expires={expires},avg_ttl=0,subexpiry=0\r\n");
             assert_eq!(text(&mut resp, "INFO keyspace"), expected, "round {round}, after {command}");
         }
         assert_eq!(metric("ringdove_keys"), 2.0);

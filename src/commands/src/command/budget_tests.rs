@@ -16,7 +16,7 @@ const UNMETERED: [(&str, &str); 4] = [
          hsetex lpush rpush lpushx rpushx llen lset sadd srem sismember smismember scard smove zadd zincrby zrem zcard
          zscore zmscore zrank zrevrank zcount zlexcount geoadd geopos geodist geohash xadd xsetid xcfgset xidmprecord
          xlen xdel xack xnack xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid rd.xwait rd.version rd.setv
-         rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo restore rd.xrestore rd.limits",
+         rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits",
     ),
     (
         "The work is proportional to the values that are returned or rewritten, and each is used once. A transaction
@@ -109,7 +109,7 @@ const AMPLIFIED: &[(&str, &str)] = &[
 ];
 
 /// The metered commands that only need room for their result. `tests/it/memory_of_results.rs` tests them.
-const RESERVING: &str = "setrange setbit bitfield copy";
+const RESERVING: &str = "restore setrange setbit bitfield copy";
 
 fn ask(node: &mut TestNode, commands: &[Vec<String>]) -> String {
     let mut connection = node.connect();

@@ -199,6 +199,9 @@ fn pause(args: &[&[u8]], host: &impl Host) -> Result<Answer, CommandError> {
         return Err(CommandError::err("clients cannot be paused until all nodes have been upgraded"));
     }
     let now_ms = host.now().wall_ms;
+    if now_ms.saturating_add(ms) > i64::MAX as u64 {
+        return Err(CommandError::err("timeout is out of range"));
+    }
     Ok(Answer::Catalog(
         Pause { mode, until_ms: now_ms.saturating_add(ms) }.start(&host.table().catalog, now_ms),
     ))

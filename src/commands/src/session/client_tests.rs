@@ -22,6 +22,7 @@ fn tracking_options_are_checked_as_in_redis() {
         CLIENT TRACKING ON BCAST PREFIX b => +OK
         CLIENT TRACKING ON BCAST PREFIX a => +OK
         CLIENT TRACKINGINFO => *6 $5 flags *2 $2 on $5 bcast $8 redirect :0 $8 prefixes *2 $1 a $1 b
+        CLIENT PAUSE 9223372036854775807 => -ERR timeout is out of range
         CLIENT PAUSE -1 => -ERR timeout is negative
         CLIENT PAUSE 1 READ => -ERR CLIENT PAUSE mode must be WRITE or ALL
         CLIENT UNBLOCK 1 LATER => -ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR

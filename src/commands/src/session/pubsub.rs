@@ -29,6 +29,9 @@ pub(super) fn subscribe(
 ) -> Result<Answer, CommandError> {
     let sink = session.info.id.0;
     host.registry().admit(sink, names)?;
+    if kind == Kind::Pattern && names.iter().any(|name| super::sentinel::is_event(name)) {
+        host.note_sentinel_client();
+    }
     for name in names {
         host.registry().subscribe(sink, kind, name);
         confirm(session, kind, confirmations(kind)[0], Some(name), host.registry(), reply);

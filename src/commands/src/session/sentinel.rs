@@ -209,7 +209,7 @@ pub(super) fn admits(
 }
 
 /// Whether a channel or a pattern matches only events of Sentinel, and none of the application's channels.
-fn is_event(name: &[u8]) -> bool {
+pub(super) fn is_event(name: &[u8]) -> bool {
     let signs = ["+", "-", "[-+]", "[+-]"];
     let event = signs.iter().find_map(|sign| name.strip_prefix(sign.as_bytes()));
     // node-redis omits the sign of this one event.

@@ -72,7 +72,7 @@ pub(super) fn tracking(
     }
     if broadcast {
         options.prefixes = current.map(|current| current.prefixes.clone()).unwrap_or_default();
-        if prefixes.is_empty() && options.prefixes.is_empty() {
+        if prefixes.is_empty() && !options.prefixes.contains(&Vec::new()) {
             options.prefixes.push(Vec::new());
         }
         add_prefixes(&mut options.prefixes, &prefixes)?;

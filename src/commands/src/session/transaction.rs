@@ -90,6 +90,8 @@ pub(super) fn is_server_command(route: Route) -> bool {
             Op::Auth | Op::Hello | Op::ClientReply | Op::Monitor | Op::Subscribe(_) | Op::Unsubscribe(_),
         )
         | Route::Session(Op::DMap(_) | Op::SwapDb) => false,
+        // The transaction's reads would run before tracking begins.
+        Route::Session(Op::ClientTracking) => false,
         // These commands have their own place in a transaction.
         Route::Session(Op::Publish(_) | Op::Scripting(_)) => false,
         Route::Session(op) => !is_answered_anywhere(op),

@@ -25,7 +25,7 @@ pub enum TrackingMode {
 pub struct TrackingOptions {
     /// Which keys the client caches.
     pub mode: TrackingMode,
-    /// The prefixes of [`TrackingMode::Broadcast`]. No prefix begins with another one.
+    /// The prefixes of [`TrackingMode::Broadcast`].
     pub prefixes: Vec<Vec<u8>>,
     /// Whether the client's own writes cause no invalidations for it.
     pub no_loop: bool,

@@ -384,6 +384,11 @@ impl RespServer {
                 if wants_input && let Poll::Ready(count) = self.poll_input(&mut read, sink, context) {
                     return Poll::Ready(Some(count));
                 }
+                if sink.connection.borrow().is_held() && read.read_ahead(context) {
+                    // The client has given up, and may retry on a new connection. Its paused commands must not run too.
+                    sink.killed.set(true);
+                    return Poll::Ready(None);
+                }
                 if runs_long && read.read_ahead(context) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(sink);
@@ -402,6 +407,9 @@ impl RespServer {
                 sink.connection.borrow_mut().release_output();
                 continue;
             };
+            if sink.killed.get() && sink.connection.borrow().is_held() {
+                break;
+            }
             match count.transpose()? {
                 Some(0) => ends_at = Some(Instant::now() + CLOSE_TIMEOUT),
                 Some(count) => add(&self.counters.input_bytes, count as u64),

@@ -122,6 +122,11 @@ impl CatalogWorkload {
         cluster.live().into_iter().try_for_each(|node| self.send(cluster, node, Request::Call(code)))
     }
 
+    /// Whether [`Self::take_replies`] takes the replies for this sink.
+    pub(crate) fn owns(sink: u64) -> bool {
+        sink == SINK || users::SINKS.contains(&sink)
+    }
+
     /// Takes this client's replies out of `cluster.replies`, and checks them.
     pub(crate) fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         self.users.take_replies(cluster)?;

@@ -366,7 +366,10 @@ impl Workload {
         while !cluster.replies.is_empty() || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
             self.caches.take_replies(cluster);
-            for (node, request_id, reply) in std::mem::take(&mut cluster.replies) {
+            // The clients above may have caused further replies for the catalog's client, which the next round takes.
+            let others =
+                cluster.replies.extract_if(.., |(_, request_id, _)| !CatalogWorkload::owns(request_id.sink));
+            for (node, request_id, reply) in others.collect::<Vec<_>>() {
                 if request_id.sink == streams::TOKEN {
                     let checked = self.streams.take(cluster, node, request_id, reply);
                     checked.map_err(|(name, detail)| violation(cluster, name, detail))?;

@@ -70,7 +70,8 @@ impl Transfers {
     /// both sides of a split may commit the same serial number.
     pub(super) fn check(&mut self, cluster: &Cluster, reply: &Reply, may_split: bool) -> Result<(), String> {
         match reply {
-            Reply::Integer(0) | Reply::Bulk(None) | Reply::Simple | Reply::Refused | Reply::InDoubt => {}
+            Reply::Integer(0) | Reply::Bulk(None) | Reply::Simple | Reply::Refused => {}
+            Reply::InDoubt | Reply::Forgotten => {}
             // As for transactions, recovery from an eligible replica may bring back a write that was in doubt, beneath
             // later writes to some of its keys.
             Reply::Integer(_) if has_recovered(cluster) => {}

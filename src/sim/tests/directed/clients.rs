@@ -158,12 +158,19 @@ fn the_modes_select_the_keys() {
     let opt_out = stage.client(0, &["CLIENT TRACKING ON OPTOUT", "CLIENT CACHING NO", "GET a:1", "GET b:1"]);
     let in_multi =
         stage.client(0, &["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "MULTI", "PTTL b:1", "EXEC"]);
+    let late =
+        stage.client(0, &["CLIENT TRACKING ON OPTIN", "MULTI", "CLIENT CACHING YES", "GET b:1", "EXEC"]);
+    let kept = stage.client(0, &["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "CLIENT ID", "GET b:1"]);
+    let after =
+        stage.client(0, &["CLIENT TRACKING ON OPTOUT", "MULTI", "CLIENT CACHING NO", "EXEC", "GET b:1"]);
     let broadcast = stage.client(1, &["CLIENT TRACKING ON BCAST PREFIX a: PREFIX c:"]);
     let stopped = stage.client(1, &["CLIENT TRACKING ON", "GET a:1", "CLIENT TRACKING OFF"]);
     stage.client(2, &["SET a:1 v", "SET b:1 v", "SET c:1 v"]);
     assert_eq!(stage.received(opt_in, 50), [invalidation("a:1")]);
     assert_eq!(stage.received(opt_out, 0), [invalidation("b:1")]);
-    assert_eq!(stage.received(in_multi, 0), [invalidation("b:1")]);
+    for client in [in_multi, late, kept, after] {
+        assert_eq!(stage.received(client, 0), [invalidation("b:1")]);
+    }
     assert_eq!(stage.received(broadcast, 0), [invalidation("a:1"), invalidation("c:1")]);
     assert_eq!(stage.received(stopped, 0), NOTHING);
 }
@@ -256,6 +263,13 @@ fn reads_through_a_relay_are_not_cached() {
     stage.cluster.break_link(stage.nodes[0], stage.nodes[1]);
     assert_eq!(stage.received(reader, 1_100), [invalidation(&key)]);
     assert_eq!(stage.ask(reader, &format!("GET {key}")), ["_".into(), invalidation(&key)]);
+
+    // A broadcast client may have read the key through another node.
+    let broadcast = stage.client(0, &["CLIENT TRACKING ON BCAST"]);
+    assert_eq!(stage.received(broadcast, 2_100), [ALL, ALL]);
+    stage.cluster.network.heal();
+    stage.cluster.connect(stage.nodes[0], stage.nodes[1]);
+    assert_eq!(stage.received(broadcast, 500), [ALL]);
 }
 
 #[test]
@@ -318,6 +332,7 @@ fn a_pause_holds_back_the_writes_of_all_nodes_and_expiry() {
     stage.ask(operator, "CLIENT PAUSE 3600000");
     stage.connections.send(&mut stage.cluster, client, "PING");
     assert_eq!(stage.received(client, 1_000), NOTHING);
+    assert_eq!(stage.ask(operator, "CLIENT SETINFO LIB-NAME test"), ["+OK"]);
     assert_eq!(stage.ask(operator, "CLIENT UNPAUSE"), ["+OK"]);
     assert_eq!(stage.received(client, 100), ["+PONG"]);
 }

@@ -24,7 +24,7 @@ const DECODED_BYTES_MIN: u64 = 16 << 20;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
-    CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
+    CommandSpec::key(G, "restore", -4, WRITE.and(Flags::METERED), restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
         .with_events(Events::Custom(events::restore)),
     CommandSpec::key(Group::RINGDOVE, "rd.xrestore", -3, WRITE, restore_stream_parts, "0.2.0", "Add serialized parts to a stream, as `ringdove restore` does")
         .with_events(Events::Changed("restore")),

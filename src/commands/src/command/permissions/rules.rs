@@ -122,6 +122,10 @@ fn parse_rule(text: &[u8]) -> Result<Option<Rule>, String> {
         [b'(', inner @ .., b')'] => {
             let mut selector = Selector::default();
             for part in parts(inner) {
+                // In an ACL file, such a rule would end its selector.
+                if part.ends_with(b")") {
+                    return Err(SYNTAX.to_owned());
+                }
                 if let Some(permission) = parse_permission(part)? {
                     selector.apply(&permission).map_err(|error| error.to_string())?;
                 }

@@ -439,3 +439,23 @@ fn keys_are_described_with_their_flags() {
          COMMAND GETKEYSANDFLAGS PING => -ERR The command has no key arguments",
     );
 }
+
+#[test]
+fn a_pipelined_reset_is_no_revocation() {
+    let mut node = TestNode::new(16);
+    seed(&mut node, "user default off\nuser shop on >secret ~* +@all");
+    let mut connection = node.connect();
+    connection.receive(
+        b"AUTH shop secret\r\nSET k 1\r\nRESET\r\nGET k\r\nAUTH shop secret\r\nGET k\r\n",
+        &mut node,
+    );
+    assert_eq!(sent(&mut connection), "+OK +OK +RESET -NOAUTH Authentication required. +OK $1 1");
+}
+
+#[test]
+fn a_selector_that_could_not_be_saved_is_refused() {
+    let mut node = TestNode::new(16);
+    let mut connection = node.connect();
+    connection.receive(b"ACL SETUSER e \"(~a) +get)\"\r\n", &mut node);
+    assert!(sent(&mut connection).ends_with("Syntax error"));
+}

@@ -7,6 +7,7 @@ use super::{EVENTS, apply, visit_all};
 use crate::command::CommandError;
 use crate::session::answer::Answer;
 use crate::session::{Host, NodeInfo, Telemetry};
+use ringdove_core::acl::DEFAULT_USER;
 use ringdove_core::catalog::{Catalog, CatalogChange};
 use ringdove_core::resp::ReplyWriter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +93,8 @@ pub(in crate::session) fn rewrite(
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
-    if host.has_temporary_password() {
+    let default_user = host.table().catalog.user(DEFAULT_USER);
+    if host.has_temporary_password() && default_user.is_none_or(|(_, user)| user.uses_node_password) {
         return Err(CommandError::err(
             "CONFIG REWRITE stores no passwords, so a restart would undo CONFIG SET requirepass: nothing was stored. \
              Put the password in the file that --require-pass-file names and send SIGHUP, or use ACL SETUSER",

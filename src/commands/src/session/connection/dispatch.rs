@@ -197,6 +197,10 @@ impl Pipeline {
             self.scratch.clear();
             self.has_run = true;
         }
+        if op == SessionOp::Reset {
+            // The client has given up its login itself, so the next command must not take that for a revocation.
+            let _never_revoked = self.session.follow_users(host);
+        }
         match outcome? {
             Answer::Written => self.push_scratch(wants_reply),
             Answer::AlwaysSent => self.push_scratch(true),

@@ -33,6 +33,11 @@ impl Connection {
         self.pipeline.has_pushes
     }
 
+    /// Whether the next command waits for the end of CLIENT PAUSE.
+    pub fn is_held(&self) -> bool {
+        self.pipeline.is_held
+    }
+
     /// Moves invalidations and lines of MONITOR to the output. Call this after [`Connection::process`].
     #[inline]
     pub fn put_pushes(&mut self, host: &mut impl Host) {
@@ -83,7 +88,14 @@ impl Pipeline {
         let Ok(spec) = resolve(args) else { return false };
         self.is_held = match (spec.route, mode) {
             // A pause survives restarts, so an operator must always be able to log in and end it.
-            (Route::Session(SessionOp::ClientUnpause), _) => false,
+            (
+                Route::Session(
+                    SessionOp::ClientSetInfo | SessionOp::ClientSetName | SessionOp::ClientUnpause,
+                ),
+                _,
+            ) => false,
+            // In Redis, the sentinels are separate processes, which no pause affects.
+            (Route::Session(SessionOp::Sentinel(_)), _) => false,
             _ if spec.flags.has(Flags::NO_AUTH) || !self.session.is_authenticated() => false,
             (_, PauseMode::All) => true,
             (Route::Session(SessionOp::Exec), PauseMode::Write) => self
@@ -102,6 +114,14 @@ impl Pipeline {
     /// transaction are handled when EXEC runs.
     pub(super) fn observe(&mut self, spec: &CommandSpec, args: &[&[u8]], host: &mut impl Host) {
         if spec.route == Route::Session(SessionOp::Exec) {
+            // A CLIENT CACHING in the transaction only runs after the reads, so all reads are tracked.
+            let chooses = |args: &[&[u8]]| {
+                resolve(args).is_ok_and(|spec| spec.route == Route::Session(SessionOp::ClientCaching))
+            };
+            if self.session.queued_commands().any(|args| chooses(&args)) {
+                let mode = self.session.info.tracking.as_ref().map(|options| options.mode);
+                self.session.hooks.set(Hooks::CACHING, mode == Some(TrackingMode::OptIn));
+            }
             for args in self.session.queued_commands() {
                 if let Ok(spec) = resolve(&args) {
                     self.observe_one(spec, &args, host);
@@ -109,7 +129,8 @@ impl Pipeline {
             }
         }
         self.observe_one(spec, args, host);
-        if !matches!(spec.route, Route::Session(SessionOp::Multi | SessionOp::ClientTrackingInfo)) {
+        // As in Redis, CLIENT CACHING outlasts MULTI and the other subcommands of CLIENT.
+        if spec.route != Route::Session(SessionOp::Multi) && !spec.name.starts_with("client|") {
             self.session.hooks.set(Hooks::CACHING, false);
         }
     }

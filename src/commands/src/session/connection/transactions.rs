@@ -8,6 +8,7 @@ use crate::command::{
 };
 use crate::op::{Op, Submitted};
 use crate::session::calls::ScriptRequest;
+use crate::session::hooks::Hooks;
 use crate::session::state::Session;
 use crate::session::transaction::{self, Transaction, TransactionRoute, is_select, is_server_command};
 use crate::session::{Backend, Host, OpId, calls, cluster};
@@ -280,6 +281,8 @@ impl Pipeline {
         let Some(mut split) = self.split.take() else { return true };
         while self.may_begin() {
             let Split { commands, at, replies, wants_reply } = &mut *split;
+            // A CLIENT CACHING ends with its transaction.
+            self.session.hooks.set(Hooks::CACHING, false);
             let Some(args) = commands.next(at) else { return true };
             if let Some((replies, offset)) = replies {
                 let start = *offset;

@@ -54,6 +54,8 @@ pub(super) struct Tracking {
     prefixes: BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>,
     /// The epoch in which each partition is covered, or `None` if the partition is not covered.
     coverage: Vec<Option<Epoch>>,
+    /// When the caches of broadcast clients are next emptied; `None` while all partitions are covered.
+    flush_at_us: Option<u64>,
     /// The incarnation and the assignment of databases for which `coverage` holds.
     layout: Option<(Incarnation, DatabaseMaps)>,
     /// The local connections to which clients of other nodes redirect their invalidations. Each of those nodes is listed
@@ -102,7 +104,7 @@ impl Tracking {
             }
         }
         if self.clients.is_empty() {
-            (self.keys, self.coverage, self.layout) = Default::default();
+            (self.keys, self.coverage, self.flush_at_us, self.layout) = Default::default();
         }
     }
 
@@ -176,8 +178,14 @@ impl Tracking {
                 keys => keys.iter().for_each(|(key, readers)| self.invalidate_readers(key, readers)),
             }
         }
+        if was_covered {
+            self.invalidate_broadcast_clients();
+        }
+    }
+
+    fn invalidate_broadcast_clients(&mut self) {
         for client in self.clients.values_mut() {
-            if was_covered && client.options.mode == TrackingMode::Broadcast {
+            if client.options.mode == TrackingMode::Broadcast {
                 client.invalidate(None, &mut self.invalidations);
             }
         }
@@ -212,6 +220,15 @@ impl Tracking {
         };
         let interrupted = (0..).map(PartitionId).zip(&self.coverage).filter(is_interrupted).map(|(id, _)| id);
         self.uncover_partitions(interrupted.collect());
+        // A broadcast client may fill its cache through other connections, even at other nodes. So its cache is emptied
+        // again and again while writes may be missed, and once more when they no longer are.
+        let (now_us, has_gap) = (view.now.mono_us, coverage.contains(&None));
+        if self.flush_at_us.take_if(|at_us| !has_gap || now_us >= *at_us).is_some() {
+            self.invalidate_broadcast_clients();
+        }
+        if has_gap {
+            self.flush_at_us.get_or_insert(now_us + SILENCE_US);
+        }
         self.coverage = coverage;
     }
 

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The reply sinks of this client, which no other client uses. Each command has its own connection.
-const SINKS: Range<u64> = 1 << 44..1 << 45;
+pub(super) const SINKS: Range<u64> = 1 << 44..1 << 45;
 /// On average, one of this many steps changes users.
 const STEPS_PER_CHANGE: u64 = 40;
 /// On average, one of this many steps checks an earlier change.
@@ -171,11 +171,14 @@ impl UsersWorkload {
     }
 }
 
-/// Whether a node can serve keys, and is not about to fetch a partition table that a member has announced.
+/// Whether a node can serve keys, and is not about to fetch a partition table that a member has announced. In a cluster
+/// that needs no majority, a node that is cut off cannot know whether it has missed a table.
 fn serves(cluster: &Cluster, node: NodeId) -> bool {
     let engine = cluster.engine(node);
     let table = engine.table();
+    let has_later_table = |other: NodeId| cluster.engine(other).table().version > table.version;
     cluster.runs(node)
+        && (table.requires_majority() || !cluster.live().into_iter().any(has_later_table))
         && engine.is_ready()
         && engine.sees_majority()
         && engine.peers().iter().all(|(_, peer)| peer.table_version <= table.version)
