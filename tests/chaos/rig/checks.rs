@@ -140,7 +140,10 @@ fn unique_last<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
             if let Outcome::Value(value) = &read.outcome {
                 let value = value.as_ref().and_then(|value| value.parse::<u64>().ok());
                 if value < last {
-                    breaches.push(format!("{key}: {last:?} was acknowledged, {value:?} is there"));
+                    let latest = &records[records.len().saturating_sub(5)..];
+                    breaches.push(format!(
+                        "{key}: {last:?} was acknowledged, {value:?} is there, after {latest:?}"
+                    ));
                 }
             }
         }
