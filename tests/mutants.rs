@@ -10,15 +10,15 @@ use ringdove_sim::campaign::Campaign;
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
 const KNOWN_SEEDS: [(Mutant, u64); 9] = [
-    (Mutant::IgnoreLease, 8),
-    (Mutant::ResurrectDeleted, 11),
-    (Mutant::AnnounceTableEarly, 12),
+    (Mutant::IgnoreLease, 11),
+    (Mutant::PromoteLowest, 41),
+    (Mutant::ScriptOnOldTable, 9),
     (Mutant::TakeSilenceForDeath, 21),
-    (Mutant::DeliverUncommitted, 23),
-    (Mutant::CountStaleAcks, 49),
+    (Mutant::DeliverUncommitted, 11),
+    (Mutant::CountStaleAcks, 101),
     (Mutant::RaiseUnasked, 174),
     (Mutant::CountMembersForVoters, 53),
-    (Mutant::ReplyUnsynced, 44),
+    (Mutant::ReplyUnsynced, 64),
 ];
 
 #[test]
