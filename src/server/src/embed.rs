@@ -11,8 +11,10 @@ use ringdove_client::error::Error;
 use ringdove_client::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Value};
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
-use ringdove_commands::session::{self, Calls};
+use ringdove_commands::session::{self, Backend, Calls, ClientRequest};
+use ringdove_core::clients::PauseMode;
 use ringdove_core::ids::MapId;
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::table::{MapDefaults, MemberStatus};
@@ -281,6 +283,36 @@ enum Call {
     Subscribe { listener: Listener, reply: oneshot::Sender<Result<(), Error>> },
 }
 
+/// The commands that wait for the end of CLIENT PAUSE, in the order of their arrival.
+#[derive(Debug, Default)]
+struct PausedCalls {
+    calls: Vec<Call>,
+    /// The pause that applies to `calls`.
+    mode: Option<PauseMode>,
+}
+
+impl PausedCalls {
+    fn push(&mut self, call: Call) {
+        if self.calls.len() == self.calls.capacity() {
+            self.drop_abandoned();
+        }
+        self.calls.push(call);
+    }
+
+    /// Moves the commands to the front of `batch` if the pause has ended or changed its mode.
+    fn follow(&mut self, mode: Option<PauseMode>, batch: &mut Vec<Call>) {
+        if std::mem::replace(&mut self.mode, mode) != mode {
+            self.drop_abandoned();
+            batch.splice(..0, self.calls.drain(..));
+        }
+    }
+
+    /// Drops the commands whose callers have stopped waiting.
+    fn drop_abandoned(&mut self) {
+        self.calls.retain(|call| !matches!(call, Call::Command { reply, .. } if reply.is_closed()));
+    }
+}
+
 /// A request to subscribe, sent to the node's thread.
 #[derive(Debug)]
 struct Listener {
@@ -410,6 +442,7 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
     let mut waiting: HashMap<u64, oneshot::Sender<ReplyBytes>> = HashMap::new();
     let mut next = 0;
     let mut batch = Vec::new();
+    let mut paused = PausedCalls::default();
     let mut replies: Vec<(oneshot::Sender<ReplyBytes>, ReplyBytes)> = Vec::new();
     loop {
         tokio::select! {
@@ -425,14 +458,18 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
                     replies.push((reply_to, reply));
                 }
             }
+            paused.follow(backend.oversight().pause, &mut batch);
             for call in batch.drain(..) {
                 match call {
                     Call::Command { map, args, reply } => {
                         next += 1;
-                        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-                        let call = session::Call { number: next, map, exactly_once: None, args: &args };
+                        let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                        let call = session::Call { number: next, map, exactly_once: None, args: &words };
                         let mut bytes = Vec::new();
                         match calls.submit(&call, &mut backend, &mut bytes).outcome() {
+                            Some(OpOutcome::NotRun(Unavailable::TryAgain)) if paused.mode.is_some() => {
+                                paused.push(Call::Command { map, args, reply });
+                            }
                             Some(outcome) => replies.push((reply, ReplyBytes::of(outcome, bytes))),
                             None => {
                                 waiting.insert(next, reply);
@@ -451,6 +488,9 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
                         tokio::task::spawn_local(listen(core.clone(), listener, reply));
                     }
                 }
+            }
+            if !paused.calls.is_empty() {
+                backend.request(ClientRequest::AwaitEndOfPause);
             }
         });
         let required_sync = if replies.is_empty() {

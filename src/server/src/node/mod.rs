@@ -78,7 +78,7 @@ pub trait ReplySink {
     /// Signals that messages for this sink may have been lost. The default does nothing, because the Redis protocol
     /// can't report this to clients.
     fn may_have_missed(&self) {}
-    /// Signals that the engine has messages for this sink, or that a pause has ended. Only Redis clients are woken.
+    /// Signals that the engine has messages for this sink, or that a pause has ended.
     fn wake(&self) {}
     /// Applies a query to the connection, and returns whether the query counts the connection. Returns `None` if the
     /// connection answers the query itself.

@@ -70,4 +70,8 @@ impl ReplySink for ReplyQueue {
         self.may_have_missed.set(true);
         self.wake.notify();
     }
+
+    fn wake(&self) {
+        self.wake.notify();
+    }
 }
