@@ -74,6 +74,10 @@ pub struct EngineConfig {
     /// Maximum delay between the first and the last lane that receives a new partition table. It is 0 if one thread
     /// installs the table in all lanes at once.
     pub lane_lag_us_max: u64,
+    /// Work of more steps than this (about a nanosecond each) runs in a job, so that it delays only its own lane.
+    pub short_steps_max: u64,
+    /// A lane counts as hung once its job has run for this long.
+    pub job_us_max: u64,
     /// A bug that is injected on purpose to check the tests. Without the feature `mutants` there is none.
     pub mutation: Mutation,
 }
@@ -117,6 +121,8 @@ impl Default for EngineConfig {
             level_after_us: 30_000_000,
             lanes: 1,
             lane_lag_us_max: 0,
+            short_steps_max: u64::MAX,
+            job_us_max: 50_000_000,
             mutation: Mutation::default(),
         }
     }

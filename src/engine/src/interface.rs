@@ -352,7 +352,7 @@ impl Engine {
             Executed::Failed(outcome) => Submitted::Failed(outcome),
             Executed::Waiting(bytes) => Submitted::Pending(bytes),
             Executed::NotNow(reason) => self.park(request_id, op, deadline_us, reason, out),
-            Executed::Full => unreachable!("`attempt` frees memory and runs the operation again"),
+            Executed::Full | Executed::Long => unreachable!("`attempt` handles these results itself"),
         }
     }
 

@@ -50,6 +50,8 @@ pub struct LaneState {
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(crate) has_freed_memory: bool,
+    /// True while the lane is lent to a job, in which long work may run.
+    pub(crate) is_in_job: bool,
     /// Keyspace notifications and messages of scripts that wait to be published. `None` if neither is in use.
     pub notifications: Option<Box<Notifications>>,
     /// True if this node has skipped some partition tables, and a replica may have been rebuilt meanwhile without the
@@ -102,6 +104,7 @@ impl LaneState {
             unsaved: VecDeque::new(),
             restored: (0, 0),
             has_freed_memory: false,
+            is_in_job: false,
             may_have_missed_rebuilds: false,
             ticked_us: 0,
             runs_since_us: 0,
@@ -203,6 +206,12 @@ impl LaneState {
         !assignment.eligible.is_empty()
             && now_us < since_us + config.rebuild_after_us
             && assignment.eligible.iter().any(|eligible| may_return(eligible.node))
+    }
+
+    /// The most steps (about a nanosecond each) that an operation may take now. A longer operation must run in a job.
+    #[inline]
+    pub fn short_steps_max(&self) -> u64 {
+        if self.is_in_job { u64::MAX } else { self.view.config.short_steps_max }
     }
 
     /// Whether a write of `bytes` fits within the memory limit.

@@ -149,6 +149,8 @@ pub enum Executed {
     NotNow(Unavailable),
     /// Not executed, for lack of memory: make room, and try again.
     Full,
+    /// Not executed, because it would take too long: run it in a job.
+    Long,
 }
 
 impl Partition {
