@@ -184,7 +184,7 @@ impl Primary {
             None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
                 Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
-                Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full) => {}
+                Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full | Executed::Long) => {}
                 Err(retry) => return Some(again_us(cx.lane, deadline_us, retry)),
             },
             Some(reason) if now_us >= deadline_us => {
