@@ -39,6 +39,8 @@ impl Level {
     pub const USERS: Level = Level(4);
     /// From this level on, nodes answer each other's queries about clients, and send feeds for client-side caching.
     pub const FEEDS: Level = Level(4);
+    /// Nodes tell each other when long work delays their replies and acknowledgements.
+    pub const JOBS: Level = Level(4);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -82,6 +82,16 @@ pub enum Mutant {
     SplitOperations,
     /// A node announces a new partition table before all its lanes (groups of partitions) use it.
     AnnounceTableEarly,
+    /// A lane that returns from a job keeps the partition table that it had before.
+    ReturnWithOldTable,
+    /// A node acknowledges records that it has dropped because their lane was busy.
+    AcknowledgeForBusyLane,
+    /// A thread that enters a lane uses the lane's last time instead of reading the clock.
+    LaneKeepsOldTime,
+    /// A thread that enters a lane runs its operation although earlier operations are parked.
+    LaneOvertakesParked,
+    /// A thread leaves a lane without reporting its journal items, so replies leave before those items are written.
+    LaneKeepsJournal,
     /// Every request for an unavailable partition waits for the full timeout, instead of failing at once when the
     /// outage has already lasted that long.
     WaitForEachRequest,

@@ -68,13 +68,14 @@ pub struct EngineConfig {
     /// The level is raised once all members have supported the next level for this long. Until then, a node can be
     /// restarted with the earlier build.
     pub level_after_us: u64,
-    /// Number of lanes: groups of partitions that different threads may work on at the same time. Drivers have one
-    /// thread and one lane; the simulator has up to four lanes.
+    /// Number of lanes: groups of partitions that different threads may work on at the same time. It is between 1
+    /// and [`LANES_MAX`](crate::lane::LANES_MAX), and cannot be changed later.
     pub lanes: usize,
     /// Maximum delay between the first and the last lane that receives a new partition table. It is 0 if one thread
     /// installs the table in all lanes at once.
     pub lane_lag_us_max: u64,
     /// Work of more steps than this (about a nanosecond each) runs in a job, so that it delays only its own lane.
+    /// `u64::MAX` means that there are no jobs.
     pub short_steps_max: u64,
     /// A lane counts as hung once its job has run for this long.
     pub job_us_max: u64,
@@ -83,6 +84,9 @@ pub struct EngineConfig {
 }
 
 impl EngineConfig {
+    /// The value of `short_steps_max` for a driver that runs jobs: about 10 ms.
+    pub const SHORT_STEPS_MAX: u64 = 10_000_000;
+
     /// Maximum bytes of records in one message. The last operation in a message may take it past `group_bytes_max`.
     pub fn records_bytes_max(&self) -> usize {
         self.group_bytes_max + record::OPERATION_RECORDS_BYTES_MAX

@@ -12,6 +12,7 @@
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
 //! [`Engine::next_wake_us`]. The `now` of an input must be read *after* that input was received, because the lease
 //! check for reads relies on it. While [`Engine::has_script_due`], they must also call [`Engine::run_scripts`].
+//! They must run each [job](Engine::take_job). `interface/sharing.rs` has the rules for drivers with several threads.
 
 mod availability;
 mod catalog;
@@ -24,6 +25,7 @@ mod eviction;
 mod follow_up;
 mod frames;
 mod installer;
+mod jobs;
 mod journal_state;
 mod maps;
 mod messages;
@@ -37,11 +39,12 @@ mod routing;
 mod schedule;
 mod scripts;
 mod seals;
+mod sharing;
 mod tables;
 mod timers;
 
 use crate::config::EngineConfig;
-use crate::lane::{Lane, LaneState, Lanes, Parked};
+use crate::lane::{Gone, Lane, LaneId, LaneInput, LaneState, Lanes, NodeView, Parked, PeerViews};
 use crate::membership::{GossipId, MembershipConfig};
 use crate::node::{Node, send_build};
 use crate::partition::Partition;
@@ -51,6 +54,7 @@ use database_limits::Databases;
 pub use discarded_data::DiscardedData;
 use eviction::Offers;
 use installer::TableInstaller;
+use jobs::Jobs;
 use journal_state::JournalState;
 use outages::Outages;
 pub use restart::Arrival;
@@ -66,6 +70,8 @@ use ringdove_core::table::{Member, Table, TableEntry};
 use ringdove_core::time::Now;
 use schedule::TickSchedule;
 use seals::PendingSeals;
+use sharing::Sharing;
+pub use sharing::Summary;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -135,11 +141,47 @@ pub struct Engine {
     /// What the primaries could evict for nodes that are nearly full.
     offers: Offers,
     /// The connections that have sent CLIENT NO-TOUCH ON.
-    no_touch: BTreeSet<ConnectionId>,
+    no_touch: Arc<BTreeSet<ConnectionId>>,
+    /// The views of the peers, from which the lanes update their copies.
+    peer_views: LaneViews,
+    /// What the lanes in the driver's store have been told.
+    sharing: Sharing,
+    /// Long work that runs on other threads.
+    jobs: Jobs,
     /// The sizes of the databases that this node is the primary of.
     databases: Databases,
     /// A reusable buffer for the replies of forwarded and parked operations.
     scratch: Vec<u8>,
+}
+
+/// The original of the lanes' views of the peers.
+#[derive(Default)]
+struct LaneViews {
+    peers: PeerViews,
+    /// Grows with every change of `peers`.
+    version: u64,
+    /// The version of the node's view when `peers` was last updated.
+    view_version: u64,
+}
+
+impl LaneViews {
+    /// Gives a lane the current time, and the current views if its copies are outdated.
+    #[inline(always)]
+    fn teach(&self, view: &NodeView, lane: &mut LaneState) {
+        if lane.learned != (self.view_version, self.version) {
+            self.copy_to(view, lane);
+        }
+        lane.view.advance_to(view.now);
+    }
+
+    #[inline(never)]
+    fn copy_to(&self, view: &NodeView, lane: &mut LaneState) {
+        if lane.learned.0 != self.view_version {
+            lane.learn(view);
+        }
+        lane.peers.copy_from(&self.peers);
+        lane.learned = (self.view_version, self.version);
+    }
 }
 
 const CANNOT_WAIT: &str =
@@ -158,7 +200,10 @@ impl Engine {
             seals: PendingSeals::default(),
             outages: Outages::default(),
             offers: Offers::default(),
-            no_touch: BTreeSet::new(),
+            no_touch: Arc::default(),
+            peer_views: LaneViews::default(),
+            sharing: Sharing::default(),
+            jobs: Jobs::default(),
             databases: Databases::default(),
             scratch: Vec::new(),
         }
@@ -166,44 +211,48 @@ impl Engine {
 
     // ---- Between the node and its lanes ----
 
-    /// Updates the lanes' view of the node (`NodeView`) and of its peers, if either has changed.
+    /// Updates the views from which the lanes learn, if the node's view or that of a peer has changed.
     #[inline(always)]
-    fn sync_view(&mut self) {
-        if self.node.view.is_changed() || self.node.peers.has_changed_views() {
-            self.copy_view();
+    fn sync_views(&mut self) {
+        if self.node.view.version() != self.peer_views.view_version || self.node.peers.has_changed_views() {
+            self.copy_views();
         }
     }
 
     #[inline(never)]
-    fn copy_view(&mut self) {
-        let Node { view, peers, .. } = &mut self.node;
-        if view.take_changed() {
-            self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.learn(view));
-        }
-        let (changes, leader, epochs_version) =
-            (peers.take_changed_views(), peers.leader, peers.epochs_version());
-        for lane in self.lanes.lanes_mut() {
-            let known = &mut lane.state.peers;
-            changes.iter().for_each(|&(node, peer_view)| known.set_view(node, peer_view));
-            (known.leader, known.epochs_version) = (leader, epochs_version);
-        }
+    fn copy_views(&mut self) {
+        let (Node { view, peers, .. }, known) = (&mut self.node, &mut self.peer_views);
+        peers
+            .take_changed_views()
+            .into_iter()
+            .for_each(|(node, peer_view)| known.peers.set_view(node, peer_view));
+        (known.peers.leader, known.peers.epochs_version) = (peers.leader, peers.epochs_version());
+        (known.version, known.view_version) = (known.version + 1, view.version());
     }
 
-    /// Returns a partition and the shared state of its lane, after updating the lanes' view of the node.
+    /// Returns a partition and the shared state of its lane, after updating that lane's view of the node. Returns `None`
+    /// if the partition does not exist or its lane is busy.
     #[inline(always)]
     fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
-        self.sync_view();
+        self.sync_views();
         let (partition, lane) = self.lanes.enter(id)?;
-        lane.view.now = self.node.view.now;
+        self.peer_views.teach(&self.node.view, lane);
         Some((partition, lane))
     }
 
-    /// Updates the view and the time of all lanes.
-    #[inline]
+    /// Returns a lane after updating its view of the node, unless the lane is busy.
+    #[inline(always)]
+    fn lane(&mut self, id: LaneId) -> Option<&mut Lane> {
+        self.sync_views();
+        let lane = self.lanes.lane_mut(id)?;
+        self.peer_views.teach(&self.node.view, &mut lane.state);
+        Some(lane)
+    }
+
+    /// Updates the view and the time of all lanes that are not busy.
     fn update_lanes(&mut self) {
-        self.sync_view();
-        let now = self.node.view.now;
-        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.now = now);
+        self.sync_views();
+        self.lanes.lanes_mut().for_each(|lane| self.peer_views.teach(&self.node.view, &mut lane.state));
     }
 
     /// Returns all lanes, after updating their view and their time.
@@ -212,24 +261,23 @@ impl Engine {
         &mut self.lanes
     }
 
-    /// Collects the output of the lanes. If `lane_lag_us_max` is not 0, some lanes are treated as busy and skipped, and
-    /// a later call collects their output.
+    /// Collects the output of the lanes. If `lane_lag_us_max` is not 0, the messages of some lanes are left for a later
+    /// call.
     fn collect(&mut self) {
-        let Node { view, .. } = &self.node;
-        let (is_prompt, turn) = (view.config.lane_lag_us_max == 0, view.now.mono_us >> 9);
-        for (number, lane) in (0..).zip(self.lanes.lanes_mut()) {
-            let is_busy = !is_prompt && (turn + number) % 4 == 0;
-            if lane.state.outbox.has_output() && !is_busy {
-                self.node.collect(&mut lane.state.outbox);
+        let Engine { node, lanes, .. } = self;
+        let (is_prompt, turn) = (node.view.config.lane_lag_us_max == 0, node.view.now.mono_us >> 9);
+        lanes.each_active(|id, lane| {
+            let outbox = &mut lane.state.outbox;
+            match outbox.has_output() && (is_prompt || (turn + u64::from(id.0)) % 4 != 0) {
+                true => node.collect(outbox),
+                false => node.queues.take_completions(outbox),
             }
-        }
+        });
     }
 
     /// Collects all output of the lanes.
     fn collect_all(&mut self) {
-        for lane in self.lanes.lanes_mut() {
-            self.node.collect(&mut lane.state.outbox);
-        }
+        self.lanes.each_active(|_, lane| self.node.collect(&mut lane.state.outbox));
     }
 
     // ---- Inputs ----
@@ -258,9 +306,7 @@ impl Engine {
         if !node.membership.is_alive(peer) {
             node.membership.join(now, GossipId { node: peer, generation: 0, quic });
         }
-        for lane in self.lanes().lanes_mut() {
-            lane.each(|partition, state| partition.relinked(state, peer));
-        }
+        self.tell_lanes(&LaneInput::LinkUp(peer));
         self.node.joining.request_soon();
         self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
         self.settle();
@@ -271,11 +317,9 @@ impl Engine {
         self.node.view.set_now(now);
         self.collect_all();
         self.node.link_down(now, peer);
-        for lane in self.lanes().lanes_mut() {
-            lane.each(|partition, state| partition.check_links(state));
-        }
+        self.tell_lanes(&LaneInput::LinkDown);
         self.node.router.drop_held(peer);
-        self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Node(node, _) if node == peer));
+        self.unblock(Gone::Node(peer));
         self.node.abort_forwarded_to(peer);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
         self.settle();
@@ -295,6 +339,9 @@ impl Engine {
     pub fn table_committed(&mut self, now: Now, table: Arc<Table>) {
         self.node.view.set_now(now);
         self.finish_installing();
+        if self.must_await_lanes(&table) {
+            return self.postpone_table(table);
+        }
         if !self.node.accept_committed(&table) {
             return;
         }
@@ -380,24 +427,20 @@ impl Engine {
     /// Cancels the blocked operations (such as `BLPOP`) of the connection `sink`, whose client is gone. This includes
     /// operations that were forwarded to other nodes.
     pub fn stop_waiting(&mut self, now: Now, sink: u64) {
-        self.node.view.set_now(now);
-        self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(request_id) if request_id.sink == sink));
-        self.settle();
+        self.cancel(now, sink, 0..u64::MAX);
     }
 
     /// Like [`Engine::stop_waiting`], but only for the connection's operations with these numbers.
     pub fn cancel(&mut self, now: Now, sink: u64, numbers: std::ops::Range<u64>) {
         self.node.view.set_now(now);
-        self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(id) if id.sink == sink && numbers.contains(&id.number)));
+        self.unblock(Gone::Local { sink, numbers });
         self.settle();
     }
 
-    /// Cancels the blocked operations whose reply destination satisfies `is_gone`.
-    fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
-        for lane in self.lanes().lanes_mut() {
-            lane.each(|partition, state| partition.unblock(state, is_gone));
-        }
-        self.node.unblock(is_gone);
+    /// Cancels the blocked operations whose requesters are gone.
+    fn unblock(&mut self, gone: Gone) {
+        self.tell_lanes(&LaneInput::Unblock(gone.clone()));
+        self.node.unblock(&|reply_to| gone.includes(reply_to));
     }
 
     /// The time at which [`Engine::tick`] must be called next, at the latest.
@@ -418,7 +461,7 @@ impl Engine {
         self.tick_installing();
         self.tick_seals();
         self.journal_notes();
-        self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick());
+        self.lanes().lanes_mut().for_each(|lane| lane.tick());
         self.node.tick_parked();
         self.node.catalog.tick(&self.node.view, &mut self.node.peers, &mut self.node.queues);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
@@ -432,20 +475,21 @@ impl Engine {
         if is_slow {
             self.tick_slow(now);
         }
-        self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_expiry());
+        self.update_lanes();
+        self.lanes.tick_expiry(&self.node.view);
         self.settle();
     }
 
     /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false
     /// if there was nothing to free.
     pub fn free_some(&mut self) -> bool {
-        self.lanes.lanes_mut().iter_mut().any(|lane| lane.free_some())
+        self.lanes.lanes_mut().any(|lane| lane.free_some())
     }
 
     /// Whether [`Engine::send_chunk`] has anything to do.
     #[inline]
     pub fn has_chunk_due(&self, now: Now) -> bool {
-        self.lanes.lanes().iter().any(|lane| lane.has_chunk_due(now.mono_us))
+        self.lanes.active_lanes().any(|lane| lane.has_chunk_due(now.mono_us))
     }
 
     /// Reads and sends one snapshot chunk if one is due, and returns whether it did. No other method sends chunks,
@@ -453,7 +497,7 @@ impl Engine {
     /// of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
         self.node.view.set_now(now);
-        let was_due = self.has_chunk_due(now) && self.lanes().lanes_mut().iter_mut().any(Lane::send_chunk);
+        let was_due = self.lanes.active().any(|id| self.lane(id).is_some_and(Lane::send_chunk));
         if was_due {
             self.settle();
         }
@@ -462,13 +506,13 @@ impl Engine {
 
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.
     pub fn wants_flush(&self) -> bool {
-        self.node.wants_flush() || self.lanes.lanes().iter().any(|lane| lane.state.wants_flush())
+        self.node.wants_flush() || self.lanes.active_lanes().any(|lane| lane.state.wants_flush())
     }
 
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
         self.node.view.set_now(now);
-        self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.flush());
+        self.lanes.active().for_each(|id| self.lane(id).into_iter().for_each(Lane::flush));
         self.settle();
         if self.node.view.config.keeps_journal {
             self.report_progress();
@@ -478,11 +522,6 @@ impl Engine {
 
     /// The next action for the driver.
     pub fn poll(&mut self) -> Option<Output> {
-        let lanes = self.lanes.lanes_mut().iter_mut();
-        let mut replies = lanes.map(|lane| &mut lane.state.outbox.completions);
-        if let Some((request_id, reply)) = replies.find_map(|replies| replies.pop_front()) {
-            return Some(Output::Complete(request_id, reply));
-        }
         self.node.queues.poll(&mut self.node.peers)
     }
 }
@@ -493,8 +532,9 @@ pub(crate) fn append_error(out: &mut Vec<u8>, error: &str) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Checks that the engine is `Send`, because lanes are meant to run on their own threads in the future.
+/// Checks that the engine is `Send`, because any thread of a driver may use it.
 const _: () = {
     const fn is_send<T: Send>() {}
     is_send::<Engine>();
+    is_send::<crate::lane::Job>();
 };

@@ -368,6 +368,17 @@ pub enum Message<'a> {
         /// The answer; `None` if it is too long to be sent.
         tally: Option<Tally>,
     },
+    /// The sender has refused records of this partition with [`AppendError::Busy`], and accepts records again.
+    Resume {
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// Long work is delaying the sender's replies for these partitions. The receiver should keep waiting for the
+    /// operations that it has forwarded.
+    Delayed {
+        /// The partitions, in ascending order.
+        partitions: Vec<PartitionId>,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -397,6 +408,7 @@ impl Message<'_> {
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Store(_) | Message::DiskFull(_) => Level(4),
             Message::KillScripts { .. } => Level::SCRIPTS,
+            Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,
             Message::Subscribe(_)
             | Message::Feed { .. }
@@ -586,6 +598,11 @@ pub enum AppendError {
     /// Any other reason. Usually the receiver is a learner that has not attached yet, or has an older partition table
     /// than the sender.
     Unknown,
+    /// The partition's lane is busy with long work. The receiver sends [`Message::Resume`] afterwards.
+    Busy {
+        /// True if that work is to apply earlier records of this partition.
+        is_applying: bool,
+    },
 }
 
 /// Consecutive records of one partition.

@@ -46,7 +46,7 @@ mod upgrade;
 mod view;
 mod voter;
 
-pub use crate::interface::{Arrival, DiscardedData, Engine, Output};
+pub use crate::interface::{Arrival, DiscardedData, Engine, Output, Summary};
 pub(crate) use catalog::{latest_version, refuse};
 pub(crate) use clients::Purpose;
 pub use clients::{FeedHeader, Interest};
@@ -180,8 +180,9 @@ impl Node {
         }
     }
 
-    /// Collects the output of a lane, except for replies to local clients.
+    /// Collects the output of a lane.
     pub(crate) fn collect(&mut self, outbox: &mut Outbox) {
+        self.queues.take_completions(outbox);
         if !outbox.activities.is_empty() {
             self.report_activity(&std::mem::take(&mut outbox.activities));
         }

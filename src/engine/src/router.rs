@@ -16,7 +16,7 @@ use crate::router::relays::Relays;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its
 /// timeout needs this time to arrive.
@@ -35,13 +35,15 @@ pub struct Forwarded {
     pub to: NodeId,
     /// When the operation times out at its primary. The answer may arrive a little later.
     pub deadline_us: u64,
+    /// How much longer the answer is awaited, because the primary has reported a delay.
+    pub extension_us: u64,
     /// True if this is a blocking operation whose client is gone. It is not sent again.
     pub is_cancelled: bool,
 }
 
 impl Forwarded {
     fn overdue_us(&self) -> u64 {
-        self.deadline_us + ANSWER_US
+        self.deadline_us + self.extension_us + ANSWER_US
     }
 }
 
@@ -140,6 +142,28 @@ impl Router {
         let expired = self.take(|forwarded| forwarded.overdue_us() <= now_us);
         self.due_us = self.forwarded.values().map(Forwarded::overdue_us).min().unwrap_or(u64::MAX);
         expired
+    }
+
+    /// Waits until `until_us` for the answers of `from` that concern these partitions, which are sorted. No answer is
+    /// awaited for more than `extension_us_max` beyond its deadline. Returns the nodes for which some of the operations
+    /// were relayed.
+    pub fn extend(
+        &mut self,
+        from: NodeId,
+        partitions: &[PartitionId],
+        until_us: u64,
+        extension_us_max: u64,
+    ) -> BTreeSet<NodeId> {
+        let mut origins = BTreeSet::new();
+        for forwarded in self.forwarded.values_mut().filter(|forwarded| forwarded.to == from) {
+            if partitions.binary_search(&forwarded.op.encoded().partition()).is_ok() {
+                forwarded.extension_us = until_us.saturating_sub(forwarded.deadline_us).min(extension_us_max);
+                if let ReplyTo::Node(origin, _) = forwarded.reply_to {
+                    origins.insert(origin);
+                }
+            }
+        }
+        origins
     }
 
     fn take(&mut self, which: impl Fn(&Forwarded) -> bool) -> Vec<Forwarded> {
@@ -269,6 +293,16 @@ impl Router {
 
     /// The partitions with parked operations.
     pub fn parked_partitions(&self) -> Vec<PartitionId> {
-        self.parked.keys().copied().collect()
+        self.partitions_with_parked().collect()
+    }
+
+    /// As [`Router::parked_partitions`], without a copy.
+    pub fn partitions_with_parked(&self) -> impl Iterator<Item = PartitionId> {
+        self.parked.keys().copied()
+    }
+
+    /// The deadline of the first operation that is parked at a partition.
+    pub fn first_deadline_us(&self, partition: PartitionId) -> Option<u64> {
+        Some(self.parked.get(&partition)?.front()?.deadline_us)
     }
 }

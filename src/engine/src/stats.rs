@@ -59,6 +59,8 @@ pub struct Stats {
     pub divergent: u64,
     /// Offline partitions that were recovered from a former in-sync replica on this node.
     pub recovered: u64,
+    /// Jobs: long commands and large results of other primaries that ran on a worker thread.
+    pub jobs: u64,
 }
 
 /// Counts of messages from other nodes that were refused and had no effect, by reason. Small counts of `epoch`,
@@ -130,6 +132,7 @@ impl Stats {
             refused,
             divergent,
             recovered,
+            jobs,
         } = *other;
         let mut sum = self;
         sum.operations += operations;
@@ -159,6 +162,7 @@ impl Stats {
         sum.refused = sum.refused.plus(&refused);
         sum.divergent += divergent;
         sum.recovered += recovered;
+        sum.jobs += jobs;
         sum
     }
 }

@@ -245,6 +245,8 @@ pub struct Arena {
     /// Free bytes at the last search for blocks to drain.
     free_bytes_at_plan: u64,
     maps: BTreeMap<MapId, u64>,
+    /// See [`Arena::set_map_bytes_elsewhere`].
+    maps_elsewhere: Vec<(MapId, u64)>,
     /// The wall time, in milliseconds, at which idle timeouts were last restarted. Earlier time doesn't count as idle time.
     used_since_ms: u64,
 }
@@ -288,6 +290,7 @@ impl Arena {
             draining_count: 0,
             free_bytes_at_plan: 0,
             maps: BTreeMap::new(),
+            maps_elsewhere: Vec::new(),
             used_since_ms: 0,
         };
         // Block 0 is never used: slot 0 of page 0 would be the id zero, which means "no entry".
@@ -331,9 +334,31 @@ impl Arena {
         self.block_bytes + self.large_bytes + self.index_bytes + self.bookkeeping_bytes()
     }
 
-    /// The number of bytes that the entries of a named map take on this node, without the index.
+    /// The number of bytes that the entries of a named map take in this arena, without the index.
     pub fn map_bytes(&self, map: MapId) -> u64 {
         self.maps.get(&map).copied().unwrap_or(0)
+    }
+
+    /// Like [`Arena::map_bytes`], but memory that range deletes have removed from any map counts as free, because it will
+    /// be freed soon.
+    pub fn map_bytes_kept(&self, map: MapId) -> u64 {
+        self.map_bytes(map).saturating_sub(self.lazy_free_bytes())
+    }
+
+    /// The named maps that have entries in this arena.
+    pub fn named_maps(&self) -> impl Iterator<Item = MapId> {
+        self.maps.keys().copied()
+    }
+
+    /// Sets how many bytes named maps take in the node's other arenas. These bytes count towards the maps' limits.
+    pub fn set_map_bytes_elsewhere(&mut self, bytes: Vec<(MapId, u64)>) {
+        self.maps_elsewhere = bytes;
+    }
+
+    /// The bytes that count towards a named map's limit.
+    pub(crate) fn map_bytes_on_node(&self, map: MapId) -> u64 {
+        let elsewhere = self.maps_elsewhere.iter().find(|(other, _)| *other == map);
+        self.map_bytes_kept(map) + elsewhere.map_or(0, |(_, bytes)| *bytes)
     }
 
     /// The number of bytes that further entries may take before the arena runs out of page numbers (at 128 GiB of
@@ -408,9 +433,14 @@ impl Arena {
     /// For up to [`PREFETCHED_MAX`] entries, prefetches the bytes that deleting the entry will read, so that the cache
     /// misses overlap.
     pub(crate) fn prefetch_heads(&self, ids: impl Iterator<Item = EntryId>) {
+        Arena::prefetch_heads_in(ids.map(|id| (self, id)));
+    }
+
+    /// Like [`Arena::prefetch_heads`], for entries of several arenas.
+    pub(crate) fn prefetch_heads_in<'a>(ids: impl Iterator<Item = (&'a Arena, EntryId)>) {
         // Compute all addresses first: the fewer instructions between two cache misses, the more misses overlap.
         let mut heads = ArrayVec::<_, PREFETCHED_MAX>::new();
-        heads.extend(ids.take(PREFETCHED_MAX).map(|id| entry::head(self.bytes(id))));
+        heads.extend(ids.take(PREFETCHED_MAX).map(|(arena, id)| entry::head(arena.bytes(id))));
         std::hint::black_box(heads.iter().fold(0, |read, head| read ^ head.first().unwrap_or(&0)));
         std::hint::black_box(heads.iter().fold(0, |read, head| read ^ entry::prefetch(head)));
     }

@@ -111,11 +111,10 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Whether a map exceeds its memory limit. Memory that range deletes have removed from any map counts as free,
-    /// because it will be freed soon.
+    /// Whether a map exceeds its memory limit.
     fn is_over_budget(&self, map: MapId) -> bool {
         let bytes_max = self.context.map_defaults(map).bytes_max;
-        bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.lazy_free_bytes()) > bytes_max
+        bytes_max > 0 && self.arena.map_bytes_on_node(map) > bytes_max
     }
 
     /// The least recently used entry in a random sample of a map's entries.

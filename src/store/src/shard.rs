@@ -529,20 +529,22 @@ impl Shard {
     pub fn prefetch_listed(&self, arena: &Arena, listed: &[[u8; 16]], at: usize) {
         if at.is_multiple_of(PREFETCHED_MAX) {
             let hashes = listed[at..].iter().filter_map(|entry| entry.first_chunk());
-            Shard::prefetch_heads(arena, hashes.map(|hash| (self, u64::from_le_bytes(*hash))));
+            Shard::prefetch_heads(hashes.map(|hash| (arena, self, u64::from_le_bytes(*hash))));
         }
     }
 
-    /// Prefetches the index slots and the entry headers for up to [`PREFETCHED_MAX`] key hashes. All the shards must
-    /// use `arena`.
-    pub fn prefetch_heads<'s>(arena: &Arena, keys: impl Iterator<Item = (&'s Shard, u64)>) {
+    /// Prefetches the index slots and the entry headers for up to [`PREFETCHED_MAX`] key hashes. Each shard comes with its
+    /// arena.
+    pub fn prefetch_heads<'s>(keys: impl Iterator<Item = (&'s Arena, &'s Shard, u64)>) {
         let mut found = ArrayVec::<_, PREFETCHED_MAX>::new();
-        found.extend(keys.take(PREFETCHED_MAX).map(|(shard, hash)| (shard, hash, shard.slots_of(hash))));
+        found.extend(
+            keys.take(PREFETCHED_MAX).map(|(arena, shard, hash)| (arena, shard, hash, shard.slots_of(hash))),
+        );
         let ends = found.iter().map(|(.., slots)| slots.first().unwrap_or(&0) ^ slots.last().unwrap_or(&0));
         std::hint::black_box(ends.fold(0, |read, ends| read ^ ends));
-        arena.prefetch_heads(
-            found.iter().filter_map(|(shard, hash, _)| shard.index.first_of((hash >> 32) as u32)),
-        );
+        Arena::prefetch_heads_in(found.iter().filter_map(|(arena, shard, hash, _)| {
+            Some((*arena, shard.index.first_of((hash >> 32) as u32)?))
+        }));
     }
 
     /// The elements of the entry that [`entry_of`](Shard::entry_of) finds, if it is a large collection.

@@ -67,6 +67,31 @@ impl ClockMapping {
     }
 }
 
+/// A copy of the state that converts the machine's clocks to the cluster's time, for use on other threads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TimeReader {
+    mapping: Option<ClockMapping>,
+    machine_offset_ms: Option<i64>,
+}
+
+impl TimeReader {
+    /// Returns `reading` with its wall time replaced by the cluster's time.
+    #[inline]
+    pub fn read(&self, reading: Now) -> Now {
+        match &self.mapping {
+            Some(mapping) => Now { wall_ms: mapping.at(reading.mono_us), ..reading },
+            None => reading,
+        }
+    }
+
+    /// Like [`TimeReader::read`], but returns `None` if the wall clock was stepped since this copy was made.
+    #[inline]
+    pub fn read_unless_stepped(&self, reading: Now) -> Option<Now> {
+        let step_ms = offset_ms(reading.wall_ms, reading.mono_us) - self.machine_offset_ms?;
+        (step_ms.abs() < STEP_MS_MIN).then(|| self.read(reading))
+    }
+}
+
 /// The cluster's time as one node knows it.
 #[derive(Debug, Default)]
 pub struct ClusterTime {
@@ -84,10 +109,13 @@ pub struct ClusterTime {
 impl ClusterTime {
     /// Returns `reading` with its wall time replaced by the cluster's time.
     pub fn read(&self, reading: Now) -> Now {
-        match &self.mapping {
-            Some(mapping) => Now { wall_ms: mapping.at(reading.mono_us), ..reading },
-            None => reading,
-        }
+        self.reader().read(reading)
+    }
+
+    /// The current conversion from the machine's clocks to the cluster's time.
+    #[inline]
+    pub fn reader(&self) -> TimeReader {
+        TimeReader { mapping: self.mapping, machine_offset_ms: self.machine_offset_ms }
     }
 
     /// Processes a reading of the machine's clocks. If the wall clock was stepped since the previous reading, returns

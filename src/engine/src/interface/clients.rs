@@ -8,6 +8,7 @@ use ringdove_core::clients::{ConnectionId, Pushes, Query, Question, Tally, Track
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
+use std::sync::Arc;
 
 impl Engine {
     /// See [`Backend::request`](ringdove_commands::session::Backend::request).
@@ -22,8 +23,7 @@ impl Engine {
                 node.deliver_invalidations();
             }
             ClientRequest::StopTracking => node.stop_tracking(connection),
-            ClientRequest::NoTouch(true) => _ = self.no_touch.insert(connection),
-            ClientRequest::NoTouch(false) => _ = self.no_touch.remove(&connection),
+            ClientRequest::NoTouch(is_on) => self.set_no_touch(connection, is_on),
             ClientRequest::StopMonitoring => node.stop_monitoring(connection),
             ClientRequest::ShowCommand(line) => node.report_activity(&[Activity::Command(line)]),
             ClientRequest::AwaitEndOfPause => node.clients.await_end_of_pause(connection),
@@ -74,7 +74,16 @@ impl Engine {
     pub fn close_connection(&mut self, connection: ConnectionId) {
         self.registry_mut().close(connection.0);
         self.node.close_connection(connection);
-        self.no_touch.remove(&connection);
+        self.set_no_touch(connection, false);
+    }
+
+    fn set_no_touch(&mut self, connection: ConnectionId, is_on: bool) {
+        if self.is_no_touch(connection) != is_on {
+            let no_touch = Arc::make_mut(&mut self.no_touch);
+            _ = if is_on { no_touch.insert(connection) } else { no_touch.remove(&connection) };
+            // The set is part of the summary.
+            self.node.view.mark_changed();
+        }
     }
 
     /// Whether a connection has sent CLIENT NO-TOUCH ON.

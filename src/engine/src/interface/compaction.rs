@@ -15,9 +15,9 @@ const FULL_FOR_US: u64 = 2_000_000;
 impl Engine {
     /// The partitions, in the order in which compaction rewrites them if the driver calls [`Engine::turn_to_oldest`].
     pub fn compaction_turns(&self) -> Vec<Turn> {
-        self.journal_state.compaction().turns(self.lanes.iter().map(|partition| match &partition.replica {
-            Some(replica) => (replica.shard.bytes() + PARTITION_BYTES, replica.is_saved),
-            None => (0, true),
+        self.journal_state.compaction().turns(self.lanes.figures().map(|figures| match figures.has_replica {
+            true => (figures.bytes + PARTITION_BYTES, !figures.is_unsaved),
+            false => (0, true),
         }))
     }
 

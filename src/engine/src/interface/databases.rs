@@ -50,7 +50,7 @@ fn count_in(shard: &Shard, arena: &Arena, map: MapId, property: Property) -> u64
 impl Engine {
     /// Measures the databases in the partitions that this node is the primary of, if a measurement is due.
     pub(super) fn measure_databases(&mut self) {
-        if self.databases.take_measurement_due(&self.node.view) {
+        if !self.lanes.has_busy() && self.databases.take_measurement_due(&self.node.view) {
             let led = self.primary_databases();
             self.databases.update(&mut self.node.view, &mut self.node.peers, led);
         }

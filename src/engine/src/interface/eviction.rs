@@ -128,11 +128,8 @@ impl Engine {
             if bytes_max == 0 || bytes < limit - limit / 4 {
                 continue;
             }
-            let (mut led_bytes, mut coldness) = (0, None);
-            for lane in self.lanes().lanes_mut() {
-                led_bytes += lane.led_bytes(held_by(node, me));
-                coldness = coldness.max(lane.coldness_of_victims(held_by(node, me)));
-            }
+            let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, me)));
+            let coldness = self.lanes().coldness_of_victims(held_by(node, me));
             let old = before.get(&node);
             let is_overdrawn = bytes > limit + bytes_max / OVERDRAFT_PART;
             let need = Need {
@@ -186,12 +183,8 @@ impl Engine {
         let Division { coldness_min, spared_bytes, .. } = self.offers.division(node, policy, now_us);
         let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, me)));
         let shared_bytes = bytes.saturating_sub(spared_bytes).max(led_bytes).max(1);
-        let mut freed = 0;
-        for lane in self.lanes().lanes_mut() {
-            let lane_bytes = lane.led_bytes(held_by(node, me));
-            let share = u128::from(bytes - goal) * u128::from(lane_bytes) / u128::from(shared_bytes);
-            freed += lane.evict_from(share as u64, coldness_min, held_by(node, me));
-        }
+        let share = u128::from(bytes - goal) * u128::from(led_bytes) / u128::from(shared_bytes);
+        let freed = self.lanes().evict_from(share as u64, coldness_min, held_by(node, me));
         if let Some(need) = self.offers.needs.get_mut(&node) {
             need.is_deferred = freed == 0;
         }

@@ -5,6 +5,7 @@ use super::Engine;
 use crate::controller::ControllerOutput;
 use crate::lane::Parked;
 use crate::message::Message;
+use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use std::collections::BTreeSet;
 
@@ -27,25 +28,28 @@ impl Engine {
                 break;
             }
             self.retry_in_order(to_retry);
-            for id in runnable {
-                let mut queue = self.node.router.unpark(id);
-                if queue.len() > 1 && self.node.view.config.mutation.is(Mutant::LoseLastQueued) {
-                    queue.pop_back();
-                }
-                for parked in queue {
-                    if self.node.view.now.mono_us >= parked.deadline_us {
-                        self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
-                    } else if self.node.router.has_parked(id) {
-                        // An earlier operation still waits: keep the order.
-                        self.node.router.park(parked);
-                    } else {
-                        self.run(parked);
-                    }
-                }
-            }
+            runnable.into_iter().for_each(|id| self.run_parked(id));
         }
         self.collect();
         self.node.send_pulls();
+    }
+
+    /// Retries the operations that are parked at a partition.
+    pub(super) fn run_parked(&mut self, id: PartitionId) {
+        let mut queue = self.node.router.unpark(id);
+        if queue.len() > 1 && self.node.view.config.mutation.is(Mutant::LoseLastQueued) {
+            queue.pop_back();
+        }
+        for parked in queue {
+            if self.node.view.now.mono_us >= parked.deadline_us {
+                self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
+            } else if self.node.router.has_parked(id) {
+                // An earlier operation still waits: keep the order.
+                self.node.router.park(parked);
+            } else {
+                self.run(parked);
+            }
+        }
     }
 
     /// Retries operations in order. Once an operation is parked, all later operations for the same partition are parked too.

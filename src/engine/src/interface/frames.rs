@@ -121,14 +121,12 @@ impl Engine {
                 *batch = Some((head, Vec::new()));
             }
             Message::Records(records) => {
-                let refusal = match self.enter(records.partition) {
-                    Some((partition, lane)) => partition.records(lane, from, frame, &records).err(),
-                    None => {
-                        self.node.stats.refused.partition += 1;
-                        Some(AppendError::Unknown)
-                    }
-                };
-                if let (Some(refusal), Some((_, refused))) = (refusal, batch) {
+                let Err(refusal) = self.take_records(from, frame, &records) else { return };
+                // A busy lane refuses many messages of one partition, but an ack has one entry per partition at most.
+                let is_busy = self.lanes.is_busy(records.partition);
+                if let Some((_, refused)) = batch
+                    && !(is_busy && refused.iter().any(|(partition, _)| *partition == records.partition))
+                {
                     refused.push((records.partition, refusal));
                 }
             }

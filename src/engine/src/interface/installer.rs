@@ -1,6 +1,7 @@
 //! Passes a new partition table to the lanes (groups of partitions), each of which may receive it at a different time.
 
-use crate::lane::Lanes;
+use crate::lane::{LaneId, LaneSet};
+use ringdove_core::ids::TableVersion;
 use ringdove_core::table::Table;
 use std::sync::Arc;
 
@@ -32,15 +33,22 @@ impl TableInstaller {
         self.current.as_ref().map(|current| &current.table)
     }
 
-    /// Installs the table in the lanes that are due by `until_us`. If that completes the installation, returns the
-    /// previous table and the new one.
-    pub(super) fn advance(&mut self, lanes: &mut Lanes, until_us: u64) -> Option<(Arc<Table>, Arc<Table>)> {
+    /// Takes the lanes that are due by `until_us`, if there are any. Returns the table to install in them, and the version
+    /// of the table whose catalog the journal already has.
+    pub(super) fn take_due(&mut self, until_us: u64) -> Option<(Arc<Table>, TableVersion, LaneSet)> {
         let Installation { before, table, due_us } = self.current.as_mut()?;
-        for (lane, due_us) in lanes.lanes_mut().iter_mut().zip(due_us.iter_mut()) {
+        let mut due = LaneSet::default();
+        for (id, due_us) in (0..).map(LaneId).zip(due_us) {
             if due_us.take_if(|due_us| *due_us <= until_us).is_some() {
-                lane.install(before, table);
+                due = due.with(id);
             }
         }
+        let since = if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
+        (!due.is_empty()).then(|| (table.clone(), since, due))
+    }
+
+    /// Ends the installation if no lane is left, and returns the previous table and the new one.
+    pub(super) fn take_complete(&mut self) -> Option<(Arc<Table>, Arc<Table>)> {
         let done = self.current.take_if(|current| current.due_us.iter().all(Option::is_none))?;
         Some((done.before, done.table))
     }

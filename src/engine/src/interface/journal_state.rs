@@ -19,6 +19,8 @@ pub(super) struct JournalState {
     /// Replicas that were received from other nodes and written to the journal, but are not synced yet. Each item has
     /// the journal position before the last write, the partition, and the snapshot attempt that built the replica.
     written: Vec<(Position, PartitionId, u64)>,
+    /// The position up to which the journal is known to be synced.
+    synced: Position,
     /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
     journaled_ahead_ms: i64,
 }
@@ -86,14 +88,21 @@ impl JournalState {
         if self.compaction.turn().is_none() {
             self.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
         }
-        if !self.is_saving(lanes)
-            && let Some(unsaved) =
-                lanes.lanes_mut().iter_mut().find_map(|lane| lane.state.unsaved.pop_front())
+        if !self
+            .compaction
+            .turn()
+            .is_some_and(|turn| self.compaction.reads() && lanes.is_busy(PartitionId(turn as u16)))
+            && !self.is_saving(lanes)
+            && let Some(unsaved) = lanes.lanes_mut().find_map(|lane| lane.state.unsaved.pop_front())
         {
             self.compaction.turn_to(unsaved);
         }
         let Some(turn) = self.compaction.turn() else { return true };
-        let Some((partition, lane)) = lanes.enter(PartitionId(turn as u16)) else { return true };
+        let id = PartitionId(turn as u16);
+        if lanes.is_busy(id) {
+            return false;
+        }
+        let Some((partition, lane)) = lanes.enter(id) else { return true };
         let Some(journal) = &mut lane.journal else { return true };
         if partition.paused_script().is_some() && !lane.view.config.mutation.is(Mutant::CompactDuringScript) {
             if !self.compaction.reads() && partition.replica.as_ref().is_some_and(|replica| !replica.is_saved)
@@ -122,7 +131,15 @@ impl JournalState {
 
     /// See [`Engine::synced`](super::Engine::synced).
     pub(super) fn synced(&mut self, lanes: &mut Lanes, synced: Position) {
-        for (_, id, attempt) in self.written.extract_if(.., |(at, ..)| *at < synced) {
+        self.synced = synced;
+        self.apply_sync(lanes);
+    }
+
+    /// Marks the replicas as saved that the last sync has covered, except for those in busy lanes.
+    pub(super) fn apply_sync(&mut self, lanes: &mut Lanes) {
+        let is_due =
+            |&mut (at, id, _): &mut (Position, PartitionId, u64)| at < self.synced && !lanes.is_busy(id);
+        for (_, id, attempt) in self.written.extract_if(.., is_due).collect::<Vec<_>>() {
             let replica = lanes.enter(id).and_then(|(partition, _)| partition.replica.as_mut());
             replica
                 .filter(|replica| replica.attempt == attempt)

@@ -1,7 +1,7 @@
 //! Dispatches each message from another node to the partition or to the part of the node that handles it.
 
 use super::Engine;
-use crate::lane::Lanes;
+use crate::lane::{Gone, LaneInput, Lanes};
 use crate::message::{Ack, Message};
 use crate::partition::primary::ReplyTo;
 use crate::peers::{AckFault, Arrival, Mark};
@@ -25,13 +25,19 @@ impl Engine {
             | Message::MissingKeys { partition, .. }
             | Message::Digest { partition, .. }
             | Message::DigestMismatch { partition, .. }
+            | Message::Resume { partition }
             | Message::Delta { partition, .. }
             | Message::DeltaAck { partition, .. } => Some(*partition),
             _ => None,
         };
         if let Some(id) = partition_of(&message) {
-            if let Message::SnapshotChunk { entries, .. } = &message {
-                self.lanes().lane_of(id).free_memory_for_replica(entries.len());
+            if self.queue_if_busy(from, id, &message) {
+                return;
+            }
+            if let (Message::SnapshotChunk { entries, .. }, bytes_max @ 1..) =
+                (&message, self.config().bytes_max)
+            {
+                self.lanes().free_memory_for_replica(id, entries.len(), bytes_max);
             }
             let Some((partition, lane)) = self.enter(id) else {
                 self.node.stats.refused.partition += 1;
@@ -55,8 +61,13 @@ impl Engine {
                     _ => self.node.hold(from, reply_to, op, deadline_us),
                 }
             }
-            Message::Cancel { id } => self.unblock(&|reply_to| reply_to == ReplyTo::Node(from, id)),
+            Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
+            Message::Delayed { partitions } => self.node.handle_delay(from, partitions),
             Message::Wake { id } => self.node.wake(from, id),
+            Message::Claim { partition, id } if self.lanes.is_busy(partition) => {
+                self.node.relay_claim(from, id);
+                self.queue_if_busy(from, partition, &message);
+            }
             Message::Claim { partition, id } => {
                 if !self.enter(partition).is_some_and(|(partition, lane)| partition.claim(lane, from, id)) {
                     self.node.relay_claim(from, id);
@@ -186,6 +197,7 @@ impl Engine {
             | Message::MissingKeys { .. }
             | Message::Digest { .. }
             | Message::DigestMismatch { .. }
+            | Message::Resume { .. }
             | Message::Delta { .. }
             | Message::DeltaAck { .. } => {}
         }
@@ -203,21 +215,24 @@ impl Engine {
             Ok(marks) => marks,
         };
         prefetch(&self.lanes, &marks);
-        for mark in &marks {
-            if !ack.refused.iter().any(|(partition, _)| *partition == mark.partition)
-                && let Some((partition, lane)) = self.enter(mark.partition)
-            {
-                partition.acked(lane, from, *mark);
+        for &mark in &marks {
+            if ack.refused.iter().any(|(partition, _)| *partition == mark.partition) {
+                continue;
+            }
+            if let Some((partition, lane)) = self.enter(mark.partition) {
+                partition.acked(lane, from, mark);
+                lane.schedule_notifications();
+            } else if let Some(absence) = self.lanes.absence_of(mark.partition) {
+                absence.queue(LaneInput::Acked(from, mark));
             }
         }
-        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.schedule_notifications());
         for (id, refusal) in ack.refused {
             // A mark describes one `Records` message of the batch. The partition's first mark is enough: if it belongs
             // to the current attempt to build the follower's replica, so do all later marks.
             let mark = marks.iter().find(|mark| mark.partition == id);
-            match (self.enter(id), mark) {
-                (Some((partition, lane)), Some(mark)) => partition.refused(lane, from, mark.attempt, refusal),
-                (Some((_, lane)), None) => lane.stats.refused.unasked += 1,
+            match (self.lanes.lane_id(id), mark) {
+                (Some(lane), Some(&mark)) => self.tell_lane(lane, LaneInput::Refused(from, mark, refusal)),
+                (Some(_), None) => self.node.stats.refused.unasked += 1,
                 (None, _) => self.node.stats.refused.partition += 1,
             }
         }

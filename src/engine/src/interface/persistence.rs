@@ -2,23 +2,18 @@
 //! the node runs, the driver takes the items to write, drives compaction, and reports what has been synced.
 
 use super::Engine;
-use crate::journal::{Buffer, Item, Position, ReplayError};
-use crate::lane::Lanes;
+use crate::journal::{Buffer, Item, Position, ReplayError, tables};
 use crate::node::Marks;
 use crate::partition::Partition;
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_store::PreparedBlock;
 
 /// The offset between the cluster's time and the wall clock is journaled again once it has changed by this many
 /// milliseconds.
 const TIME_MS_MIN: u64 = 100;
-
-/// The journal buffer of the first lane (group of partitions), which also takes the items that concern the whole node.
-pub(super) fn node_journal(lanes: &mut Lanes) -> Option<&mut Buffer> {
-    lanes.lanes_mut().first_mut()?.state.journal.as_deref_mut()
-}
 
 impl Engine {
     // ---- At the start ----
@@ -50,7 +45,7 @@ impl Engine {
 
     /// Gives a preallocated block from `prepared` to each lane whose arena has none in reserve.
     pub fn stock(&mut self, prepared: impl Fn() -> Option<PreparedBlock>) {
-        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.memory.arena.stock(&prepared));
+        self.lanes.lanes_mut().for_each(|lane| lane.state.memory.arena.stock(&prepared));
     }
 
     /// True if an earlier start found that the journal was copied, and the node has not been in a cluster since.
@@ -76,29 +71,37 @@ impl Engine {
     /// each buffer.
     #[inline]
     pub fn unwritten(&mut self) -> Option<&mut Buffer> {
-        let mut buffers =
-            self.lanes.lanes_mut().iter_mut().filter_map(|lane| lane.state.journal.as_deref_mut());
-        buffers.find(|buffer| !buffer.is_empty())
+        self.lanes.journal().filter(|buffer| !buffer.is_empty())
     }
 
     /// The buffer for items that concern the whole node; `None` if the node keeps no journal.
     pub(super) fn journal(&mut self) -> Option<&mut Buffer> {
-        node_journal(&mut self.lanes)
+        self.lanes.journal()
+    }
+
+    /// Writes a partition table to the journal, if there is one. Catalog entries that the table of version `since`
+    /// already had are left out.
+    pub(super) fn journal_table(&mut self, table: &Table, since: TableVersion) {
+        if let Some(journal) = self.lanes.journal()
+            && table.incarnation.0 != 0
+            && let Ok(table) = tables::encode(table, since)
+        {
+            journal.push(&Item::Table { node: self.node.view.me, table: &table });
+        }
     }
 
     /// The number of journal bytes that are waiting to be written.
     #[inline]
     pub fn unwritten_bytes(&self) -> usize {
-        let buffers = self.lanes.lanes().iter().filter_map(|lane| lane.state.journal.as_deref());
-        buffers.map(Buffer::len).sum()
+        self.lanes.unwritten_bytes()
     }
 
     /// Appends the items that start a new segment, so that the segment can be read without the earlier ones.
     pub fn begin_segment(&mut self, now: Now) {
         let omits_catalog = self.config().mutation.is(Mutant::SegmentWithoutCatalog);
         let since = if omits_catalog { self.table().version } else { TableVersion(0) };
-        for lane in self.lanes.lanes_mut() {
-            lane.journal_table(since);
+        for table in [Some(self.table().clone()), self.installer.table().cloned()].into_iter().flatten() {
+            self.journal_table(&table, since);
         }
         let members = &self.node.view.table.members;
         let earlier =
@@ -138,7 +141,7 @@ impl Engine {
     /// milliseconds.
     pub(super) fn journal_time(&mut self, now: Now, ms_min: u64) {
         let ahead_ms = self.node.time_ahead_ms(now);
-        if let Some(journal) = node_journal(&mut self.lanes) {
+        if let Some(journal) = self.lanes.journal() {
             self.journal_state.write_time(journal, ahead_ms, ms_min);
         }
     }
@@ -161,7 +164,7 @@ impl Engine {
     }
 
     /// Runs one step of compaction: appends about `bytes_max` bytes of the partition whose turn it is. `at` is the
-    /// current end of the journal. Returns false if compaction has to wait for a paused script.
+    /// current end of the journal. Returns false if compaction has to wait for a paused script or a job.
     pub fn rewrite(&mut self, at: Position, bytes_max: usize) -> bool {
         self.journal_state.compact(&mut self.lanes, at, bytes_max)
     }
@@ -186,7 +189,7 @@ impl Engine {
     /// for that.
     #[inline]
     pub fn has_unsaved(&self) -> bool {
-        self.lanes.lanes().iter().any(|lane| !lane.state.unsaved.is_empty())
+        self.lanes.active_lanes().any(|lane| !lane.state.unsaved.is_empty())
             || self.journal_state.is_saving(&self.lanes)
     }
 

@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::config::EngineConfig;
 use crate::controller::ControllerStatus;
-use crate::lane::Lanes;
+use crate::lane::{Lane, Lanes};
 use crate::membership::MembershipCounters;
 use crate::message::Load;
 use crate::node::bootstrap::Reason;
@@ -12,7 +12,7 @@ use crate::partition::Replica;
 use crate::peers::Peers;
 use crate::stats::Stats;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, TableVersion, VoterId};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, TableVersion, VoterId};
 use ringdove_core::pubsub::Registry;
 use ringdove_core::quorum::Voters;
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Table};
@@ -44,8 +44,9 @@ impl Engine {
     }
     /// Counters of the node and its lanes.
     pub fn stats(&self) -> Stats {
-        let lanes = self.lanes.lanes().iter().map(|lane| &lane.state.stats);
-        lanes.fold(self.node.stats, |sum, stats| sum.plus(stats))
+        let busy = self.lanes.absences().map(|(_, absence)| &absence.stats);
+        busy.chain(self.lanes.lanes().map(|lane| &lane.state.stats))
+            .fold(self.node.stats, |sum, stats| sum.plus(stats))
     }
     /// Counters of gossip.
     pub fn membership_counters(&self) -> MembershipCounters {
@@ -81,11 +82,11 @@ impl Engine {
     }
     /// Entry memory in bytes.
     pub fn bytes_used(&self) -> u64 {
-        self.lanes.sum(|lane| lane.state.memory.arena.bytes_used())
+        self.lanes.bytes_used()
     }
     /// Entry memory in bytes, including cleared entries that are not freed yet.
     pub fn bytes_held(&self) -> u64 {
-        self.lanes.sum(|lane| lane.state.memory.arena.bytes_held())
+        self.lanes.bytes_held()
     }
     /// The memory usage in bytes up to which a node with the limit `bytes_max` accepts new writes.
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
@@ -101,21 +102,18 @@ impl Engine {
     }
     /// The load that this node would report now. Other nodes receive the load with the next heartbeat.
     pub fn current_load(&self) -> Load {
-        let keys = self.sum_led(|replica| replica.shard.len());
+        let keys =
+            self.lanes.figures().filter(|figures| figures.is_primary).map(|figures| figures.keys).sum();
         let (bytes, bytes_max) = (self.bytes_used(), self.config().bytes_max);
         Load { keys, bytes, bytes_max, ..*self.load() }
     }
     /// Keys of each database in the partitions that this node is the primary of.
     pub fn keys_of_databases(&self) -> [u64; DATABASES as usize] {
-        let mut keys = [0; DATABASES as usize];
-        for shard in self.led().map(|replica| &replica.shard) {
-            for map in shard.named_maps().chain([MapId(0)]) {
-                if let Some(number) = self.table().places.number_of(map) {
-                    keys[usize::from(number)] += shard.len_of(map) as u64;
-                }
-            }
-        }
-        keys
+        let busy = self.lanes.absences().map(|(_, absence)| absence.database_keys);
+        let lanes = busy.chain(self.lanes.lanes().map(Lane::database_keys));
+        lanes.fold([0; DATABASES as usize], |sum, keys| {
+            std::array::from_fn(|number| sum[number] + keys[number])
+        })
     }
     /// The number of keys with an expiry time, in the partitions that this node is the primary of.
     pub fn keys_expiring(&self) -> u64 {
@@ -220,10 +218,10 @@ impl Engine {
         table.incarnation.0 != 0
             && !may_wait
             && table.is_live(me)
-            && table.partitions.iter().zip(self.lanes.iter()).all(|(assignment, partition)| {
+            && table.partitions.iter().zip(self.lanes.figures()).all(|(assignment, figures)| {
                 assignment.epoch == Epoch(0)
                     || ((!assignment.learners.contains(&me) || self.awaits_member(assignment))
-                        && (!assignment.isr.contains(&me) || partition.replica.is_some()))
+                        && (!assignment.isr.contains(&me) || figures.has_replica))
             })
             && table.partitions.iter().all(|assignment| assignment.epoch.0 > 0)
     }

@@ -21,7 +21,7 @@ impl Engine {
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
         change(&mut self.node.view.edit().config);
         // Update the lanes now, because the very next write must be checked against the new memory limit.
-        self.sync_view();
+        self.lanes().divide_memory();
     }
 
     /// Sets the number of connected clients, for status pages.

@@ -3,7 +3,6 @@
 //! directory: one that was set back to an older state.
 
 use super::Engine;
-use super::persistence::node_journal;
 use crate::journal::marks::{Mark, OwnNote, Standing};
 use crate::journal::{Buffer, Condition, Item, Position, Replay};
 use crate::node::directories::DirectoryMessage;
@@ -243,18 +242,15 @@ impl Engine {
     }
 
     pub(super) fn with_marks(&mut self, write: impl FnOnce(&mut Marks, &mut Buffer)) {
-        if let Some(journal) = node_journal(&mut self.lanes) {
+        if let Some(journal) = self.lanes.journal() {
             write(self.node.directories.marks_mut(), journal);
         }
     }
 
     /// Tells the peers how far this node's journal has been written and synced.
     pub(super) fn report_progress(&mut self) {
-        let (mut written, mut synced, mut is_written) = (Position(0), Position(0), true);
-        for buffer in self.lanes.lanes().iter().filter_map(|lane| lane.state.journal.as_deref()) {
-            (written, synced) = (written.max(buffer.changed_until()), synced.max(buffer.synced()));
-            is_written &= buffer.is_empty();
-        }
+        let Some(buffer) = self.lanes.journal() else { return };
+        let (written, synced, is_written) = (buffer.changed_until(), buffer.synced(), buffer.is_empty());
         let node = &mut self.node;
         node.directories.marks_mut().report(
             &mut node.peers,

@@ -2,7 +2,7 @@
 //! run.
 
 use super::{Engine, append_error};
-use crate::lane::Parked;
+use crate::lane::{HELD_BACK_BYTES_MIN, Parked};
 use crate::message::ForwardOutcome;
 use crate::node::{Interest, MISDIRECTED, NO_LINK};
 use crate::partition::Partition;
@@ -16,7 +16,7 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 impl Engine {
     /// Runs an operation if this node is the primary of its partition. Otherwise, an operation of a local client is
-    /// forwarded. Never returns [`Executed::Full`].
+    /// forwarded. Never returns [`Executed::Full`] or [`Executed::Long`].
     #[inline]
     pub(super) fn attempt(
         &mut self,
@@ -29,11 +29,18 @@ impl Engine {
             Some((partition, lane)) if partition.is_primary() => {
                 match partition.execute(lane, op, reply_to, deadline_us, out) {
                     Executed::Full => self.free_memory_and_retry(op, reply_to, deadline_us, out),
+                    Executed::Long => self.start_operation(op, reply_to, deadline_us),
                     executed => executed,
                 }
             }
             Some(_) => self.node.forward(op, reply_to, deadline_us, out),
             None => {
+                if self.lanes.is_busy(op.partition) {
+                    return match self.leads(op.partition) {
+                        true => Executed::NotNow(Unavailable::TryAgain),
+                        false => self.node.forward(op, reply_to, deadline_us, out),
+                    };
+                }
                 if self.is_loading() {
                     append_error(out, LOADING.error);
                     return Executed::Failed(LOADING.outcome);
@@ -58,11 +65,11 @@ impl Engine {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Executed {
-        let lane = self.lanes().lane_of(op.partition);
-        lane.free_memory_for_write(op.bytes());
-        lane.state.has_freed_memory = true;
+        self.lanes().free_memory_for_write(op.partition, op.bytes());
+        self.lanes.lane_of(op.partition).state.has_freed_memory = true;
         let attempt = self.attempt(op, reply_to, deadline_us, out);
-        self.lanes.lane_of(op.partition).state.has_freed_memory = false;
+        self.lanes.enter(op.partition).into_iter().for_each(|(_, lane)| lane.has_freed_memory = false);
+        self.lanes.divide_memory();
         attempt
     }
 
@@ -117,8 +124,13 @@ impl Engine {
         }
     }
 
+    /// Whether this node is the primary of a partition. If the partition's lane is busy, that includes a role that the
+    /// lane has not begun or ended yet.
     fn leads(&self, partition: PartitionId) -> bool {
-        self.lanes.get(partition.index()).is_some_and(Partition::is_primary)
+        match self.lanes.busy_figures(partition) {
+            Some(figures) => figures.is_primary || self.node.view.is_led_here(partition),
+            None => self.lanes.get(partition.index()).is_some_and(Partition::is_primary),
+        }
     }
 
     fn fits(&self, opened: &OpenedOp<'_>) -> bool {
@@ -147,24 +159,12 @@ impl Engine {
             self.node.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
             return None;
         }
+        if self.is_input_overlong() && self.leads(op.partition()) {
+            return Some(Unavailable::TryAgain);
+        }
         let mut out = std::mem::take(&mut self.scratch);
         let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
-        match (&attempt, reply_to) {
-            (&Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
-                self.node.queues.complete(request_id, ReplyBytes::of(outcome, out.clone()));
-            }
-            (Executed::Done | Executed::Failed(_), _) => {
-                if self.node.view.reported != Interest::default() {
-                    // The report of a write must precede its reply.
-                    self.collect();
-                }
-                self.node.answer(reply_to, ForwardOutcome::Done, &out);
-            }
-            // Collect the lanes' output now, so that the size of the pending reply counts against the link's capacity
-            // before the next operation runs.
-            (Executed::Waiting(_), ReplyTo::Node(..)) => self.collect(),
-            _ => {}
-        }
+        self.conclude(reply_to, attempt, &out);
         if out.capacity() <= SCRATCH_BYTES_MAX {
             out.clear();
             self.scratch = out;
@@ -172,6 +172,26 @@ impl Engine {
         match attempt {
             Executed::NotNow(reason) => Some(reason),
             _ => None,
+        }
+    }
+
+    /// Answers an operation that has run, unless its reply waits for its commit.
+    pub(super) fn conclude(&mut self, reply_to: ReplyTo, executed: Executed, reply: &[u8]) {
+        match (executed, reply_to) {
+            (Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
+                self.node.queues.complete(request_id, ReplyBytes::of(outcome, reply.to_vec()));
+            }
+            (Executed::Done | Executed::Failed(_), _) => {
+                if self.node.view.reported != Interest::default() {
+                    // The report of a write must precede its reply.
+                    self.collect();
+                }
+                self.node.answer(reply_to, ForwardOutcome::Done, reply);
+            }
+            // Collect the lanes' output now, so that the size of the pending reply counts against the link's capacity
+            // before the next operation runs.
+            (Executed::Waiting(bytes), ReplyTo::Node(..)) if bytes >= HELD_BACK_BYTES_MIN => self.collect(),
+            _ => {}
         }
     }
 

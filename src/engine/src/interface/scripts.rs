@@ -1,6 +1,7 @@
 //! Gives paused scripts their turns, and kills scripts. `partition/primary/script.rs` explains how scripts pause.
 
 use super::Engine;
+use crate::lane::{LaneId, LaneInput};
 use crate::partition::Partition;
 use ringdove_commands::command::wrapped_command;
 use ringdove_commands::op::Submitted;
@@ -19,15 +20,15 @@ impl Engine {
     /// Whether the driver must call [`Engine::run_scripts`], after it has done its other pending work.
     #[inline]
     pub fn has_script_due(&self) -> bool {
-        self.lanes.lanes().iter().any(|lane| lane.state.scripts.wants_turn())
+        self.lanes.active_lanes().any(|lane| lane.state.scripts.wants_turn())
     }
 
     /// Gives one partition of each lane a turn. The partition resumes its paused script for one time slice, or else
     /// runs the operations that have waited.
     pub fn run_scripts(&mut self, now: Now) {
         self.node.view.set_now(now);
-        for lane in 0..self.lanes.lanes().len() {
-            if let Some(id) = self.lanes.lanes_mut()[lane].state.scripts.next_turn() {
+        for lane in self.lanes.active() {
+            if let Some(id) = self.lanes.lane_mut(lane).and_then(|lane| lane.state.scripts.next_turn()) {
                 self.run_turn(id);
             }
         }
@@ -64,9 +65,21 @@ impl Engine {
         self.node.broadcast_kill(request_id, killed, out)
     }
 
-    /// Kills the paused scripts on this node, and returns their number.
+    /// Kills the paused scripts on this node, and returns their number. A script in a busy lane is killed when the job
+    /// returns, unless it has ended by then.
     pub(super) fn kill_local_scripts(&mut self) -> u64 {
-        let paused = self.lanes.iter().filter(|partition| partition.paused_script().is_some());
+        let mut killed = 0;
+        for (_, absence) in self.lanes.absences_mut().filter(|(_, absence)| absence.has_script) {
+            absence.queue(LaneInput::KillScripts);
+            killed += 1;
+        }
+        killed + self.lanes.available().map(|id| self.kill_scripts_of(id)).sum::<u64>()
+    }
+
+    /// Kills the paused scripts of one lane, and returns their number.
+    pub(super) fn kill_scripts_of(&mut self, lane: LaneId) -> u64 {
+        let partitions = self.lanes.lane(lane).into_iter().flat_map(|lane| lane.partitions());
+        let paused = partitions.filter(|partition| partition.paused_script().is_some());
         let paused: Vec<PartitionId> = paused.map(|partition| partition.id).collect();
         for &id in &paused {
             if let Some((partition, _)) = self.enter(id) {

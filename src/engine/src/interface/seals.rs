@@ -54,6 +54,8 @@ impl Engine {
             }
             Order::Seal { deposed, partitions } => self.seal(from, deposed, partitions, false),
             Order::SealEligible { deposed, partitions } => self.seal(from, deposed, partitions, true),
+            Order::Merge { partition, .. } | Order::Handover { partition, .. }
+                if self.lanes.is_busy(partition) => {}
             Order::Merge { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.send_delta(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
@@ -76,6 +78,8 @@ impl Engine {
         recovery: bool,
     ) {
         let Engine { lanes, node, .. } = self;
+        // The controller repeats the order for the partitions of busy lanes.
+        partitions.retain(|&(id, _)| !lanes.is_busy(id));
         // Promise at most the next epoch, because a promise of an epoch that is never reached would close the partition
         // forever. If this node's table is outdated, it requests the newer table and receives the order again.
         let before = partitions.len();

@@ -15,6 +15,9 @@ impl Engine {
     /// Handles a complete partition table from another node.
     pub(super) fn table_received(&mut self, from: NodeId, table: Table) {
         self.finish_installing();
+        if self.must_await_lanes(&table) {
+            return;
+        }
         let Some(is_foreign) = self.node.screen_table(from, &table) else { return };
         if is_foreign {
             let keys = self.unreplicated().keys;
@@ -77,9 +80,12 @@ impl Engine {
         self.node.prepare_for_table(&table);
         // From now on, a deposed primary gets no new lease. The lanes learn of its remaining leases together with the
         // table.
-        let mut epochs = self.lanes.iter().zip(&table.partitions);
-        let has_ended = epochs.any(|(partition, assignment)| assignment.epoch > partition.epoch);
-        drop(epochs);
+        let has_ended = table.partitions.iter().enumerate().any(|(index, assignment)| {
+            let known = self.lanes.get(index).map(|partition| partition.epoch);
+            known
+                .or_else(|| Some(before.partitions.get(index)?.epoch))
+                .is_some_and(|epoch| assignment.epoch > epoch)
+        });
         if has_ended {
             self.node.peers.epochs_end(table.version);
         }
@@ -99,7 +105,7 @@ impl Engine {
             0 => Some(now_us),
             _ => Some(now_us + self.node.process.random() % lag_us),
         };
-        let due_us = (0..self.lanes.lanes().len()).map(&mut due_us).collect();
+        let due_us = (0..self.lanes.count()).map(&mut due_us).collect();
         self.installer.begin(before, table, due_us);
         self.tick_installing();
     }
@@ -125,7 +131,12 @@ impl Engine {
             return;
         }
         self.update_lanes();
-        let Some((before, table)) = self.installer.advance(&mut self.lanes, until_us) else { return };
+        if let Some((table, since, due)) = self.installer.take_due(until_us) {
+            self.journal_table(&table, since);
+            // A busy lane installs the node's table when it returns.
+            due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));
+        }
+        let Some((before, table)) = self.installer.take_complete() else { return };
         if self.node.activate_table(&before, table.clone()) {
             self.live_members_changed();
         }

@@ -13,14 +13,16 @@ impl Engine {
         node.tick_quorum(now);
         node.tick_recovery(now);
         node.tick_joining(now);
-        if let Some(reason) = node.joining.tick_provisional(
-            &node.view,
-            &node.peers,
-            &mut node.controller,
-            &mut node.queues,
-            node.voting.is_leader(),
-            now,
-        ) {
+        if !self.lanes.has_busy()
+            && let Some(reason) = node.joining.tick_provisional(
+                &node.view,
+                &node.peers,
+                &mut node.controller,
+                &mut node.queues,
+                node.voting.is_leader(),
+                now,
+            )
+        {
             self.forget_cluster(reason);
         }
         if self.node.voting.is_leader() {
@@ -32,13 +34,15 @@ impl Engine {
         self.node.view.update_full_peers(&self.node.peers);
         self.tick_full_disks();
         self.tick_eviction();
-        self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_digests());
+        self.lanes().divide_memory();
+        self.lanes().lanes_mut().for_each(|lane| lane.tick_digests());
+        self.announce_delays();
         self.node.tick_forwarded(now);
         self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
         let is_provisional = self.node.joining.is_provisional(&self.node.view);
         self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
         self.tick_membership(now);
-        if !self.is_installing() {
+        if !self.is_installing() && !self.has_long_job() {
             // These steps may start a new incarnation of the cluster from the node's current table, so no lane (group
             // of partitions) may have a later table.
             if !self.node.tick_takeover(now) && !self.node.tick_reunion(now) {
@@ -81,19 +85,22 @@ impl Engine {
 
     /// Collects the totals of all partitions, in one pass.
     fn survey_partitions(&mut self) {
-        let used = self.lanes.sum(|lane| lane.state.memory.arena.bytes_used());
-        let held = self.lanes.sum(|lane| lane.state.memory.arena.bytes_held());
-        let mut all = Survey::default();
+        let used = self.lanes.bytes_used();
+        debug_assert!(self.lanes.bytes_held() >= used);
+        let mut surveys: Vec<Survey> = self.lanes.absences().map(|(_, absence)| absence.survey).collect();
+        let mut all = Survey { wants_tick: self.lanes.has_busy(), ..Survey::default() };
         for lane in self.lanes().lanes_mut() {
-            let memory = &mut lane.state.memory;
-            memory.elsewhere_bytes = used - memory.arena.bytes_used();
-            let Survey { keys, migrations, copy_left_bytes, wants_tick } = lane.survey();
+            surveys.push(lane.survey());
+            all.wants_tick |= !lane.is_idle();
+        }
+        for Survey { keys, migrations, copy_left_bytes, wants_tick } in &surveys {
             all.keys += keys;
             all.migrations += migrations;
             all.copy_left_bytes += copy_left_bytes;
-            all.wants_tick |= wants_tick || !lane.is_idle();
+            all.wants_tick |= wants_tick;
         }
-        debug_assert!(held >= used);
+        let sending_lanes = surveys.iter().filter(|survey| survey.migrations > 0).count();
+        self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
         self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());
         let stats = self.stats();
         self.node.update_load(&all, used, &stats);

@@ -168,6 +168,30 @@ impl Buffer {
         }
     }
 
+    /// Moves all items of `other` to the end of this buffer.
+    #[inline]
+    pub fn absorb(&mut self, other: &mut Buffer) {
+        let Some(first) = other.frames.first() else { return };
+        self.has_changes |= other.has_changes;
+        if self.is_empty() {
+            std::mem::swap(&mut self.bytes, &mut other.bytes);
+            std::mem::swap(&mut self.frames, &mut other.frames);
+        } else {
+            // Small frames are merged, because each frame costs a header and a checksum.
+            let has_room =
+                |last: &FrameStart| !last.goes_on && self.bytes.len() - last.at < self.frame_bytes_max;
+            let merges = !first.goes_on
+                && other.len() < self.frame_bytes_max
+                && self.frames.last().is_some_and(has_room);
+            let skipped = if merges { FRAME_HEAD_BYTES } else { 0 };
+            let shifted =
+                |frame: &FrameStart| FrameStart { at: self.bytes.len() + frame.at - skipped, ..*frame };
+            self.frames.extend(other.frames.iter().skip(usize::from(merges)).map(shifted));
+            self.bytes.extend_from_slice(&other.bytes[skipped..]);
+        }
+        other.clear();
+    }
+
     /// Fills in the frame headers and returns the bytes to write at position `at`. Everything before `synced` is
     /// already on disk.
     pub fn seal(&mut self, store: StoreId, at: Position, synced: Position) -> &[u8] {

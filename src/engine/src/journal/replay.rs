@@ -162,13 +162,16 @@ impl Replay {
     /// Looks ahead through `items` and prefetches the entry that each item's first record changes, because those
     /// entries are scattered across memory.
     fn prefetch(&self, lanes: &Lanes, items: &mut &[u8]) {
-        let [lane] = lanes.lanes() else { return };
         let keys = std::iter::from_fn(|| Item::decode(items).ok()).filter_map(|item| {
             let Item::Records { partition, mut records, .. } = item else { return None };
             let key = record::decode(&mut records).ok()?.key_ref()?;
-            Some((&self.partitions.get(partition.index())?.replica.shard, key.hash))
+            Some((
+                lanes.arena_of(partition),
+                &self.partitions.get(partition.index())?.replica.shard,
+                key.hash,
+            ))
         });
-        Shard::prefetch_heads(&lane.state.memory.arena, keys);
+        Shard::prefetch_heads(keys);
     }
 
     fn take(&mut self, lanes: &mut Lanes, now: Now, at: Position, item: Item<'_>) -> Result<(), ReplayError> {

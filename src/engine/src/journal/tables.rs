@@ -9,8 +9,8 @@ use ringdove_core::ids::{Incarnation, TableVersion};
 use ringdove_core::table::Table;
 use std::collections::VecDeque;
 
-/// How many catalogs a reader remembers. Each lane journals its own sequence of tables, so a table may build on a
-/// slightly older catalog than the last one in the journal.
+/// How many catalogs a reader remembers. A table is journaled again when a lane installs it late, so a table may
+/// build on a slightly older catalog than the last one in the journal.
 const RECENT_MAX: usize = 8;
 
 /// Encodes a table for a reader that has the table of version `since`.

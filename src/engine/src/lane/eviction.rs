@@ -2,31 +2,67 @@
 //! entries (deleted but not yet freed) and expired entries go first, and then other entries are evicted. Some memory is
 //! kept free for rebuilding a lost node's replicas.
 
-use super::Lane;
+use super::{Lane, LaneId, Lanes};
 use crate::partition::Partition;
+use ringdove_core::ids::PartitionId;
 use ringdove_store::Coldness;
 
 /// The number of entries that are freed or deleted between two checks of the available memory.
 const FREED_AT_A_TIME: usize = 256;
 
-impl Lane {
-    /// Frees enough memory for a write of `bytes` on this node, if possible.
-    pub fn free_memory_for_write(&mut self, bytes: usize) {
-        self.free_cleared(bytes);
-        self.delete_expired(bytes);
-        self.evict_for(bytes);
+impl Lanes {
+    /// Frees enough memory for a write of `bytes` to a partition, if possible. The partition's lane may then take all the
+    /// remaining room, until [`Lanes::divide_memory`] is called.
+    pub(crate) fn free_memory_for_write(&mut self, partition: PartitionId, bytes: usize) {
+        let Some(id) = self.lane_id(partition) else { return };
+        self.free_until_it_fits(id, bytes, Lane::free_cleared);
+        self.free_until_it_fits(id, bytes, Lane::delete_expired);
+        self.evict_for(id, bytes);
     }
 
     /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does not
     /// know what else the local node receives.
-    pub fn free_memory_for_replica(&mut self, bytes: usize) {
-        let bytes_max = self.state.view.config.bytes_max;
-        if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
-            self.free_cleared(bytes);
-            self.evict_for(bytes);
+    pub(crate) fn free_memory_for_replica(&mut self, partition: PartitionId, bytes: usize, bytes_max: u64) {
+        if let Some(id) = self.lane_id(partition)
+            && bytes_max > 0
+            && self.bytes_held() + bytes as u64 > bytes_max
+        {
+            self.free_until_it_fits(id, bytes, Lane::free_cleared);
+            self.evict_for(id, bytes);
+            self.divide_memory();
         }
     }
 
+    /// Calls `free` for one lane after another, beginning with `first`, until `bytes` more fit on the node.
+    fn free_until_it_fits(&mut self, first: LaneId, bytes: usize, free: fn(&mut Lane, usize)) {
+        for id in std::iter::once(first).chain(self.available().without(first)) {
+            let Some(lane) = self.with_all_memory(id) else { continue };
+            free(lane, bytes);
+            if lane.state.fits_in_memory(bytes) && lane.state.fits_without_freeing(bytes) {
+                return;
+            }
+        }
+    }
+
+    /// Evicts the coldest entries of all lanes until `bytes` more fit in the lane `id`, or nothing more can be evicted.
+    fn evict_for(&mut self, id: LaneId, bytes: usize) {
+        let Some(Lane { state, .. }) = self.with_all_memory(id) else { return };
+        let (goal, bytes_max) = (state.eviction_goal(bytes), state.view.config.bytes_max);
+        if state.fits_in_memory(bytes) || goal == 0 {
+            return;
+        }
+        // Without this check, a large value could evict everything and still be refused.
+        let excess =
+            (state.memory.bytes_used() + bytes as u64).saturating_sub(state.view.bytes_writable(bytes_max));
+        if bytes as u64 <= bytes_max / 64 || excess <= self.sum(|lane| lane.led_bytes(Partition::is_primary))
+        {
+            self.evict_from(goal, Coldness::default(), Partition::is_primary);
+            self.with_all_memory(id);
+        }
+    }
+}
+
+impl Lane {
     fn next_turn(&mut self) -> usize {
         self.cursor = (self.cursor + 1) % self.partitions.len().max(1);
         self.cursor
@@ -79,25 +115,6 @@ impl Lane {
         }
         // Expired entries are found with a resolution of one second, so there will be no more until the next second.
         self.nothing_due_at_s = now_s;
-    }
-
-    /// Evicts the coldest entries until `bytes` more fit, or nothing more can be evicted.
-    fn evict_for(&mut self, bytes: usize) {
-        if !self.state.fits_in_memory(bytes) && self.can_fit_after_eviction(bytes) {
-            self.evict_from(self.state.eviction_goal(bytes), Coldness::default(), Partition::is_primary);
-        }
-    }
-
-    /// Whether `bytes` would fit after evicting all entries in the partitions of which this node is the primary.
-    /// Without this check, a large value could evict everything and still be refused.
-    fn can_fit_after_eviction(&self, bytes: usize) -> bool {
-        let bytes_max = self.state.view.config.bytes_max;
-        if bytes as u64 <= bytes_max / 64 {
-            return true;
-        }
-        let evictable = self.led_bytes(Partition::is_primary);
-        let bytes_max = self.state.view.bytes_writable(bytes_max);
-        self.state.memory.bytes_used() + bytes as u64 <= bytes_max + evictable
     }
 
     /// Bytes of the entries in the partitions that `which` selects. Memory of range deletes counts as free.

@@ -10,6 +10,10 @@ pub struct Memory {
     /// The bytes that the entries of the other lanes used when they were last measured. They count because the
     /// memory limit applies to the whole node.
     pub elsewhere_bytes: u64,
+    /// Like `elsewhere_bytes`, but including cleared entries that are not freed yet.
+    pub(super) elsewhere_held_bytes: u64,
+    /// The part of the remaining room that the other lanes may fill before the room is divided again.
+    pub(super) reserved_bytes: u64,
     /// How far writes may exceed the memory limit. This is 0 unless other primaries are about to free memory on this
     /// node by evicting entries that are colder than the node's own.
     pub overdraft_bytes: u64,
@@ -19,7 +23,14 @@ pub struct Memory {
 
 impl Memory {
     pub(super) fn new() -> Memory {
-        Memory { arena: Arena::new(), elsewhere_bytes: 0, overdraft_bytes: 0, to_free: VecDeque::new() }
+        Memory {
+            arena: Arena::new(),
+            elsewhere_bytes: 0,
+            elsewhere_held_bytes: 0,
+            reserved_bytes: 0,
+            overdraft_bytes: 0,
+            to_free: VecDeque::new(),
+        }
     }
 
     /// Bytes that the node's entries take.
@@ -31,7 +42,7 @@ impl Memory {
     /// Like `bytes_used`, but including cleared entries that are not freed yet.
     #[inline]
     pub fn bytes_held(&self) -> u64 {
-        self.arena.bytes_held() + self.elsewhere_bytes
+        self.arena.bytes_held() + self.elsewhere_held_bytes
     }
 
     /// Discards a replica's entries. Their memory counts as free immediately, and is actually freed in bounded steps.

@@ -85,6 +85,14 @@ impl NodeView {
         }
     }
 
+    /// Sets the time, unless another thread has already set a later one.
+    #[inline(always)]
+    pub fn advance_to(&mut self, now: Now) {
+        if now.mono_us >= self.now.mono_us {
+            self.now = now;
+        }
+    }
+
     /// Replaces the current table, and returns the previous one.
     pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
         let before = std::mem::replace(&mut self.table, table);
@@ -140,7 +148,7 @@ impl NodeView {
     }
 
     /// Whether the current table names this node as the partition's primary.
-    fn is_led_here(&self, partition: PartitionId) -> bool {
+    pub(crate) fn is_led_here(&self, partition: PartitionId) -> bool {
         self.table.assignment(partition).is_some_and(|assignment| assignment.primary == self.me)
     }
 

@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// Replies that wait for a commit or a lease count towards the limit on a peer's bytes in flight only from this size
 /// on. Such long replies are rare.
-const HELD_BACK_BYTES_MIN: usize = 4 << 10;
+pub(crate) const HELD_BACK_BYTES_MIN: usize = 4 << 10;
 const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be forwarded; ask for fewer keys at a time\r\n";
 
 /// An operation that cannot run yet.

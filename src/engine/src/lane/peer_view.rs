@@ -48,6 +48,12 @@ pub struct PeerViews {
 }
 
 impl PeerViews {
+    /// Makes these views equal to `other`, and reuses their memory.
+    pub fn copy_from(&mut self, other: &PeerViews) {
+        self.peers.clone_from(&other.peers);
+        (self.leader, self.epochs_version) = (other.leader, other.epochs_version);
+    }
+
     /// Updates a peer; `None` removes it.
     pub fn set_view(&mut self, node: NodeId, peer_view: Option<PeerView>) {
         match (self.locate(node), peer_view) {

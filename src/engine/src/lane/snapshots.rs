@@ -17,6 +17,8 @@ pub struct SnapshotPace {
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
     /// done, so that snapshots finish one after another instead of all at the end.
     waiting: BTreeMap<NodeId, VecDeque<PartitionId>>,
+    /// The number of lanes that were sending snapshots at the last survey. They share the node's window and rate limit.
+    pub(crate) sending_lanes: usize,
     /// The receiver of the last turn. Receivers are served round-robin.
     last: Option<NodeId>,
     /// True if a turn has begun and its chunk is not sent yet.
@@ -38,20 +40,25 @@ impl Lane {
         let Some((node, id)) = state.snapshots.begin_turn(state.view.now.mono_us, &state.view.config) else {
             return false;
         };
-        partitions[id.index() / state.view.config.lanes.max(1)].pump_to(state, node);
+        partitions[id.index() / state.view.config.lanes].pump_to(state, node);
         state.snapshots.end_turn(node, id);
         true
     }
 }
 
 impl SnapshotPace {
+    /// The number of lanes among which the limits are divided. Until a survey has counted them, all lanes may be sending.
+    fn sharers(&self, config: &EngineConfig) -> usize {
+        if self.sending_lanes == 0 { config.lanes } else { self.sending_lanes }
+    }
+
     /// Whether both the rate limit and the send window allow another chunk to `node`.
     fn has_capacity(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
         // The next check may not come before the next tick, so allow sending that far ahead of the rate limit.
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
-        is_affordable && in_flight < config.snapshot_window_bytes / config.lanes.max(1)
+        is_affordable && in_flight < config.snapshot_window_bytes / self.sharers(config)
     }
 
     /// The next node, in round-robin order, that has waiting chunks and may be sent one.
@@ -106,7 +113,7 @@ impl SnapshotPace {
     pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
         self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
-        let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(config.lanes.max(1) as u64);
+        let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(self.sharers(config) as u64);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
         }

@@ -52,6 +52,15 @@ pub struct LaneState {
     pub(crate) has_freed_memory: bool,
     /// True while the lane is lent to a job, in which long work may run.
     pub(crate) is_in_job: bool,
+    /// The lane starts no job for an operation before this time.
+    pub(crate) rests_until_us: u64,
+    /// How long this lane's replies have waited for jobs in total, here or at followers. This time does not count towards
+    /// their timeouts.
+    pub(crate) delayed_us: u64,
+    /// The time up to which waiting for followers is included in `delayed_us`.
+    delay_counted_us: u64,
+    /// The versions of the node's view and of the peers' views from which the lane's copies were made.
+    pub(crate) learned: (u64, u64),
     /// Keyspace notifications and messages of scripts that wait to be published. `None` if neither is in use.
     pub notifications: Option<Box<Notifications>>,
     /// True if this node has skipped some partition tables, and a replica may have been rebuilt meanwhile without the
@@ -105,6 +114,10 @@ impl LaneState {
             restored: (0, 0),
             has_freed_memory: false,
             is_in_job: false,
+            rests_until_us: 0,
+            delayed_us: 0,
+            delay_counted_us: 0,
+            learned: (0, 0),
             may_have_missed_rebuilds: false,
             ticked_us: 0,
             runs_since_us: 0,
@@ -214,12 +227,31 @@ impl LaneState {
         if self.is_in_job { u64::MAX } else { self.view.config.short_steps_max }
     }
 
+    /// A clock for the timeouts of replies, which stands still while they wait for jobs.
+    #[inline]
+    pub(crate) fn undelayed_us(&self) -> u64 {
+        self.view.now.mono_us.saturating_sub(self.delayed_us)
+    }
+
+    /// Notes that a follower has been applying a large result since `since_us`.
+    pub(crate) fn count_delay(&mut self, since_us: u64) {
+        let now_us = self.view.now.mono_us;
+        self.delayed_us += now_us.saturating_sub(since_us.max(self.delay_counted_us));
+        self.delay_counted_us = now_us;
+    }
+
+    /// The room that the current write must leave to the other lanes. A write that cannot be retried may use all room.
+    #[inline(always)]
+    fn reserved_bytes(&self) -> u64 {
+        if self.has_freed_memory { 0 } else { self.memory.reserved_bytes }
+    }
+
     /// Whether a write of `bytes` fits within the memory limit.
     #[inline]
     pub fn fits_in_memory(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
         (bytes_max == 0
-            || self.memory.bytes_used() + bytes
+            || self.memory.bytes_used() + self.reserved_bytes() + bytes
                 <= self.view.bytes_writable(bytes_max) + self.memory.overdraft_bytes)
             && self.memory.arena.bytes_left() > bytes
     }
@@ -239,7 +271,7 @@ impl LaneState {
     #[inline]
     pub fn fits_without_freeing(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
-        (bytes_max == 0 || self.memory.bytes_held() + bytes <= bytes_max)
+        (bytes_max == 0 || self.memory.bytes_held() + self.reserved_bytes() + bytes <= bytes_max)
             && self.memory.arena.bytes_left() > bytes
     }
 

@@ -1,7 +1,7 @@
 //! The periodic work of a lane (a group of partitions): partition timers, flushing, expiry, digests and freeing memory.
 //! The work is done in bounded steps, because requests wait while it runs.
 
-use super::Lane;
+use super::{Lane, Lanes, NodeView};
 use crate::partition::{Partition, Role};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
@@ -32,11 +32,29 @@ pub struct Survey {
     pub wants_tick: bool,
 }
 
+impl Lanes {
+    /// Runs a step of expiry in each lane. The lanes share one limit on the work, and later lanes may use what earlier
+    /// ones leave.
+    pub(crate) fn tick_expiry(&mut self, view: &NodeView) {
+        let expiring = self.lanes().filter(|lane| lane.expires_soon()).count();
+        let timely_budget = view.config.sweep_budget / TIMELY_PART / expiring.max(1);
+        let maps_bounded = view.table.maps.iter().any(|map| map.defaults.bytes_max > 0);
+        let (mut left, count) = (view.config.sweep_budget, self.available().count());
+        for (turn, id) in self.available().enumerate() {
+            if maps_bounded {
+                self.measure_maps(id, &view.table);
+            }
+            let (Some(lane), budget) = (self.lane_mut(id), left / (count - turn)) else { continue };
+            left -= budget - lane.tick_expiry(budget, timely_budget);
+        }
+    }
+}
+
 impl Lane {
     /// Runs the timers of the partitions that need it, and frees some memory of discarded replicas.
     pub fn tick(&mut self) {
         let Lane { partitions, state, .. } = self;
-        let (lanes, now_us) = (state.view.config.lanes.max(1), state.view.now.mono_us);
+        let (lanes, now_us) = (state.view.config.lanes, state.view.now.mono_us);
         if now_us > state.ticked_us + PAUSE_US {
             state.runs_since_us = now_us;
         }
@@ -82,7 +100,7 @@ impl Lane {
     /// Sends the executed effects to the followers.
     pub fn flush(&mut self) {
         let Lane { partitions, state, .. } = self;
-        let lanes = state.view.config.lanes.max(1);
+        let lanes = state.view.config.lanes;
         while let Some(id) = state.dirty.pop() {
             partitions[id.index() / lanes].flush(state);
         }
@@ -95,7 +113,7 @@ impl Lane {
     #[cold]
     pub(super) fn release_notifications(&mut self) {
         let Lane { partitions, state, .. } = self;
-        let lanes = state.view.config.lanes.max(1);
+        let lanes = state.view.config.lanes;
         let Some(notifications) = &mut state.notifications else { return };
         let committed = |id: PartitionId| {
             let partition = partitions.get(id.index() / lanes).filter(|partition| partition.is_primary())?;
@@ -107,11 +125,13 @@ impl Lane {
     /// Expires entries, forgets idle clients and tidies memory in a slice of the partitions. All partitions are visited
     /// within a second, or within ten seconds on an idle node where nothing expires. The slices are small because
     /// requests wait meanwhile.
-    pub fn tick_expiry(&mut self) {
+    ///
+    /// The regular sweep may do the work of `budget` deletes, and the timely sweep that of `timely_budget` deletes.
+    /// Returns the unused part of `budget`.
+    fn tick_expiry(&mut self, budget: usize, timely_budget: usize) -> usize {
         const SLICES: usize = 40;
         let count = self.partitions.len();
         let slice = count.div_ceil(SLICES);
-        let budget = self.state.view.config.sweep_budget / self.state.view.config.lanes.max(1);
         let share = budget / slice.max(1);
         let mut left = budget;
         let maps_bounded = self.state.view.table.maps.iter().any(|map| map.defaults.bytes_max > 0);
@@ -136,17 +156,23 @@ impl Lane {
                 replica.shard.tidy(&mut state.memory.arena, share);
             }
         }
-        self.sweep_timely(budget / TIMELY_PART);
+        self.sweep_timely(timely_budget);
+        left
+    }
+
+    /// Whether an entry may expire within the current or the next second.
+    fn expires_soon(&self) -> bool {
+        u64::from(self.next_due_s) <= self.state.view.now.wall_ms / 1_000 + 1
     }
 
     /// Deletes the entries that have expired within the current second, doing at most the work of `budget` deletes.
     /// This costs nothing while no expiry is near.
     fn sweep_timely(&mut self, budget: usize) {
-        let Lane { partitions, state, timely_cursor: (at, segment), next_due_s, .. } = self;
-        let soon_s = state.view.now.wall_ms / 1_000 + 1;
-        if u64::from(*next_due_s) > soon_s {
+        if !self.expires_soon() {
             return;
         }
+        let Lane { partitions, state, timely_cursor: (at, segment), .. } = self;
+        let soon_s = state.view.now.wall_ms / 1_000 + 1;
         let (count, mut sweep) = (partitions.len(), TimelySweep { budget, segment: *segment });
         for _ in 0..count {
             if sweep.budget == 0 {

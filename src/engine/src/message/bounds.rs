@@ -7,7 +7,7 @@ use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
 use crate::node::directories::PROCESSES_MAX;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Sequence, Version};
+use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
 use ringdove_core::table::MEMBER_COUNT_MAX;
 
@@ -55,6 +55,9 @@ impl Message<'_> {
             Message::Offers { offers, .. } => {
                 offers.len() <= MEMBER_COUNT_MAX && offers.iter().all(|offer| offer.bytes <= LOAD_MAX)
             }
+            Message::Delayed { partitions } => {
+                partitions.len() <= usize::from(PARTITION_COUNT_MAX) && partitions.is_sorted()
+            }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
@@ -69,6 +72,7 @@ impl Message<'_> {
             | Message::Subscribe(_)
             | Message::RedirectBroken(_)
             | Message::Answer { .. }
+            | Message::Resume { .. }
             | Message::Wake { .. }
             | Message::Claim { .. }
             | Message::ForwardReply { .. }
@@ -111,7 +115,7 @@ impl Ack {
             && self.refused.iter().all(|(_, refusal)| match refusal {
                 AppendError::Gap(Sequence(number)) => all_in_range(&[*number]),
                 AppendError::Fenced(epoch) => all_in_range(&[epoch.0]),
-                AppendError::Unknown => true,
+                AppendError::Unknown | AppendError::Busy { .. } => true,
             })
     }
 }

@@ -253,11 +253,13 @@ pub(crate) fn unreplicated(
         member != me && stays(member) && (membership.is_alive(member) || peers.linked(member))
     };
     let mut only = UnreplicatedData::default();
-    for (assignment, partition) in table.partitions.iter().zip(lanes.iter()) {
-        let Some(replica) = &partition.replica else { continue };
-        if assignment.isr.contains(&me) && !assignment.isr.iter().any(|&member| is_reached(member)) {
+    for (assignment, figures) in table.partitions.iter().zip(lanes.figures()) {
+        if figures.has_replica
+            && assignment.isr.contains(&me)
+            && !assignment.isr.iter().any(|&member| is_reached(member))
+        {
             only.partitions += 1;
-            only.keys += replica.shard.len() as u64;
+            only.keys += figures.keys;
         }
     }
     only

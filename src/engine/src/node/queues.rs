@@ -9,7 +9,7 @@
 
 use super::Output;
 use crate::controller::Report;
-use crate::lane::{ForNode, Parked};
+use crate::lane::{ForNode, Outbox, Parked};
 use crate::peers::Peers;
 use ringdove_commands::op::{Failure, ReplyBytes};
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -65,6 +65,14 @@ impl WorkQueues {
         self.runnable.append(&mut work.runnable);
         self.reports.append(&mut work.reports);
         self.pulls.append(&mut work.pulls);
+    }
+
+    /// Moves a lane's replies for local clients into the queue.
+    #[inline]
+    pub(crate) fn take_completions(&mut self, outbox: &mut Outbox) {
+        if !outbox.completions.is_empty() {
+            self.completions.append(&mut outbox.completions);
+        }
     }
 
     /// Takes the runnable partitions and the operations to retry.

@@ -73,7 +73,15 @@ impl Node {
             return Executed::Done;
         }
         op.set_relay(to != primary);
-        self.send_forward(Forwarded { reply_to, op, primary, to, deadline_us, is_cancelled: false });
+        self.send_forward(Forwarded {
+            reply_to,
+            op,
+            primary,
+            to,
+            deadline_us,
+            extension_us: 0,
+            is_cancelled: false,
+        });
         Executed::Waiting(0)
     }
 
@@ -124,8 +132,27 @@ impl Node {
         }
         let mut op = op.to_owned();
         op.set_relay(false);
-        self.send_forward(Forwarded { reply_to, op, primary, to: primary, deadline_us, is_cancelled: false });
+        self.send_forward(Forwarded {
+            reply_to,
+            op,
+            primary,
+            to: primary,
+            deadline_us,
+            extension_us: 0,
+            is_cancelled: false,
+        });
         None
+    }
+
+    /// Handles the report of `from` that long work delays its answers for these partitions. A relay passes the report on.
+    pub(crate) fn handle_delay(&mut self, from: NodeId, partitions: Vec<PartitionId>) {
+        let config = &self.view.config;
+        // The primary and then its followers may each need the time of one job.
+        let (until_us, extension_us_max) =
+            (self.view.next_deadline_us(), config.job_us_max.saturating_mul(2));
+        let origins = self.router.extend(from, &partitions, until_us, extension_us_max);
+        let message = Message::Delayed { partitions };
+        origins.into_iter().for_each(|origin| self.peers.send_control(origin, &message));
     }
 
     /// Holds back an operation from `node` until that node has received earlier replies.

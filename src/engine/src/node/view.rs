@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// changed through its methods, so that no change is forgotten.
 pub(crate) struct SharedView {
     view: NodeView,
-    /// True if `view` has changed since it was last copied to the lanes.
-    is_changed: bool,
+    /// Grows with every change of `view`, except for the time.
+    version: u64,
 }
 
 impl Deref for SharedView {
@@ -30,7 +30,7 @@ impl Deref for SharedView {
 
 impl SharedView {
     pub(crate) fn new(me: NodeId, config: EngineConfig) -> SharedView {
-        SharedView { view: NodeView::new(me, config), is_changed: false }
+        SharedView { view: NodeView::new(me, config), version: 1 }
     }
 
     /// Sets the time of the current input. The engine passes the time to a lane whenever it calls that lane.
@@ -41,12 +41,13 @@ impl SharedView {
 
     /// Sets the partition table, which all lanes must already have installed.
     pub(crate) fn set_table(&mut self, table: Arc<Table>) {
+        self.mark_changed();
         self.view.set_table(table);
     }
 
-    /// Sets whether this node keeps the cluster at its level. The lanes don't use this setting.
+    /// Sets whether this node keeps the cluster at its level.
     pub(crate) fn set_holds_level(&mut self, holds: bool) {
-        self.view.config.holds_level = holds;
+        self.edit().config.holds_level = holds;
     }
 
     /// Returns the view for a change that has to reach the lanes.
@@ -57,18 +58,13 @@ impl SharedView {
 
     /// Makes the engine update the lanes' copies before it next calls a lane.
     pub(crate) fn mark_changed(&mut self) {
-        self.is_changed = true;
+        self.version += 1;
     }
 
-    /// Whether the lanes' copies are out of date.
+    /// A number that grows with every change, except for the time.
     #[inline(always)]
-    pub(crate) fn is_changed(&self) -> bool {
-        self.is_changed
-    }
-
-    /// Returns whether the lanes' copies are out of date, and clears that flag. The caller must update the copies.
-    pub(crate) fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.is_changed)
+    pub(crate) fn version(&self) -> u64 {
+        self.version
     }
 
     /// Drops the reports of full disks that other nodes have not repeated in time.
@@ -76,7 +72,7 @@ impl SharedView {
         let view = &mut self.view;
         let (before, now_us) = (view.full_disks.len(), view.now.mono_us);
         view.full_disks.retain(|(_, until_us)| *until_us > now_us);
-        self.is_changed |= view.full_disks.len() != before;
+        self.version += u64::from(view.full_disks.len() != before);
     }
 
     /// Records that the set of live members has changed, and recomputes the majority.
@@ -88,7 +84,7 @@ impl SharedView {
     /// Recomputes `majority_until_us`, the time until which this node counts as being in contact with a majority of the
     /// live members. There is no limit if the node needs no majority to keep serving.
     pub(crate) fn update_majority(&mut self, peers: &Peers) {
-        self.is_changed = true;
+        self.version += 1;
         let NodeView { me, ref table, ref config, .. } = self.view;
         if !table.requires_majority() || !table.members.contains_key(&me) {
             self.view.majority_until_us = u64::MAX;
@@ -124,7 +120,7 @@ impl SharedView {
         };
         if full != view.full {
             view.full = full;
-            self.is_changed = true;
+            self.version += 1;
         }
     }
 

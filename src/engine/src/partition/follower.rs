@@ -150,6 +150,18 @@ impl Partition {
         Ok(())
     }
 
+    /// Whether `message` holds the next records that this node needs, so that it would not refuse or skip them.
+    pub fn expects(&self, from: NodeId, message: &Records<'_>) -> bool {
+        let staged = self
+            .staging
+            .as_ref()
+            .map(|staging| &staging.replica)
+            .filter(|replica| replica.epoch == self.epoch);
+        let last = self.partial_group.last().or(staged.or(self.replica.as_ref()).map(|replica| replica.last));
+        let is_current = message.epoch == self.epoch && self.promised <= self.epoch;
+        is_current && self.follows(from) && last.is_some_and(|last| message.first == last.next())
+    }
+
     /// Whether this node is an in-sync replica or a learner whose primary is `node`.
     pub fn follows(&self, node: NodeId) -> bool {
         matches!(self.role, Role::Follower { primary, .. } if primary == node)

@@ -23,6 +23,7 @@ impl Partition {
             Message::SnapshotDone { attempt, verdict, .. } => {
                 self.snapshot_done(lane, from, attempt, verdict)
             }
+            Message::Resume { .. } => self.resume_follower(lane, from),
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Manifest { attempt, number, as_of, entries, .. } => {
                 self.manifest(lane, from, attempt, number, as_of, entries);

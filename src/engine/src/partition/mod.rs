@@ -75,7 +75,7 @@ pub struct Partition {
     /// True if the recovery report to the controller described `learner_state` instead of `staging`.
     reports_learner_state: bool,
     /// The parts received so far of an operation that spans several messages.
-    partial_group: PartialGroup,
+    pub(crate) partial_group: PartialGroup,
     /// True if this node has agreed to receive records since the table made it a learner. If so, writes may have
     /// depended on its acks.
     took: bool,

@@ -21,6 +21,7 @@ impl Partition {
         let Some(index) = primary.follower_index(node) else { return };
         let follower = &mut primary.followers[index];
         follower.confirmed = follower.confirmed.max(fence);
+        follower.is_busy = false;
         if follower.is_of(attempt) || cx.lane.view.config.mutation.is(Mutant::CountStaleAcks) {
             if sequence > follower.acked {
                 follower.acked = sequence;
@@ -49,7 +50,17 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(index) = primary.follower_index(node) else { return };
         let is_current = primary.followers[index].is_of(attempt);
+        primary.followers[index].is_busy = matches!(refusal, AppendError::Busy { .. });
         match refusal {
+            AppendError::Busy { is_applying } => {
+                // A follower that is busy with other work counts as lagging, and is replaced if that lasts too long.
+                let follower = &mut primary.followers[index];
+                if is_applying {
+                    cx.lane.count_delay(follower.progress_us);
+                    follower.lagging_since_us = None;
+                }
+                follower.progress_us = cx.lane.view.now.mono_us;
+            }
             AppendError::Gap(_) | AppendError::Unknown if !is_current => {}
             AppendError::Gap(expected) => {
                 primary.fill_gap(&mut cx, index, expected);
@@ -76,6 +87,16 @@ impl Partition {
                 let version = cx.lane.view.table.version;
                 follower.lacks_table = (version > follower.sent_again_for).then_some(version);
             }
+        }
+    }
+
+    /// Handles a follower's message that its lane is no longer busy. The answer to a probe shows which records it lacks.
+    pub fn resume_follower(&mut self, lane: &mut LaneState, node: NodeId) {
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        if let Some(index) =
+            primary.follower_index(node).filter(|&index| primary.followers[index].is_attached())
+        {
+            primary.probe(&mut cx, index);
         }
     }
 
@@ -201,9 +222,14 @@ impl Primary {
                 cx.lane.outbox.report(lagging);
             }
             if follower.has_received_table(cx.lane) || follower.may_have_lost(cx.lane) {
-                follower.progress_us = now_us;
-                follower.sent = follower.acked;
-                self.resend(cx, index);
+                if follower.is_busy {
+                    follower.probed_us = now_us;
+                    self.probe(cx, index);
+                } else {
+                    follower.progress_us = now_us;
+                    follower.sent = follower.acked;
+                    self.resend(cx, index);
+                }
             }
         } else if follower.is_attached() && follower.commit_sent < cx.replica.commit && self.log.count() == 0
         {

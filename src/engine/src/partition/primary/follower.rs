@@ -29,6 +29,10 @@ pub struct Follower {
     pub(super) lacks_table: Option<TableVersion>,
     /// The last table for which records were sent again.
     pub(super) sent_again_for: TableVersion,
+    /// True if the follower has last refused records because its lane is busy.
+    pub(super) is_busy: bool,
+    /// When the follower was last asked whether it is still busy.
+    pub(super) probed_us: u64,
     /// The last commit position that was sent to the follower.
     pub commit_sent: Sequence,
     /// The last round in which the follower confirmed that the epoch is still current (see `Primary::fence_round`).
@@ -80,6 +84,8 @@ impl Follower {
             progress_us: now_us,
             lagging_since_us: None,
             lacks_table: None,
+            is_busy: false,
+            probed_us: 0,
             sent_again_for: TableVersion(0),
             commit_sent: Sequence(0),
             confirmed: 0,
@@ -133,7 +139,8 @@ impl Follower {
     /// has answered later batches. A slow link preserves order, so records that are merely still in flight are not
     /// resent.
     pub(super) fn may_have_lost(&self, lane: &LaneState) -> bool {
-        lane.view.now.mono_us >= self.progress_us + lane.view.config.resend_us
+        lane.view.now.mono_us
+            >= self.progress_us.max(self.probed_us).max(lane.runs_since_us) + lane.view.config.resend_us
             && lane.peers.answered_us(self.node) >= self.progress_us
     }
 

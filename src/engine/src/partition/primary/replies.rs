@@ -38,6 +38,7 @@ pub(super) enum ReleaseCondition {
 /// A reply that is held back.
 pub struct Waiter {
     pub(super) release: Release,
+    /// When the reply began to wait, on the clock of [`LaneState::undelayed_us`].
     since_us: u64,
     pub(super) reply_to: ReplyTo,
     reply: ReplyBytes,
@@ -93,7 +94,7 @@ impl Partition {
         let reason = if primary.is_short(lane) { Unavailable::NoReplicas } else { Unavailable::NoPrimary };
         let before_us = match primary.gives_up && !primary.leased(lane) {
             true => u64::MAX,
-            false => now_us.saturating_sub(lane.view.current_timeout_us()),
+            false => lane.undelayed_us().saturating_sub(lane.view.current_timeout_us()),
         };
         while lane.waiters.front(&primary.waiters).is_some_and(|waiter| waiter.since_us < before_us) {
             let Some(waiter) = next_waiter(lane, &mut primary.waiters) else { break };
@@ -189,7 +190,7 @@ impl Primary {
             }
             _ => None,
         };
-        let (since_us, reply) = (lane.view.now.mono_us, ReplyBytes::new());
+        let (since_us, reply) = (lane.undelayed_us(), ReplyBytes::new());
         let waiter = Waiter { release, since_us, reply_to, reply, again };
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.

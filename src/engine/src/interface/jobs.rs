@@ -1,0 +1,332 @@
+//! Lends lanes to [jobs](Job), and keeps the node working without them.
+//!
+//! **Invariant:** a busy lane only delays things. The node never answers in its place, and before the lane runs anything
+//! again, it installs the node's current table and handles the inputs that have waited.
+//!
+//! | input for a busy lane | what happens |
+//! |---|---|
+//! | operation | is parked, or forwarded if another node is the primary |
+//! | records | are refused; when the lane returns, it asks their primary to continue |
+//! | order of the controller | is dropped; the controller repeats it |
+//! | partition table | the node uses and announces it at once; the lane installs the latest table when it returns |
+//! | table of another incarnation | waits until no lane is busy |
+//! | anything else | is queued as a `LaneInput` |
+//!
+//! Announcing a table early is safe, because other nodes only conclude from it that no read of an old epoch will
+//! *start* here. The job's own operation took effect when the lane was lent.
+
+use super::Engine;
+use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Parked, Work, are_records_long};
+use crate::message::{self, AppendError, Message, Records};
+use crate::partition::primary::{Executed, ReplyTo};
+use bytes::Bytes;
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::{Op, OwnedOp};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::Unavailable;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// After a job that has delayed the records of other primaries, its lane starts no job for this long plus two round
+/// trips, so that those records can arrive.
+const REST_US: u64 = 2_000;
+/// The engine runs the operations of other nodes and parked operations for at most this long per input.
+const INPUT_US_MAX: u64 = 50_000;
+/// Steps that need all lanes are postponed while a job has been running for longer than this.
+const BRIEF_US: u64 = 100_000;
+
+/// The engine's state for jobs.
+#[derive(Default)]
+pub(super) struct Jobs {
+    /// The jobs that the driver has not taken yet.
+    ready: VecDeque<Job>,
+    /// A committed table of another incarnation, which waits until no lane is busy. No job starts meanwhile.
+    postponed: Option<Arc<Table>>,
+    /// No job starts before this time.
+    none_until_us: u64,
+    /// For each lane, its total delay when other nodes were last told about it.
+    announced_us: BTreeMap<LaneId, u64>,
+    /// The time of the current input, and the stopwatch when its first operation ran.
+    input: (u64, u64),
+}
+
+impl Engine {
+    /// Returns the next job that the driver must run on another thread. Call this after every input.
+    #[inline]
+    pub fn take_job(&mut self) -> Option<Job> {
+        self.jobs.ready.pop_front()
+    }
+
+    /// The lanes that are lent to jobs.
+    pub fn busy_lanes(&self) -> Vec<BusyLane> {
+        self.lanes.absences().map(|(_, absence)| absence.job).collect()
+    }
+
+    /// Whether a job has exceeded [`job_us_max`](crate::config::EngineConfig::job_us_max), and other members could take
+    /// over. The driver must then stay silent until that job returns, so that the cluster replaces this node.
+    #[inline]
+    pub fn has_hung_lane(&self) -> bool {
+        let view = &self.node.view;
+        self.has_job_longer_than(view.config.job_us_max)
+            && view.table.settings.replicas > 1
+            && view.table.live_members().any(|member| member.node != view.me)
+    }
+
+    fn has_job_longer_than(&self, us: u64) -> bool {
+        let now_us = self.node.view.now.mono_us;
+        self.lanes.absences().any(|(_, absence)| now_us.saturating_sub(absence.job.since_us) > us)
+    }
+
+    /// Whether the node should not begin a new incarnation now, because it could not enter that incarnation soon.
+    pub(super) fn has_long_job(&self) -> bool {
+        self.has_job_longer_than(BRIEF_US)
+    }
+
+    /// Returns true if `table` cannot be installed now, because it changes the incarnation while a lane is busy. No new
+    /// job starts for a while then.
+    pub(super) fn must_await_lanes(&mut self, table: &Table) -> bool {
+        let must = self.lanes.has_busy() && table.incarnation != self.node.view.table.incarnation;
+        if must {
+            self.jobs.none_until_us = self.node.view.now.mono_us + 1_000_000;
+        }
+        must
+    }
+
+    /// Keeps a table from the Raft log, which will not be delivered again, until no lane is busy.
+    pub(super) fn postpone_table(&mut self, table: Arc<Table>) {
+        self.jobs.postponed = Some(table);
+    }
+
+    /// Whether many short operations have together occupied the engine for too long during the current input.
+    pub(super) fn is_input_overlong(&mut self) -> bool {
+        let view = &self.node.view;
+        if view.config.short_steps_max == u64::MAX {
+            return false;
+        }
+        let stopwatch_us = view.stopwatch.now_us();
+        if self.jobs.input.0 != view.now.mono_us {
+            self.jobs.input = (view.now.mono_us, stopwatch_us);
+        }
+        stopwatch_us > self.jobs.input.1 + INPUT_US_MAX
+    }
+
+    // ---- Lending ----
+
+    /// Starts a job for an operation that is long work.
+    #[cold]
+    pub(super) fn start_operation(&mut self, op: &Op<'_>, reply_to: ReplyTo, deadline_us: u64) -> Executed {
+        let now_us = self.node.view.now.mono_us;
+        let is_resting = self.lanes.lane_of(op.partition).state.rests_until_us > now_us;
+        if is_resting || self.jobs.postponed.is_some() || now_us < self.jobs.none_until_us {
+            return Executed::NotNow(Unavailable::TryAgain);
+        }
+        if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
+            self.lanes().free_memory_for_write(op.partition, op.bytes());
+        }
+        let owned = OwnedOp::new(op, &self.node.view.table.places);
+        let work =
+            Work::operation(Parked { reply_to, op: owned, deadline_us, reason: Unavailable::TryAgain });
+        let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
+        self.lend(job, op.spec.flags.has(Flags::SCRIPT), work);
+        Executed::Waiting(0)
+    }
+
+    /// Applies records from a primary, unless their lane is busy or they are long work.
+    #[inline]
+    pub(super) fn take_records(
+        &mut self,
+        from: NodeId,
+        frame: &Bytes,
+        records: &Records<'_>,
+    ) -> Result<(), AppendError> {
+        let steps_max = self.node.view.config.short_steps_max;
+        let Some((partition, lane)) = self.enter(records.partition) else {
+            return self.refuse_records(from, records);
+        };
+        if !are_records_long(records, partition.partial_group.bytes(), steps_max)
+            || !partition.expects(from, records)
+        {
+            return partition.records(lane, from, frame, records);
+        }
+        let job =
+            BusyLane { partition: records.partition, command: None, since_us: self.node.view.now.mono_us };
+        let (head, bytes) = (Records { records: &[], ..*records }, frame.slice_ref(records.records));
+        self.lend(job, false, Work::Records { from, head, bytes });
+        self.refuse_records(from, records)
+    }
+
+    #[cold]
+    fn refuse_records(&mut self, from: NodeId, records: &Records<'_>) -> Result<(), AppendError> {
+        let Some(absence) = self.lanes.absence_of(records.partition) else {
+            self.node.stats.refused.partition += 1;
+            return Err(AppendError::Unknown);
+        };
+        if self.node.view.config.mutation.is(Mutant::AcknowledgeForBusyLane) {
+            return Ok(());
+        }
+        absence.refused.insert((from, records.partition));
+        let is_applying = absence.job.command.is_none() && absence.job.partition == records.partition;
+        Err(match self.node.peers.level(from) >= Level::JOBS {
+            true => AppendError::Busy { is_applying },
+            false => AppendError::Unknown,
+        })
+    }
+
+    fn lend(&mut self, job: BusyLane, runs_script: bool, work: Work) {
+        let id = self.lanes.lane_id(job.partition).expect("the job's partition exists");
+        // Earlier writes and replies of the lane must not wait for the job.
+        let lane = self.lanes.lane_of(job.partition);
+        lane.flush();
+        self.node.collect(&mut lane.state.outbox);
+        let absence = Absence::new(lane, job, runs_script);
+        let lane = self.lanes.lend(id, absence).expect("the lane is not busy");
+        self.node.stats.jobs += 1;
+        self.jobs.ready.push_back(Job { id, lane, work });
+    }
+
+    // ---- Inputs for lanes that may be busy ----
+
+    /// Passes an input to all lanes.
+    pub(super) fn tell_lanes(&mut self, input: &LaneInput) {
+        (0..self.lanes.count()).for_each(|id| self.tell_lane(LaneId(id as u8), input.clone()));
+    }
+
+    /// Passes an input to a lane, now or when the lane returns from its job.
+    pub(super) fn tell_lane(&mut self, id: LaneId, input: LaneInput) {
+        let Some(lane) = self.lane(id) else {
+            let absence = self.lanes.absences_mut().find(|(busy, _)| *busy == id);
+            return absence.into_iter().for_each(|(_, absence)| absence.queue(input.clone()));
+        };
+        match input {
+            LaneInput::Message(from, bytes) => {
+                if let Ok(message) = message::next(&mut &bytes[..]) {
+                    self.message(from, message);
+                }
+            }
+            LaneInput::Acked(from, mark) => {
+                lane.enter(mark.partition)
+                    .into_iter()
+                    .for_each(|(partition, state)| partition.acked(state, from, mark));
+                lane.state.schedule_notifications();
+            }
+            LaneInput::Refused(from, mark, refusal) => {
+                if let Some((partition, state)) = lane.enter(mark.partition) {
+                    partition.refused(state, from, mark.attempt, refusal);
+                }
+            }
+            LaneInput::LinkUp(peer) => lane.each(|partition, state| partition.relinked(state, peer)),
+            LaneInput::LinkDown => lane.each(|partition, state| partition.check_links(state)),
+            LaneInput::Unblock(gone) => {
+                lane.each(|partition, state| partition.unblock(state, &|reply_to| gone.includes(reply_to)));
+            }
+            LaneInput::KillScripts => drop(self.kill_scripts_of(id)),
+        }
+    }
+
+    /// Queues a message about a partition and returns true, if the partition's lane is busy.
+    pub(super) fn queue_if_busy(
+        &mut self,
+        from: NodeId,
+        partition: PartitionId,
+        message: &Message<'_>,
+    ) -> bool {
+        let Some(absence) = self.lanes.absence_of(partition) else { return false };
+        let mut bytes = Vec::new();
+        message::append(message, &mut bytes);
+        absence.queue(LaneInput::Message(from, bytes));
+        true
+    }
+
+    /// Tells the other members to keep waiting for the operations that they have forwarded to delayed lanes.
+    pub(super) fn announce_delays(&mut self) {
+        let view = &self.node.view;
+        let delay_us_min = view.config.op_timeout_us / 8;
+        let busy = self.lanes.absences().map(|(id, absence)| {
+            (id, absence.delayed_us + view.now.mono_us.saturating_sub(absence.job.since_us))
+        });
+        let available =
+            self.lanes.available().filter_map(|id| Some((id, self.lanes.lane(id)?.state.delayed_us)));
+        for (id, delayed_us) in busy.chain(available) {
+            let announced_us = self.jobs.announced_us.entry(id).or_default();
+            if delayed_us < *announced_us + delay_us_min {
+                continue;
+            }
+            *announced_us = delayed_us;
+            let in_lane =
+                view.table.partition_ids().filter(|&partition| self.lanes.lane_id(partition) == Some(id));
+            let message = Message::Delayed { partitions: in_lane.collect() };
+            view.table.live_members().for_each(|member| self.node.peers.send_control(member.node, &message));
+        }
+    }
+
+    // ---- Returning ----
+
+    /// Takes a lane back after [`Job::run`].
+    pub fn finish_job(&mut self, now: Now, job: Job) {
+        self.node.view.set_now(now);
+        self.finish_installing();
+        let Job { id, mut lane, work } = job;
+        let duration_us = now.mono_us.saturating_sub(lane.state.view.now.mono_us);
+        lane.state.delayed_us += duration_us;
+        let Some(mut absence) = self.lanes.take_back(id, lane) else { return };
+        self.catch_up(id);
+        // No other job may start until the short operations that have waited are done.
+        self.set_rest(id, u64::MAX);
+        if let Work::Operation { mut parked, executed, reply } = work {
+            match executed {
+                Executed::NotNow(_) | Executed::Full | Executed::Long => {
+                    parked.deadline_us += duration_us;
+                    self.node.router.park_first(parked);
+                }
+                executed => self.conclude(parked.reply_to, executed, &reply),
+            }
+        }
+        absence.take_inputs().into_iter().for_each(|input| self.tell_lane(id, input));
+        let mut rest_us = 0;
+        for &(primary, partition) in &absence.refused {
+            let peers = &mut self.node.peers;
+            if peers.level(primary) >= Level::JOBS {
+                peers.send(primary, &Message::Resume { partition });
+            }
+            rest_us = rest_us.max(REST_US + 2 * peers.get(primary).map_or(0, |peer| peer.rtt_us));
+        }
+        self.lane(id).into_iter().for_each(|lane| lane.tick());
+        self.run_parked_of(id);
+        self.set_rest(id, now.mono_us + rest_us);
+        if let Some(table) = self.jobs.postponed.take_if(|_| !self.lanes.has_busy()) {
+            self.table_committed(now, table);
+        }
+        self.run_parked_of(id);
+    }
+
+    /// Gives a lane that has returned everything that the node has learned meanwhile.
+    fn catch_up(&mut self, id: LaneId) {
+        self.update_lanes();
+        self.lanes.divide_memory();
+        let table = self.node.view.table.clone();
+        let is_behind =
+            self.lanes.lane(id).is_some_and(|lane| lane.state.view.table.version != table.version);
+        if is_behind && !self.node.view.config.mutation.is(Mutant::ReturnWithOldTable) {
+            // The replay must apply this table to the job's records too, which follow its first copy in the journal.
+            self.journal_table(&table, table.version);
+            self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table));
+        }
+        self.journal_state.apply_sync(&mut self.lanes);
+    }
+
+    fn set_rest(&mut self, id: LaneId, until_us: u64) {
+        self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.state.rests_until_us = until_us);
+    }
+
+    /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.
+    fn run_parked_of(&mut self, id: LaneId) {
+        let mut partitions = self.node.router.parked_partitions();
+        partitions.retain(|&partition| self.lanes.lane_id(partition) == Some(id));
+        partitions.sort_by_key(|&partition| self.node.router.first_deadline_us(partition));
+        partitions.into_iter().for_each(|partition| self.run_parked(partition));
+        self.settle();
+    }
+}

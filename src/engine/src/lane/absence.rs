@@ -1,0 +1,152 @@
+//! What the engine keeps in place of a busy lane: the lane's last figures, and the input that waits for its return.
+
+use super::{Lane, Survey};
+use crate::message::AppendError;
+use crate::partition::Partition;
+use crate::partition::primary::ReplyTo;
+use crate::peers::Mark;
+use crate::stats::Stats;
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::{NodeId, PartitionId};
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+/// The most bytes of messages that wait for one lane. Further messages are dropped, as if the network had lost them.
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// The size and state of a node's replica of one partition.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Figures {
+    /// Whether this node is the primary.
+    pub is_primary: bool,
+    /// Whether this node has a replica. If it has none, the other figures are 0.
+    pub has_replica: bool,
+    /// Whether the replica still has to be written to the journal.
+    pub is_unsaved: bool,
+    /// The number of entries.
+    pub keys: u64,
+    /// The memory of the entries, in bytes.
+    pub bytes: u64,
+}
+
+impl Figures {
+    pub(super) fn of(partition: &Partition) -> Figures {
+        let Some(replica) = &partition.replica else { return Figures::default() };
+        Figures {
+            is_primary: partition.is_primary(),
+            has_replica: true,
+            is_unsaved: !replica.is_saved,
+            keys: replica.shard.len() as u64,
+            bytes: replica.shard.bytes(),
+        }
+    }
+}
+
+/// Selects the blocked operations (such as `BLPOP`) whose requesters are gone.
+#[derive(Clone, Debug)]
+pub(crate) enum Gone {
+    /// The operations with these numbers of a local connection.
+    Local { sink: u64, numbers: Range<u64> },
+    /// All operations that a node has forwarded.
+    Node(NodeId),
+    /// One operation that a node has forwarded.
+    Forwarded(NodeId, u64),
+}
+
+impl Gone {
+    pub(crate) fn includes(&self, reply_to: ReplyTo) -> bool {
+        match (self, reply_to) {
+            (Gone::Local { sink, numbers }, ReplyTo::Local(id)) => {
+                id.sink == *sink && numbers.contains(&id.number)
+            }
+            (Gone::Node(gone), ReplyTo::Node(node, _)) => node == *gone,
+            (&Gone::Forwarded(node, id), _) => reply_to == ReplyTo::Node(node, id),
+            _ => false,
+        }
+    }
+}
+
+/// An event that concerns a lane, and that must wait if the lane is busy.
+#[derive(Clone, Debug)]
+pub(crate) enum LaneInput {
+    /// An encoded message about one partition.
+    Message(NodeId, Vec<u8>),
+    /// A follower has acknowledged records.
+    Acked(NodeId, Mark),
+    /// A follower has refused records.
+    Refused(NodeId, Mark, AppendError),
+    /// There is a new link to this node.
+    LinkUp(NodeId),
+    /// A link was lost.
+    LinkDown,
+    /// Some blocked operations are no longer wanted.
+    Unblock(Gone),
+    /// A client has sent SCRIPT KILL.
+    KillScripts,
+}
+
+/// A lane that is lent to a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BusyLane {
+    /// The partition on which the job works.
+    pub partition: PartitionId,
+    /// The name of the command that runs, or `None` if the job applies the records of another primary.
+    pub command: Option<&'static str>,
+    /// When the job began, on the boot-time clock.
+    pub since_us: u64,
+}
+
+/// Stands in for a busy lane.
+pub(crate) struct Absence {
+    pub(crate) job: BusyLane,
+    /// Whether the job runs a script, or a script was paused when the job began.
+    pub(crate) has_script: bool,
+    pub(crate) partitions: Vec<Figures>,
+    pub(crate) survey: Survey,
+    pub(crate) stats: Stats,
+    pub(crate) delayed_us: u64,
+    pub(crate) bytes_used: u64,
+    pub(crate) bytes_held: u64,
+    /// The keys of each database in the partitions that this node is the primary of.
+    pub(crate) database_keys: [u64; DATABASES as usize],
+    /// The primaries whose records were refused because the lane is busy, each with the partition.
+    pub(crate) refused: BTreeSet<(NodeId, PartitionId)>,
+    inputs: VecDeque<LaneInput>,
+    message_bytes: usize,
+}
+
+impl Absence {
+    pub(crate) fn new(lane: &mut Lane, job: BusyLane, runs_script: bool) -> Absence {
+        Absence {
+            job,
+            has_script: runs_script
+                || lane.partitions.iter().any(|partition| partition.paused_script().is_some()),
+            partitions: lane.partitions.iter().map(Figures::of).collect(),
+            survey: lane.survey(),
+            stats: lane.state.stats,
+            delayed_us: lane.state.delayed_us,
+            bytes_used: lane.state.memory.arena.bytes_used(),
+            bytes_held: lane.state.memory.arena.bytes_held(),
+            database_keys: lane.database_keys(),
+            refused: BTreeSet::new(),
+            inputs: VecDeque::new(),
+            message_bytes: 0,
+        }
+    }
+
+    /// Queues an input until the lane returns.
+    pub(crate) fn queue(&mut self, input: LaneInput) {
+        if let LaneInput::Message(_, bytes) = &input {
+            if self.message_bytes >= MESSAGE_BYTES_MAX {
+                return;
+            }
+            self.message_bytes += bytes.len();
+        }
+        self.inputs.push_back(input);
+    }
+
+    /// Takes the queued inputs, in the order of their arrival.
+    pub(crate) fn take_inputs(&mut self) -> VecDeque<LaneInput> {
+        std::mem::take(&mut self.inputs)
+    }
+}

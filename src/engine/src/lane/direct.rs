@@ -1,0 +1,80 @@
+//! Runs an operation in a lane without the rest of the engine, so that threads can work in different lanes at once.
+//!
+//! This path only handles an operation that its primary can run at once. In every other case it changes nothing, and
+//! the caller passes the operation to [`Engine::submit`](crate::node::Engine::submit), which forwards or parks it.
+
+use super::Lane;
+use crate::partition::primary::{Executed, ReplyTo};
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::ids::Level;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::time::Now;
+use ringdove_core::time::cluster::TimeReader;
+
+/// What the engine tells a lane when it returns that lane to the store.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Gate {
+    /// Converts the machine's clocks to the cluster's time.
+    pub(crate) time: TimeReader,
+    /// Whether operations for this lane are parked. Later operations must not overtake them.
+    pub(crate) has_parked: bool,
+}
+
+impl Lane {
+    /// Runs an operation of a local client, with the result of [`Engine::submit`](crate::node::Engine::submit). Returns
+    /// `None`, and has done nothing, if the operation needs the engine.
+    ///
+    /// `reading` is a reading of the machine's clocks from after the request was received.
+    #[inline(always)]
+    pub fn submit(
+        &mut self,
+        reading: Now,
+        request_id: RequestId,
+        op: &Op<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<Submitted> {
+        let (view, wait_us) = (&mut self.state.view, op.wait_us());
+        if (self.gate.has_parked && !view.config.mutation.is(Mutant::LaneOvertakesParked))
+            || (wait_us > 0 && view.table.level < Level(3))
+        {
+            return None;
+        }
+        // After a step of the wall clock, the engine has to check the leases first.
+        let now = self.gate.time.read_unless_stepped(reading)?;
+        if !view.config.mutation.is(Mutant::LaneKeepsOldTime) {
+            view.advance_to(now);
+        }
+        let deadline_us = view.next_deadline_us() + wait_us;
+        let (partition, state) = self.enter(op.partition)?;
+        match partition.execute(state, op, ReplyTo::Local(request_id), deadline_us, out) {
+            Executed::Done => Some(Submitted::Done),
+            Executed::Failed(outcome) => Some(Submitted::Failed(outcome)),
+            Executed::Waiting(bytes) => Some(Submitted::Pending(bytes)),
+            Executed::NotNow(_) | Executed::Full | Executed::Long => None,
+        }
+    }
+
+    /// Whether the lane has output, journal items or other work for the engine. A thread must record this in the
+    /// [`LaneStore`](super::LaneStore) before it leaves the lane.
+    #[inline]
+    pub fn needs_node(&self) -> bool {
+        let state = &self.state;
+        self.wants_flush()
+            || (self.unwritten_bytes() > 0 && !state.view.config.mutation.is(Mutant::LaneKeepsJournal))
+            || !state.unsaved.is_empty()
+            || self.has_chunk_due(state.view.now.mono_us)
+    }
+
+    /// Whether the driver must flush the engine soon. Journal items alone only have to be written before a reply leaves.
+    #[inline]
+    pub fn wants_flush(&self) -> bool {
+        self.state.wants_flush() || self.state.scripts.wants_turn()
+    }
+
+    /// The bytes of the journal items that are still in this lane.
+    #[inline]
+    pub fn unwritten_bytes(&self) -> usize {
+        self.state.journal.as_ref().map_or(0, |journal| journal.len())
+    }
+}

@@ -1,0 +1,96 @@
+//! Long work, which runs on a thread of its own together with the lane that it needs.
+//!
+//! A job takes effect at the moment when the lane was lent: it sees the time, the leases and the partition table of
+//! that moment, and nothing else changes the lane until it returns. To the rest of the cluster, a job therefore looks
+//! like an instant operation whose messages are slow.
+
+use super::{Lane, LaneId, Parked};
+use crate::message::Records;
+use crate::partition::primary::Executed;
+use bytes::Bytes;
+use ringdove_core::ids::NodeId;
+use ringdove_core::outcome::Unavailable;
+use ringdove_store::EntryKind;
+use ringdove_store::record::{self, Effect};
+
+/// The steps (about a nanosecond each) for applying one byte of the elements of a collection.
+const ELEMENT_BYTE_STEPS: u64 = 64;
+/// The steps for applying a record, apart from its elements.
+const RECORD_STEPS: u64 = 256;
+
+/// What a job does.
+pub(crate) enum Work {
+    /// Executes an operation as the primary. The job fills in `executed` and `reply`.
+    Operation { parked: Parked, executed: Executed, reply: Vec<u8> },
+    /// Applies records as a follower. `head` describes the records, which are in `bytes`.
+    Records { from: NodeId, head: Records<'static>, bytes: Bytes },
+}
+
+impl Work {
+    pub(crate) fn operation(parked: Parked) -> Work {
+        Work::Operation { parked, executed: Executed::NotNow(Unavailable::TryAgain), reply: Vec::new() }
+    }
+}
+
+/// A lane with one piece of long work. The driver takes it from [`Engine::take_job`](crate::node::Engine::take_job),
+/// calls [`Job::run`] on another thread, and passes it to [`Engine::finish_job`](crate::node::Engine::finish_job).
+pub struct Job {
+    pub(crate) id: LaneId,
+    pub(crate) lane: Box<Lane>,
+    pub(crate) work: Work,
+}
+
+impl Job {
+    /// The lane that the job has borrowed.
+    pub fn lane(&self) -> &Lane {
+        &self.lane
+    }
+
+    /// Does the work. Call this once.
+    pub fn run(&mut self) {
+        let Job { lane, work, .. } = self;
+        // The engine has freed as much memory as it could before it lent the lane.
+        (lane.state.is_in_job, lane.state.has_freed_memory) = (true, true);
+        match work {
+            Work::Operation { parked: Parked { reply_to, op, deadline_us, .. }, executed, reply } => {
+                if let Some(opened) = op.encoded().open(&lane.state.view.table.places)
+                    && let Some((partition, state)) = lane.enter(op.encoded().partition())
+                {
+                    *executed = partition.execute(state, &opened.as_op(), *reply_to, *deadline_us, reply);
+                }
+            }
+            Work::Records { from, head, bytes } => {
+                if let Some((partition, state)) = lane.enter(head.partition) {
+                    // The primary learns the result when it asks for this replica's position.
+                    let _refusal =
+                        partition.records(state, *from, bytes, &Records { records: bytes, ..*head });
+                }
+            }
+        }
+        (lane.state.is_in_job, lane.state.has_freed_memory) = (false, false);
+        // Encoding a large result for the followers is long work too.
+        lane.flush();
+    }
+}
+
+/// Whether applying `message` takes more than `steps_max` steps. `earlier_bytes` is the size of the earlier parts of the
+/// same operation, which are applied together with the last part.
+#[inline]
+pub(crate) fn are_records_long(message: &Records<'_>, earlier_bytes: usize, steps_max: u64) -> bool {
+    let bytes = (earlier_bytes + message.records.len()) as u64;
+    if message.goes_on || message.count == 0 || bytes * ELEMENT_BYTE_STEPS <= steps_max {
+        return false;
+    }
+    let (mut records, mut steps) = (message.records, earlier_bytes as u64 * ELEMENT_BYTE_STEPS);
+    while steps <= steps_max
+        && let Ok(effect) = record::decode(&mut records)
+    {
+        let element_bytes = match effect {
+            Effect::Change { changes, .. } => changes.len(),
+            Effect::Put { value, kind, .. } if kind != EntryKind::String => value.len(),
+            _ => 0,
+        };
+        steps += RECORD_STEPS + element_bytes as u64 * ELEMENT_BYTE_STEPS;
+    }
+    steps > steps_max
+}

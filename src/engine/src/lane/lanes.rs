@@ -1,0 +1,342 @@
+//! All lanes of a node, wherever each of them currently is.
+//!
+//! A lane is in one of three places:
+//!
+//! | place | who may use it | what the engine does when it needs the lane |
+//! |---|---|---|
+//! | in the engine | the engine | uses it |
+//! | in the driver's [`LaneStore`] | any thread, through [`Lane::submit`] | takes it, which may wait for a short operation |
+//! | lent to a [`Job`](super::Job) (the lane is *busy*) | that job | continues without it |
+//!
+//! No accessor returns a busy lane or its partitions, so nothing can wait for a job by accident.
+
+use super::{Absence, Figures, LANES_MAX, Lane, LaneId, LaneSet, LaneState};
+use crate::config::EngineConfig;
+use crate::journal::Buffer;
+use crate::partition::Partition;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_store::Arena;
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
+use std::ops::Index;
+use std::sync::Arc;
+
+/// Where a driver keeps the lanes while the engine does not use them, so that other threads can enter them.
+pub trait LaneStore: Send + Sync {
+    /// Removes a lane from the store. Waits until no thread is in that lane.
+    fn take(&self, id: LaneId) -> Box<Lane>;
+    /// Returns a lane to the store, and records the result of [`Lane::needs_node`].
+    fn put(&self, id: LaneId, lane: Box<Lane>);
+    /// The lanes for which [`Lane::needs_node`] was true when they were last left.
+    fn needing_node(&self) -> LaneSet;
+}
+
+/// All lanes of a node. For reading, they can be indexed like a single list of partitions.
+pub struct Lanes {
+    /// A slot is empty while its lane is in the store or is busy.
+    slots: Vec<OnceCell<Box<Lane>>>,
+    /// For each partition, its lane and its position in that lane.
+    places: Vec<(LaneId, u16)>,
+    store: Option<Arc<dyn LaneStore>>,
+    /// The lanes that are in their slots.
+    held: Cell<LaneSet>,
+    /// The held lanes that may have work for the node. Frequent steps visit only these.
+    touched: LaneSet,
+    busy: BTreeMap<LaneId, Absence>,
+    /// The lanes that are not busy.
+    available: LaneSet,
+    /// The items that the driver writes next. The buffers of the lanes are moved here.
+    journal: Option<Box<Buffer>>,
+}
+
+impl Lanes {
+    /// Creates `config.lanes` lanes, which have no partitions yet.
+    pub fn new(me: NodeId, config: EngineConfig, entropy: u64) -> Lanes {
+        assert!((1..=LANES_MAX).contains(&config.lanes), "a node has 1 to {LANES_MAX} lanes");
+        let lane = |number| OnceCell::from(Box::new(Lane::new(me, config, entropy.wrapping_add(number))));
+        let all = LaneSet::first(config.lanes);
+        Lanes {
+            slots: (0..config.lanes as u64).map(lane).collect(),
+            places: Vec::new(),
+            store: None,
+            held: Cell::new(all),
+            touched: all,
+            busy: BTreeMap::new(),
+            available: all,
+            journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
+        }
+    }
+
+    // ---- Lanes ----
+
+    /// The number of lanes.
+    pub fn count(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// A lane, unless it is busy.
+    #[inline(always)]
+    pub fn lane(&self, id: LaneId) -> Option<&Lane> {
+        match self.slots[id.index()].get() {
+            Some(lane) => Some(lane),
+            None => self.take_from_store(id),
+        }
+    }
+
+    #[inline(never)]
+    fn take_from_store(&self, id: LaneId) -> Option<&Lane> {
+        let store = self.store.as_ref().filter(|_| self.available.contains(id))?;
+        self.held.set(self.held.get().with(id));
+        Some(self.slots[id.index()].get_or_init(|| store.take(id)))
+    }
+
+    /// A lane for mutable access, unless it is busy.
+    #[inline(always)]
+    pub fn lane_mut(&mut self, id: LaneId) -> Option<&mut Lane> {
+        self.lane(id)?;
+        self.touched = self.touched.with(id);
+        self.slots[id.index()].get_mut().map(Box::as_mut)
+    }
+
+    /// The ids of the lanes that are not busy.
+    #[inline(always)]
+    pub fn available(&self) -> LaneSet {
+        self.available
+    }
+
+    /// The ids of the available lanes that may have output, journal items or other work for the node.
+    #[inline(always)]
+    pub fn active(&self) -> LaneSet {
+        match &self.store {
+            None => self.touched,
+            Some(store) => LaneSet((self.touched.0 | store.needing_node().0) & self.available.0),
+        }
+    }
+
+    /// The lanes that are not busy.
+    pub fn lanes(&self) -> impl Iterator<Item = &Lane> {
+        self.available.filter_map(|id| self.lane(id))
+    }
+
+    /// The lanes that are not busy, for mutable access.
+    pub fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
+        self.lanes().for_each(drop);
+        self.touched = self.available;
+        self.slots.iter_mut().filter_map(|slot| slot.get_mut().map(Box::as_mut))
+    }
+
+    /// The [active](Lanes::active) lanes.
+    #[inline(always)]
+    pub fn active_lanes(&self) -> impl Iterator<Item = &Lane> {
+        self.active().filter_map(|id| self.lane(id))
+    }
+
+    /// Visits the [active](Lanes::active) lanes.
+    #[inline(always)]
+    pub fn each_active(&mut self, mut visit: impl FnMut(LaneId, &mut Lane)) {
+        for id in self.active() {
+            if let Some(lane) = self.lane_mut(id) {
+                visit(id, lane);
+            }
+        }
+    }
+
+    /// Sums `of` over the lanes that are not busy.
+    pub fn sum(&self, of: impl Fn(&Lane) -> u64) -> u64 {
+        self.lanes().map(of).sum()
+    }
+
+    // ---- The store ----
+
+    /// Keeps the lanes in `store` from the next call of [`Lanes::release`] on.
+    pub(crate) fn share(&mut self, store: Arc<dyn LaneStore>) {
+        self.store = Some(store);
+    }
+
+    /// The store, if the lanes are shared with other threads.
+    #[inline(always)]
+    pub fn store(&self) -> Option<&Arc<dyn LaneStore>> {
+        self.store.as_ref()
+    }
+
+    /// Returns all held lanes to the store, after passing each of them to `prepare`. Without a store, only notes which
+    /// lanes have no more work for the node.
+    #[inline]
+    pub(crate) fn release(&mut self, mut prepare: impl FnMut(LaneId, &mut Lane)) {
+        let touched = std::mem::take(&mut self.touched);
+        let Some(store) = &self.store else {
+            let needs_node = |id: &LaneId| self.slots[id.index()].get().is_some_and(|lane| lane.needs_node());
+            self.touched = touched.filter(needs_node).fold(LaneSet::default(), LaneSet::with);
+            return;
+        };
+        for id in self.held.take() {
+            if let Some(mut lane) = self.slots[id.index()].take() {
+                prepare(id, &mut lane);
+                store.put(id, lane);
+            }
+        }
+    }
+
+    // ---- Busy lanes ----
+
+    /// Removes an available lane for a job. `absence` stands in for it until [`Lanes::take_back`].
+    pub(crate) fn lend(&mut self, id: LaneId, absence: Absence) -> Option<Box<Lane>> {
+        self.lane_mut(id)?;
+        self.journal();
+        self.held.set(self.held.get().without(id));
+        (self.touched, self.available) = (self.touched.without(id), self.available.without(id));
+        self.busy.insert(id, absence);
+        self.slots[id.index()].take()
+    }
+
+    /// Takes a lane back from its job.
+    pub(crate) fn take_back(&mut self, id: LaneId, lane: Box<Lane>) -> Option<Absence> {
+        let absence = self.busy.remove(&id)?;
+        self.held.set(self.held.get().with(id));
+        (self.touched, self.available) = (self.touched.with(id), self.available.with(id));
+        self.slots[id.index()] = OnceCell::from(lane);
+        Some(absence)
+    }
+
+    /// Whether any lane is busy.
+    #[inline(always)]
+    pub fn has_busy(&self) -> bool {
+        !self.busy.is_empty()
+    }
+
+    /// What is known about the busy lanes.
+    pub(crate) fn absences(&self) -> impl Iterator<Item = (LaneId, &Absence)> {
+        self.busy.iter().map(|(&id, absence)| (id, absence))
+    }
+
+    /// As [`Lanes::absences`], for mutable access.
+    pub(crate) fn absences_mut(&mut self) -> impl Iterator<Item = (LaneId, &mut Absence)> {
+        self.busy.iter_mut().map(|(&id, absence)| (id, absence))
+    }
+
+    /// What is known about the lane of a partition, if that lane is busy.
+    #[inline(always)]
+    pub(crate) fn absence_of(&mut self, id: PartitionId) -> Option<&mut Absence> {
+        if self.busy.is_empty() {
+            return None;
+        }
+        let lane = self.lane_id(id)?;
+        self.busy.get_mut(&lane)
+    }
+
+    /// Whether a partition belongs to a busy lane.
+    pub fn is_busy(&self, id: PartitionId) -> bool {
+        self.lane_id(id).is_some_and(|lane| !self.available.contains(lane))
+    }
+
+    // ---- Partitions ----
+
+    /// Replaces all partitions with `count` empty ones. The existing partitions must have been reset, and no lane may be
+    /// busy.
+    pub fn replace_partitions(&mut self, count: u16) {
+        assert!(!self.has_busy(), "partitions are only replaced while no lane is busy");
+        let lanes = self.slots.len() as u16;
+        self.places = (0..count).map(|id| (LaneId((id % lanes) as u8), id / lanes)).collect();
+        for (number, lane) in (0..).zip(self.lanes_mut()) {
+            lane.state.forget_partitions();
+            let own = (0..count).filter(|&id| id % lanes == number);
+            lane.partitions = own.map(|id| Partition::new(PartitionId(id))).collect();
+        }
+    }
+
+    /// How many partitions there are.
+    pub fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Whether there are no partitions.
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    /// The id of a partition's lane, if the partition exists.
+    #[inline(always)]
+    pub fn lane_id(&self, id: PartitionId) -> Option<LaneId> {
+        self.places.get(id.index()).map(|&(lane, _)| lane)
+    }
+
+    /// The partition with this index, if it exists and its lane is not busy.
+    #[inline(always)]
+    pub fn get(&self, index: usize) -> Option<&Partition> {
+        let &(lane, at) = self.places.get(index)?;
+        self.lane(lane)?.partitions.get(usize::from(at))
+    }
+
+    /// The partitions of the lanes that are not busy, in the order of their ids.
+    pub fn iter(&self) -> impl Iterator<Item = &Partition> {
+        (0..self.len()).filter_map(|index| self.get(index))
+    }
+
+    /// The figures of all partitions, in the order of their ids. Those of a busy lane are from the start of its job.
+    pub fn figures(&self) -> impl Iterator<Item = Figures> {
+        self.places.iter().map(|&(id, at)| match self.lane(id) {
+            Some(lane) => Figures::of(&lane.partitions[usize::from(at)]),
+            None => self.busy[&id].partitions[usize::from(at)],
+        })
+    }
+
+    /// The figures of a partition of a busy lane.
+    pub(crate) fn busy_figures(&self, id: PartitionId) -> Option<Figures> {
+        let &(lane, at) = self.places.get(id.index())?;
+        self.busy.get(&lane).map(|absence| absence.partitions[usize::from(at)])
+    }
+
+    /// A partition and its lane's shared state, for reading.
+    #[inline(always)]
+    pub fn get_with_state(&self, id: PartitionId) -> Option<(&Partition, &LaneState)> {
+        let &(lane, at) = self.places.get(id.index())?;
+        let Lane { partitions, state, .. } = self.lane(lane)?;
+        Some((partitions.get(usize::from(at))?, state))
+    }
+
+    /// A partition and its lane's shared state.
+    #[inline(always)]
+    pub fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
+        let &(lane, at) = self.places.get(id.index())?;
+        let Lane { partitions, state, .. } = self.lane_mut(lane)?;
+        Some((partitions.get_mut(usize::from(at))?, state))
+    }
+
+    /// The lane that holds a partition, or would hold it if the partition existed. That lane must not be busy.
+    pub fn lane_of(&mut self, id: PartitionId) -> &mut Lane {
+        let lane = LaneId((id.index() % self.slots.len()) as u8);
+        self.lane_mut(lane).expect("the lane is not busy")
+    }
+
+    /// The memory that holds the entries of a partition, whose lane must not be busy.
+    pub fn arena_of(&self, id: PartitionId) -> &Arena {
+        let lane = LaneId((id.index() % self.slots.len()) as u8);
+        &self.lane(lane).expect("the lane is not busy").state.memory.arena
+    }
+
+    // ---- The journal ----
+
+    /// The node's journal buffer, after the items of all available lanes have been moved into it. An item that is
+    /// appended now therefore follows everything that those lanes have done.
+    #[inline]
+    pub(crate) fn journal(&mut self) -> Option<&mut Buffer> {
+        let mut journal = self.journal.take()?;
+        self.each_active(|_, lane| lane.state.journal.iter_mut().for_each(|own| journal.absorb(own)));
+        Some(self.journal.insert(journal))
+    }
+
+    /// The number of journal bytes that are waiting to be written.
+    #[inline]
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        let Some(journal) = &self.journal else { return 0 };
+        journal.len() + self.active_lanes().map(Lane::unwritten_bytes).sum::<usize>()
+    }
+}
+
+impl Index<usize> for Lanes {
+    type Output = Partition;
+
+    fn index(&self, index: usize) -> &Partition {
+        self.get(index).expect("the partition exists, and its lane is not busy")
+    }
+}
