@@ -125,26 +125,25 @@ fn unique<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
     breaches
 }
 
-/// Checks keys that one client writes repeatedly. The final read must return the last acknowledged write, or
-/// a later write whose outcome is unknown.
+/// Checks keys that one client writes repeatedly, given their records in the order of the replies. Each read must
+/// return the last write that was acknowledged before it, or a later write.
 fn unique_last<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
     let mut breaches = Vec::new();
     for (key, records) in by_key(records) {
-        let number = |record: &&&Record| match &record.action {
-            Action::Set(value) => value.parse::<u64>().ok(),
-            _ => None,
-        };
-        let done = |record: &&&Record| record.outcome == Outcome::Done;
-        let last = records.iter().filter(done).filter_map(|record| number(&record)).max();
-        for read in records.iter().filter(|read| read.action == Action::Get) {
-            if let Outcome::Value(value) = &read.outcome {
-                let value = value.as_ref().and_then(|value| value.parse::<u64>().ok());
-                if value < last {
-                    let latest = &records[records.len().saturating_sub(5)..];
-                    breaches.push(format!(
-                        "{key}: {last:?} was acknowledged, {value:?} is there, after {latest:?}"
-                    ));
+        let mut last = None;
+        for (index, record) in records.iter().enumerate() {
+            match (&record.action, &record.outcome) {
+                (Action::Set(value), Outcome::Done) => last = last.max(value.parse::<u64>().ok()),
+                (Action::Get, Outcome::Value(value)) => {
+                    let value = value.as_ref().and_then(|value| value.parse::<u64>().ok());
+                    if value < last {
+                        let latest = &records[index.saturating_sub(6)..=index];
+                        breaches.push(format!(
+                            "{key}: {last:?} was acknowledged, {value:?} is there, after {latest:?}"
+                        ));
+                    }
                 }
+                _ => {}
             }
         }
     }
@@ -398,6 +397,16 @@ mod tests {
         check_that(&[set], 1);
         let doubt = record(Load::Unique, 0, "k", 0, Action::Set("v".into()), Outcome::Doubt(String::new()));
         check_that(&[doubt, read(None)], 0);
+    }
+
+    #[test]
+    fn a_lost_write_that_was_overwritten_is_found() {
+        let probe = |at_us, action, outcome| record(Load::Probe, 7, "p", at_us, action, outcome);
+        let set = |at_us, value: &str| probe(at_us, Action::Set(value.into()), Outcome::Done);
+        let get = |at_us, value: &str| probe(at_us, Action::Get, Outcome::Value(Some(value.into())));
+        let history = |seen| [set(10, "0"), set(20, "1"), get(30, seen), set(30, "2"), get(40, "2")];
+        assert_eq!(unique_last(history("1").iter()).len(), 0);
+        assert_eq!(unique_last(history("0").iter()).len(), 1);
     }
 
     #[test]

@@ -459,6 +459,9 @@ pub fn probe_key(partition: u16, partitions: u16) -> String {
 }
 
 /// Writes to one partition repeatedly. The records use the partition number as their client number.
+///
+/// Each write returns the value that it replaces, which is recorded like a final read. Otherwise the next write would
+/// hide a lost one.
 async fn probe(shared: Shared, client: Client, partition: u16, partitions: u16) {
     let key = probe_key(partition, partitions);
     let pause = rand::rng().random_range(0.0..1.0);
@@ -469,12 +472,9 @@ async fn probe(shared: Shared, client: Client, partition: u16, partitions: u16) 
         }
         let value = number.to_string();
         let invoke_us = shared.recorder.now_us();
-        let outcome = match client.command(&[b"SET", key.as_bytes(), value.as_bytes()]).await {
-            Ok(_) => Outcome::Done,
-            Err(error) => failed(&error),
-        };
+        let reply = client.command(&[b"SET", key.as_bytes(), value.as_bytes(), b"GET"]).await;
         let return_us = shared.recorder.now_us();
-        shared.recorder.add(Record {
+        let write = Record {
             load: Load::Probe,
             client: partition,
             node: None,
@@ -482,8 +482,13 @@ async fn probe(shared: Shared, client: Client, partition: u16, partitions: u16) 
             action: Action::Set(value),
             invoke_us,
             return_us,
-            outcome,
-        });
+            outcome: reply.as_ref().map_or_else(failed, |_| Outcome::Done),
+        };
+        if let Ok(previous) = reply {
+            let (client, outcome) = (u16::MAX, outcome(previous));
+            shared.recorder.add(Record { client, action: Action::Get, outcome, ..write.clone() });
+        }
+        shared.recorder.add(write);
         let spent = Duration::from_micros(return_us - invoke_us);
         tokio::time::sleep(shared.pace.probe_every.saturating_sub(spent)).await;
     }
