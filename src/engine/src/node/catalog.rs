@@ -310,6 +310,7 @@ impl CatalogClient {
         if let Some(seeding) = &mut self.seeding {
             seeding.table_installed(&view.table);
         }
+        self.propagation.note_exclusions(view, before);
         if before.incarnation != view.table.incarnation {
             // The new incarnation may have started from an older table, which lacks the latest changes.
             for waiter in std::mem::take(&mut self.propagation).take_if(|_| true) {
@@ -357,6 +358,7 @@ impl CatalogClient {
 
     /// Compiles the next libraries, asks peers for their table versions, and fails the commands that are overdue.
     pub(crate) fn tick(&mut self, view: &NodeView, peers: &mut Peers, queues: &mut WorkQueues) {
+        self.propagation.expire_exclusions(view, peers);
         if let Some(mut waiter) = self.compiling.pop_front() {
             waiter.deadline_us = view.next_deadline_us();
             match waiter.update.compile(&view.table.catalog, &view.stopwatch) {

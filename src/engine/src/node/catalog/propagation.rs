@@ -4,11 +4,14 @@
 //! one lease after a majority of the live members has the version. A node only serves while a majority has answered it
 //! within that time, and each answer states a table version. So the silent node has then either stopped serving, or
 //! learned that it must fetch the table before it reports a script as missing.
+//!
+//! The same wait applies to a node that a table has just marked as down, because that node may not know of the table.
 
 use super::waiters::Waiter;
 use crate::lane::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
+use ringdove_core::table::Table;
 use std::collections::BTreeMap;
 
 /// The updates that wait for other nodes. All versions belong to the current incarnation.
@@ -17,6 +20,16 @@ pub(super) struct Propagation {
     /// Every node that can serve clients knows of this version.
     reached: TableVersion,
     waiting: BTreeMap<TableVersion, Group>,
+    exclusions: Vec<Exclusion>,
+}
+
+/// A node that is no longer a live member, but may still believe that it is one.
+struct Exclusion {
+    node: NodeId,
+    /// The first version of this node's table in which `node` is not live.
+    version: TableVersion,
+    /// Since when a majority is known to have that version.
+    majority_since_us: Option<u64>,
 }
 
 /// The updates that wait for the same table version.
@@ -33,6 +46,11 @@ fn members_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl
     others.filter(move |&node| peers.get(node).map_or(TableVersion(0), |peer| peer.table_version) < version)
 }
 
+/// Whether a majority of the live members is known to have `version`.
+fn has_majority(view: &NodeView, peers: &Peers, version: TableVersion) -> bool {
+    2 * members_behind(view, peers, version).count() < view.table.live_members().count()
+}
+
 /// Like [`members_behind`], but includes the nodes that are joining or marked as down, and have been heard recently.
 fn nodes_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl Iterator<Item = NodeId> {
     let others = peers.iter().filter(move |(node, peer)| {
@@ -47,7 +65,31 @@ fn nodes_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl I
 impl Propagation {
     /// Whether a reply that depends on `version` may be sent at once.
     pub fn has_reached(&self, view: &NodeView, peers: &Peers, version: TableVersion) -> bool {
-        version <= self.reached || nodes_behind(view, peers, version).next().is_none()
+        let lacks =
+            |exclusion: &Exclusion| peers.get(exclusion.node).is_none_or(|peer| peer.table_version < version);
+        version <= self.reached
+            || (nodes_behind(view, peers, version).next().is_none() && !self.exclusions.iter().any(lacks))
+    }
+
+    /// Notes the members that were live in the table `before`, and are not live in the current one.
+    pub fn note_exclusions(&mut self, view: &NodeView, before: &Table) {
+        let nodes = before.live_members().map(|member| member.node);
+        let excluded = nodes.filter(|&node| node != view.me && !view.table.is_live(node));
+        self.exclusions.extend(excluded.map(|node| Exclusion {
+            node,
+            version: view.table.version,
+            majority_since_us: None,
+        }));
+    }
+
+    /// Forgets the excluded nodes that can no longer serve clients.
+    pub fn expire_exclusions(&mut self, view: &NodeView, peers: &Peers) {
+        let now_us = view.now.mono_us;
+        self.exclusions.retain_mut(|Exclusion { version, majority_since_us, .. }| {
+            *majority_since_us =
+                majority_since_us.or_else(|| has_majority(view, peers, *version).then_some(now_us));
+            majority_since_us.is_none_or(|since_us| now_us < since_us + view.config.peers.lease_us)
+        });
     }
 
     pub fn add(&mut self, version: TableVersion, waiter: Waiter) {
@@ -59,9 +101,7 @@ impl Propagation {
         let now_us = view.now.mono_us;
         let newest = self.waiting.iter_mut().rev().take_while(|(_, group)| group.majority_since_us.is_none());
         for (&version, group) in newest {
-            let has_majority =
-                2 * members_behind(view, peers, version).count() < view.table.live_members().count();
-            group.majority_since_us = has_majority.then_some(now_us);
+            group.majority_since_us = has_majority(view, peers, version).then_some(now_us);
         }
         let is_known = |(version, group): &(&TableVersion, &Group)| {
             group.majority_since_us.is_some_and(|since_us| now_us >= since_us + view.config.peers.lease_us)
