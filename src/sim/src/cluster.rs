@@ -21,6 +21,7 @@ use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::lane::Job;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::{DialResult, Engine, Output, Seeds};
 use ringdove_engine::partition::primary::ReplyBytes;
@@ -38,6 +39,8 @@ pub(crate) enum Event {
     LinkDown(NodeId, NodeId),
     Tick(NodeId),
     ScriptTurn(NodeId),
+    /// The job with this number has ended.
+    JobDone(NodeId, u64),
     Commit(Incarnation, u64, TableEntry),
     Applied(NodeId, Arc<Table>),
     Lead(Incarnation, NodeId, u64, Option<NodeId>),
@@ -121,6 +124,8 @@ pub struct SimNode {
     seeds: Option<SimSeeds>,
     /// Whether an [`Event::ScriptTurn`] is scheduled.
     has_script_turn: bool,
+    /// The jobs that are running, by number.
+    jobs: BTreeMap<u64, Job>,
 }
 
 /// The machines that a node's seeds resolve to at the moment.
@@ -180,6 +185,12 @@ pub struct Cluster {
     /// The random number generator that decides which new processes behave like version 0.1.0. Once the cluster has
     /// upgraded its protocol, no further process does. `None` if all processes run the current version.
     pub earlier_builds: Option<Random>,
+    /// Whether clients enter the lanes of processes that start from now on directly, as the threads of a server do.
+    pub shares_lanes: bool,
+    /// The duration of all jobs that start from now on. If it is `None`, the durations are random.
+    pub job_us: Option<u64>,
+    /// The longest random duration of a job. Few jobs take that long.
+    pub long_job_us: u64,
     /// Counts of the changes that were committed so far.
     pub committed: Committed,
     /// A running hash of every event, to compare runs.
@@ -238,6 +249,9 @@ impl Cluster {
             always_syncs: false,
             holds_level: config.holds_level,
             earlier_builds: None,
+            shares_lanes: false,
+            job_us: None,
+            long_job_us: 0,
             committed: Committed::default(),
             trace: 0,
             events_count: 0,
@@ -320,6 +334,9 @@ impl Cluster {
         config.keeps_journal = self.sync_us.is_some();
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_stopwatch(scripts::stopwatch(node));
+        if self.shares_lanes {
+            engine.share_lanes(Arc::new(lanes::Store::default()));
+        }
         let disk = self.sync_us.map(|_| node_spec.machine);
         let mut forms = forms;
         if disk.is_some() {
@@ -344,6 +361,7 @@ impl Cluster {
             maintained: BTreeSet::new(),
             seeds: None,
             has_script_turn: false,
+            jobs: BTreeMap::new(),
         };
         self.nodes.insert(node, sim);
         if forms {
@@ -567,6 +585,8 @@ impl Cluster {
         }
         self.outputs = outputs;
         self.schedule_scripts(node);
+        self.schedule_jobs(node);
+        self.nodes.get_mut(&node).into_iter().for_each(|sim| sim.engine.release_lanes());
         result
     }
 
@@ -724,7 +744,7 @@ impl Cluster {
             Event::Frame(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
             Event::Tick(node) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
-            Event::LogWritten(node, ..) | Event::ScriptTurn(node) => Some(*node),
+            Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
             Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
         }
     }
@@ -742,6 +762,7 @@ impl Cluster {
             Event::Settle(incarnation, term) => (12, incarnation.0, *term, 0),
             Event::LogWritten(node, _, writes) => (13, node.0, *writes, 0),
             Event::ScriptTurn(node) => (14, node.0, 0, 0),
+            Event::JobDone(node, number) => (15, node.0, *number, 0),
             Event::Pulse => (9, 0, 0, 0),
             Event::Wake(token) => (10, *token, 0, 0),
             Event::Synced(node, end) => (11, node.0, *end as u64, 0),
@@ -828,6 +849,7 @@ impl Cluster {
                 self.after(PULSE_US, Event::Pulse);
             }
             Event::ScriptTurn(node) => self.run_scripts(node),
+            Event::JobDone(node, number) => self.finish_job(node, number),
             Event::Synced(node, end) => self.synced(node, end),
             Event::Wake(token) => return Step::Wake(token),
         }
@@ -863,6 +885,7 @@ impl Cluster {
     }
 }
 
+pub(crate) mod lanes;
 mod scripts;
 #[cfg(test)]
 mod tests;

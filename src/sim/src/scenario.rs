@@ -101,6 +101,10 @@ const SECOND_US: u64 = 1_000_000;
 /// The maximum number of lanes per node. A lane is a group of partitions, and different threads may work on different
 /// lanes at the same time.
 const LANES_MAX: u64 = 4;
+/// The range of the limit from which work runs in a job. It is so low that small commands and records exceed it.
+const SHORT_STEPS: (u64, u64) = (300, 5_000);
+/// The longest job while faults are injected.
+const LONG_JOB_US: u64 = 6 * SECOND_US;
 /// The maximum delay with which a lane receives a new partition table after the first lane.
 const LANE_LAG_US: u64 = 400_000;
 /// The maximum time after the last fault until all partitions are complete again.
@@ -178,6 +182,10 @@ impl Run {
         if terms.engine.lanes > 1 {
             terms.engine.lane_lag_us_max = lanes.below(LANE_LAG_US);
         }
+        let (shares_lanes, has_jobs) = (lanes.per_million(500_000), lanes.per_million(400_000));
+        if has_jobs {
+            terms.engine.short_steps_max = lanes.between(SHORT_STEPS.0, SHORT_STEPS.1);
+        }
         // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the
         // earlier build, because that build expires keys by its machine's own clock.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);
@@ -203,6 +211,7 @@ impl Run {
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         cluster.earlier_builds = is_mixed.then_some(builds);
+        cluster.shares_lanes = shares_lanes;
         cluster.sync_us = has_disks.then_some(SECOND_US);
         (cluster.proves_deaths, cluster.always_syncs) = (has_outages, always_syncs);
         let begin_us = cluster.now().mono_us + FORMING_US;
@@ -234,8 +243,10 @@ impl Run {
     }
 
     fn go(&mut self, scenario: &Scenario) -> Result<Summary, Violation> {
+        self.cluster.long_job_us = LONG_JOB_US;
         self.drive(FORMING_US + scenario.fault_s * SECOND_US)?;
         self.faults.stop(&mut self.cluster);
+        self.cluster.long_job_us = 0;
         let network = &mut self.cluster.network.config;
         *network = NetworkConfig {
             delay_us_max: network.delay_us_max.min(HEALED_DELAY_US_MAX),

@@ -1,6 +1,7 @@
 //! Helpers for tests that drive a [`Cluster`] themselves.
 
 use crate::cluster::Cluster;
+pub use crate::cluster::lanes::submit_in_lane;
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{LargeArgs, Op, Submitted};

@@ -102,7 +102,7 @@ impl Commits {
         // Skip nodes that have moved to another incarnation: they have started over, or follow another primary.
         let same = |holder: &&NodeId| cluster.engine(**holder).table().incarnation == incarnation;
         for &holder in holders.iter().filter(|_| replica.commit > Sequence(0)).filter(same) {
-            let other = cluster.engine(holder).partitions().get(id.index());
+            let other = cluster.nodes[&holder].partition(id);
             let held = other.and_then(|other| other.replica.as_ref()).map(|replica| replica.last);
             if held.is_none_or(|held| held < replica.commit) {
                 let commit = replica.commit;
@@ -160,7 +160,7 @@ fn learners_hold(seen: Observation<'_>, primary: &Primary, replica: &Replica) ->
         primary.followers.iter().filter(|follower| follower.is_attached() && !follower.is_in_sync())
     {
         let engine = cluster.engine(learner.node);
-        let Some(other) = engine.partitions().get(partition.id.index()) else { continue };
+        let Some(other) = cluster.nodes[&learner.node].partition(partition.id) else { continue };
         if engine.table().incarnation != incarnation || other.epoch != partition.epoch || !other.follows(node)
         {
             continue;

@@ -4,7 +4,7 @@
 use super::Finding;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_engine::partition::Replica;
+use ringdove_engine::partition::{Partition, Replica};
 use smallvec::SmallVec;
 
 /// The in-sync replicas of each partition in its current epoch, with the primary's replica first.
@@ -21,7 +21,7 @@ fn in_sync_replicas(
                     .nodes
                     .get(&node)
                     .filter(|sim| sim.engine.table().incarnation == table.incarnation)?;
-                let partition = sim.engine.partitions().get(id.index())?;
+                let partition = sim.partition(id)?;
                 let replica = partition.replica.as_ref()?;
                 (partition.epoch == assignment.epoch && replica.epoch == assignment.epoch)
                     .then_some((node, replica))
@@ -35,7 +35,7 @@ fn in_sync_replicas(
 pub(super) fn prefixes(cluster: &Cluster) -> Finding {
     for (id, replicas) in in_sync_replicas(cluster) {
         let Some(((primary, first), others)) = replicas.split_first() else { continue };
-        if !cluster.engine(*primary).partitions()[id.index()].is_primary() {
+        if !cluster.nodes[primary].partition(id).is_some_and(Partition::is_primary) {
             continue;
         }
         for (node, replica) in others {
@@ -70,7 +70,7 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
 pub(super) fn digests(cluster: &Cluster) -> Finding {
     for (id, replicas) in in_sync_replicas(cluster) {
         let Some(((primary, first), others)) = replicas.split_first() else { continue };
-        let partition = &cluster.engine(*primary).partitions()[id.index()];
+        let Some(partition) = cluster.nodes[primary].partition(id) else { continue };
         if !partition.is_primary() || partition.paused_script().is_some() {
             continue;
         }

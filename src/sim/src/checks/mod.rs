@@ -135,7 +135,9 @@ impl Checks {
         }
         summaries.resize(engine.partitions().len(), None);
         let mut changed: Vec<&Partition> = Vec::new();
-        for (partition, known) in engine.partitions().iter().zip(summaries) {
+        // The partitions of a busy lane are checked when the lane returns.
+        for partition in engine.partitions().iter() {
+            let known = &mut summaries[partition.id.index()];
             let summary = Some(PartitionSummary::at(incarnation, partition));
             if *known != summary {
                 *known = summary;

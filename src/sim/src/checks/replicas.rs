@@ -2,6 +2,7 @@
 
 use super::commits::Commits;
 use super::{Finding, Observation};
+use crate::cluster::SimNode;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::Table;
 use ringdove_engine::node::Engine;
@@ -54,13 +55,13 @@ impl Replicas {
         // `node` does not know of yet.
         let moved = |other, engine: &Engine| listed(other) && engine.table().incarnation > incarnation;
         let others = || cluster.nodes.iter().filter(|(other, _)| **other != node);
-        let last = |engine: &Engine| {
-            let other = engine.partitions().get(partition.id.index());
+        let last = |sim: &SimNode| {
+            let other = sim.partition(partition.id);
             other.and_then(|other| other.replica.as_ref()).map(|replica| replica.last)
         };
         let complete: BTreeSet<NodeId> = others()
             .filter(|(other, sim)| {
-                let held = last(&sim.engine).is_some_and(|last| last >= committed);
+                let held = last(sim).is_some_and(|last| last >= committed);
                 held || counted_out(**other) || moved(**other, &sim.engine)
             })
             .map(|(other, _)| *other)
@@ -68,7 +69,7 @@ impl Replicas {
         let up = table.owners().count();
         let wanted = usize::from(table.settings.replicas).min(up.max(1));
         if complete.len() < wanted {
-            let held: Vec<_> = others().map(|(other, sim)| (other, last(&sim.engine))).collect();
+            let held: Vec<_> = others().map(|(other, sim)| (other, last(sim))).collect();
             return Err(format!(
                 "{node} gave up {} with {} of {wanted} complete copies, {committed} committed; at {} {:?}, \
                  agreed {:?}, held {held:?}",

@@ -76,6 +76,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
     if let Some(member) = gone {
         return Some(format!("{} is gone and still {:?}", member.node, member.status));
     }
+    if let Some(node) = live.iter().find(|&&node| cluster.engine(node).partitions().has_busy()) {
+        return Some(format!("{node} runs a job"));
+    }
     let wanted = table.replicas_wanted();
     for (id, assignment) in table.partition_ids().zip(&table.partitions) {
         if excused.contains(&id) {

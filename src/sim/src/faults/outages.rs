@@ -9,7 +9,7 @@ use super::Faults;
 use crate::checks::settled::under_replicated;
 use crate::cluster::{Cluster, NodeSpec};
 use crate::disk::Disk;
-use ringdove_core::ids::{NodeId, Sequence};
+use ringdove_core::ids::{NodeId, PartitionId, Sequence};
 use ringdove_core::table::EligibleReplica;
 use ringdove_engine::controller::pending_voters;
 use std::collections::BTreeMap;
@@ -383,8 +383,9 @@ fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
     let Some(table) = cluster.agreed() else { return false };
     table.partitions.iter().enumerate().any(|(index, held)| {
         let is_behind = |eligible: &EligibleReplica| {
-            let replica =
-                cluster.engine(eligible.node).partitions().get(index).and_then(|it| it.replica.as_ref());
+            let replica = cluster.nodes[&eligible.node]
+                .partition(PartitionId(index as u16))
+                .and_then(|it| it.replica.as_ref());
             eligible.shared_until != Sequence::MAX
                 && replica.is_none_or(|replica| replica.last < eligible.shared_until)
         };

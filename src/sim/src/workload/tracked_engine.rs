@@ -1,6 +1,7 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
 use super::requests::PendingRequests;
+use crate::cluster::lanes::submit_in_lane;
 use ringdove_commands::session::{
     Backend, CatalogCommand, ClientRequest, ClusterRequest, Op, OpId, Oversight, ScriptLocation, Submitted,
 };
@@ -8,6 +9,7 @@ use ringdove_core::clients::Pushes;
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Publication;
 use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
@@ -22,7 +24,7 @@ pub(super) struct TrackedEngine<'a> {
 impl TrackedEngine<'_> {
     fn note(&mut self, request_id: OpId, submitted: Submitted) -> Submitted {
         if submitted.outcome().is_none() {
-            let request_id = ringdove_core::outcome::RequestId { sink: self.sink.sink, number: request_id.0 };
+            let request_id = RequestId { sink: self.sink.sink, number: request_id.0 };
             self.operations.open(self.sink.engine.me(), request_id);
         }
         submitted
@@ -39,7 +41,9 @@ impl Backend for TrackedEngine<'_> {
     }
 
     fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        let submitted = self.sink.submit(request_id, op, out);
+        let EngineSink { ref mut engine, now, sink } = self.sink;
+        let in_lane = submit_in_lane(engine, now, RequestId { sink, number: request_id.0 }, &op, out);
+        let submitted = in_lane.unwrap_or_else(|| self.sink.submit(request_id, op, out));
         self.note(request_id, submitted)
     }
 
