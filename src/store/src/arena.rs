@@ -17,6 +17,7 @@ use crate::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
 use crate::usage::Usage;
 use crate::value::Value;
 use arrayvec::ArrayVec;
+use prefetch_index::prefetch_index;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::large::LargeValue;
 use ringdove_core::time::Now;
@@ -683,7 +684,12 @@ impl Arena {
                     let id = EntryId::of(page_index, slot);
                     let at = id.start(page.slot_bytes);
                     let bytes = &self.blocks[id.block()].memory;
-                    u16::from_le_bytes([bytes[at], bytes[at + 1]])
+                    let next = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
+                    if next != NONE {
+                        // The next allocation of this size reads that slot, which was probably freed long ago.
+                        prefetch_index(&bytes[..], EntryId::of(page_index, next).start(page.slot_bytes));
+                    }
+                    next
                 }
                 // Pages of large entries are few and short: search for the next free slot.
                 Body::Large(entries) => next_free_large(entries, slot, page.fresh),

@@ -8,59 +8,113 @@ use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::record::Effect;
-use crate::shard::{ScanLimit, Shard};
+use crate::shard::{KnownValue, ScanLimit, Shard};
 use crate::usage::Usage;
-use crate::value::{EntryKind, Value, ValueBuf};
+use crate::value::{EntryKind, Value};
 use ringdove_core::key::KeyRef;
+use smallvec::SmallVec;
+use std::ops::Range;
 
 /// Changes beyond this many bytes are logged as several records.
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
-/// Applies `changes` to a copy of the small collection `old`, where `None` is empty. Returns the new value, the counts
-/// of changed elements, and the earliest expiry of any element in wall seconds.
-fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBuf, Changed, u32) {
-    if old.is_none() && changes.len() >= BULK_LOAD_BYTES_MIN {
-        let elements = Elements::of(kind.order(), changes);
-        let (count, due_s) = (elements.len(), elements.due_s());
-        return (
-            ValueBuf::of_elements(kind, elements),
-            Changed { added: count, count, ..Changed::default() },
-            due_s,
-        );
-    }
-    let mut done = Changed::default();
-    let mut small = old.map_or_else(Vec::new, |old| old.bytes.to_vec());
-    let mut rest = packed::changes(changes);
-    while small.len() <= LEAF_BYTES_MAX
-        && let Some(change) = rest.next()
-    {
-        let found = packed::find(&small, change.name()).map(|(range, _)| range);
-        let mut new = Vec::new();
-        let mut at = found.clone().unwrap_or(small.len()..small.len());
-        match change {
-            packed::Change::Put(element) => {
-                packed::push(&change, &mut new);
-                done.added += usize::from(found.is_none());
-                if kind.order() == Order::Value || (found.is_none() && kind.order() == Order::Name) {
-                    small.drain(at);
-                    let position = packed::position_of(kind.order(), &small, &element);
-                    at = position..position;
-                }
-            }
-            packed::Change::Remove(_) => done.removed += usize::from(found.is_some()),
+/// Holds a small collection while it is changed. Only an element that makes the collection large can cause an allocation.
+type Buffer = SmallVec<[u8; 2 * LEAF_BYTES_MAX]>;
+
+/// A small collection after changes.
+struct Rewritten {
+    /// The elements, if the collection has become large. Otherwise they are in the buffer.
+    large: Option<Elements>,
+    done: Changed,
+    known: KnownValue,
+}
+
+impl Rewritten {
+    /// Applies `changes` to a copy of the small collection `old`, where `None` is empty. `small` must be empty.
+    #[inline(always)]
+    fn new(
+        arena: &Arena,
+        old: Option<EntryId>,
+        order: Order,
+        changes: &[u8],
+        small: &mut Buffer,
+    ) -> Rewritten {
+        if old.is_none() && changes.len() >= BULK_LOAD_BYTES_MIN {
+            let elements = Elements::of(order, changes);
+            let done = Changed { added: elements.len(), ..Changed::default() };
+            return Rewritten::of_large(elements, done, None);
         }
-        small.splice(at, new);
+        let replaced_hash = old.map(|id| {
+            small.extend_from_slice(arena.view(id).value.bytes);
+            entry::value_hash(arena.bytes(id))
+        });
+        // The hash of a collection is a sum, so only the changed elements have to be hashed.
+        let mut hash = replaced_hash.unwrap_or(0);
+        let mut done = Changed::default();
+        let mut rest = packed::changes(changes);
+        while small.len() <= LEAF_BYTES_MAX
+            && let Some(change) = rest.next()
+        {
+            let (mut at, found) = packed::seek(order, small, change.name());
+            hash = hash.wrapping_sub(found.map_or(0, |element| element.hash()));
+            let packed::Change::Put(element) = change else {
+                done.removed += usize::from(found.is_some());
+                splice(small, at, &[]);
+                continue;
+            };
+            done.added += usize::from(found.is_none());
+            hash = hash.wrapping_add(element.hash());
+            if order == Order::Value {
+                splice(small, at, &[]);
+                let position = packed::position_of(order, small, &element);
+                at = position..position;
+            }
+            splice(small, at, &packed::encode(&change, &mut packed::Header::new()));
+        }
+        if small.len() <= LEAF_BYTES_MAX {
+            let (count, elements_due_s) = packed::count_and_due_s(small);
+            let known = KnownValue { hash, elements_due_s, replaced_hash };
+            return Rewritten { large: None, done: Changed { count, ..done }, known };
+        }
+        let mut elements = Elements::of(order, small);
+        let Changed { added, removed, .. } = elements.change(rest);
+        let done = Changed { added: done.added + added, removed: done.removed + removed, ..done };
+        Rewritten::of_large(elements, done, replaced_hash)
     }
-    if small.len() <= LEAF_BYTES_MAX {
-        let due_s;
-        (done.count, due_s) = packed::count_and_due_s(&small);
-        return (ValueBuf::new(kind, small), done, due_s);
+
+    fn of_large(elements: Elements, done: Changed, replaced_hash: Option<u64>) -> Rewritten {
+        let known = KnownValue { hash: elements.digest(), elements_due_s: elements.due_s(), replaced_hash };
+        Rewritten { done: Changed { count: elements.len(), ..done }, known, large: Some(elements) }
     }
-    let mut elements = Elements::of(kind.order(), &small);
-    let Changed { added, removed, .. } = elements.change(rest);
-    let done = Changed { added: done.added + added, removed: done.removed + removed, count: elements.len() };
-    let due_s = elements.due_s();
-    (ValueBuf::of_elements(kind, elements), done, due_s)
+
+    /// The new entry, with the metadata of `head`.
+    #[inline(always)]
+    fn view<'a>(&'a self, head: &EntryView<'a>, small: &'a [u8]) -> EntryView<'a> {
+        let bytes = if self.large.is_some() { &[] } else { small };
+        EntryView { value: Value { bytes, elements: self.large.as_ref(), ..head.value }, ..*head }
+    }
+}
+
+/// Replaces a range of `buffer` with the concatenation of `parts`.
+#[inline(always)]
+fn splice(buffer: &mut Buffer, range: Range<usize>, parts: &[&[u8]]) {
+    let (len, added): (usize, usize) = (buffer.len(), parts.iter().map(|part| part.len()).sum());
+    if range.end == len {
+        buffer.truncate(range.start);
+        parts.iter().for_each(|part| buffer.extend_from_slice(part));
+        return;
+    }
+    if added != range.len() {
+        // Appending the parts makes room without filling it with zeros first.
+        parts.iter().for_each(|part| buffer.extend_from_slice(part));
+        buffer.copy_within(range.end..len, range.start + added);
+        buffer.truncate(len + added - range.len());
+    }
+    let mut at = range.start;
+    for part in parts {
+        buffer[at..at + part.len()].copy_from_slice(part);
+        at += part.len();
+    }
 }
 
 impl Shard {
@@ -114,11 +168,11 @@ impl Shard {
         hash: u64,
     ) -> Changed {
         let same = found.filter(|&(_, id)| entry::kind(arena.bytes(id)) == head.value.kind);
-        let old = same.map(|(_, id)| arena.view(id).value);
-        let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);
+        let mut small = Buffer::new();
+        let new = Rewritten::new(arena, same.map(|(_, id)| id), head.value.kind.order(), changes, &mut small);
+        let done = new.done;
         if done.count > 0 {
-            let view = EntryView { value: (&value).into(), ..*head };
-            self.put_due(arena, found, &view, hash, elements_due_s);
+            self.put_known(arena, found, &new.view(head, &small), hash, new.known);
         } else if let Some((position, _)) = found {
             self.remove(arena, position, hash);
         }
@@ -223,12 +277,13 @@ impl Keyspace<'_> {
                 |elements| elements.change(packed::changes(changes)),
             );
         }
-        let old = found.map(|(_, id)| self.arena.view(id).value);
-        let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);
+        let mut small = Buffer::new();
+        let order = head.value.kind.order();
+        let new = Rewritten::new(self.arena, found.map(|(_, id)| id), order, changes, &mut small);
+        let done = new.done;
         if done.count > 0 {
             let found = self.put_with_undo(found, &key);
-            let view = EntryView { value: (&value).into(), ..*head };
-            self.shard.put_due(self.arena, found, &view, key.hash, elements_due_s);
+            self.shard.put_known(self.arena, found, &new.view(head, &small), key.hash, new.known);
         } else if let Some((position, _)) = found {
             self.take_out_with_undo(position, key.hash);
         }

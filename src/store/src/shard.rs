@@ -74,6 +74,16 @@ pub struct Shard {
     is_paused: bool,
 }
 
+/// The properties of a value that is about to be stored. Computing them takes a pass over the value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KnownValue {
+    pub hash: u64,
+    /// The earliest expiry of any element, rounded up to wall seconds.
+    pub elements_due_s: u32,
+    /// The hash of the value that is replaced, if the caller knows it.
+    pub replaced_hash: Option<u64>,
+}
+
 /// Cleared entries, which are freed in steps.
 #[derive(Debug, Default)]
 struct Trash {
@@ -607,22 +617,29 @@ impl Shard {
         view: &EntryView<'_>,
         hash: u64,
     ) {
-        self.put_due(arena, found, view, hash, view.value.elements_due_s());
+        let (value_hash, elements_due_s) = (view.value.hash(), view.value.elements_due_s());
+        self.put_known(
+            arena,
+            found,
+            view,
+            hash,
+            KnownValue { hash: value_hash, elements_due_s, replaced_hash: None },
+        );
     }
 
-    /// Like [`put_at`](Shard::put_at), for a caller that already knows the earliest expiry of the value's elements.
-    pub(crate) fn put_due(
+    /// Like [`put_at`](Shard::put_at), for a caller that has already examined the value.
+    pub(crate) fn put_known(
         &mut self,
         arena: &mut Arena,
         found: Option<(IndexPosition, EntryId)>,
         view: &EntryView<'_>,
         hash: u64,
-        elements_due_s: u32,
+        KnownValue { hash: value_hash, elements_due_s, replaced_hash }: KnownValue,
     ) {
         if view.value.elements.is_some_and(Elements::needs_lazy_free) {
             self.note_lazy_free(arena, view.map, view.key);
         }
-        let value_hash = view.value.hash();
+        debug_assert_eq!(value_hash, view.value.hash());
         let due_s = due_s(view.expire_at_ms);
         let Some((position, old)) = found else {
             let position = self.insert(arena, view, hash, value_hash, due_s);
@@ -631,7 +648,9 @@ impl Shard {
             }
             return;
         };
-        self.digest.remove(entry::digest(arena.bytes(old), hash));
+        let replaced = arena.bytes(old);
+        let replaced_hash = replaced_hash.unwrap_or_else(|| entry::value_hash(replaced));
+        self.digest.remove(entry::digest_with(replaced, hash, replaced_hash));
         if !arena.overwrite(old, view, value_hash) {
             let removed = arena.size(old);
             let id = arena.replace(old, view, value_hash);

@@ -242,11 +242,6 @@ impl ValueBuf {
     pub(crate) fn new(kind: EntryKind, bytes: Vec<u8>) -> ValueBuf {
         ValueBuf { kind, bytes, large: None, elements: None }
     }
-
-    /// A large collection.
-    pub(crate) fn of_elements(kind: EntryKind, elements: Elements) -> ValueBuf {
-        ValueBuf { kind, bytes: Vec::new(), large: None, elements: Some(elements) }
-    }
 }
 
 impl<'a> From<&'a ValueBuf> for Value<'a> {

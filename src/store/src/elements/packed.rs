@@ -363,9 +363,34 @@ pub fn elements(bytes: &[u8]) -> impl Iterator<Item = Element<'_>> {
     })
 }
 
+/// Skips the short elements at the start that never expire and have the lengths of the first. Returns their number and
+/// the remaining bytes. As in `skip_while`, the CPU can overlap the iterations.
+#[inline]
+fn skip_uniform(bytes: &[u8]) -> (usize, &[u8]) {
+    let (mut count, mut rest) = (0, bytes);
+    if let [head @ 0..0x80, value_len @ 0..0x80, ..] = *bytes
+        && usize::from(head) & (EXPIRES | REMOVED) == 0
+    {
+        let len = 2 + usize::from(head >> FLAG_BITS) + usize::from(value_len);
+        while let Some((element, later)) = rest.split_at_checked(len)
+            && element[..2] == [head, value_len]
+        {
+            (count, rest) = (count + 1, later);
+        }
+    }
+    (count, rest)
+}
+
+/// The number of elements that have not expired at the wall time `now_ms`.
+pub fn live_count(bytes: &[u8], now_ms: u64) -> usize {
+    let (uniform, rest) = skip_uniform(bytes);
+    uniform + elements(rest).filter(|element| !element.has_expired(now_ms)).count()
+}
+
 /// Returns the number of elements, and their earliest expiry rounded up to wall seconds.
 pub fn count_and_due_s(bytes: &[u8]) -> (usize, u32) {
-    elements(bytes).fold((0, NEVER_S), |(count, first_s), element| match element.expire_at_ms {
+    let (uniform, rest) = skip_uniform(bytes);
+    elements(rest).fold((uniform, NEVER_S), |(count, first_s), element| match element.expire_at_ms {
         0 => (count + 1, first_s),
         ms => (count + 1, first_s.min(due_s(ms))),
     })
@@ -378,7 +403,7 @@ pub fn find<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Element<'
     found.map(|element| (range, element))
 }
 
-/// Looks up a name in a leaf of a large collection. Returns the element's byte range and the element, or else an empty
+/// Looks up a name in a small collection, or in a leaf of a large one. Returns the element's byte range and the element, or else an empty
 /// range at the offset where it would be inserted.
 #[inline(always)]
 pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Option<Element<'a>>) {

@@ -59,7 +59,7 @@ impl<'a> Collection<'a> {
     /// How many elements there are.
     pub fn len(&self) -> usize {
         match self.stored {
-            Stored::Small(_) => self.iter().count(),
+            Stored::Small(bytes) => packed::live_count(bytes, self.now_ms),
             Stored::Large(elements) => elements.live_len(self.now_ms),
         }
     }
@@ -80,7 +80,7 @@ impl<'a> Collection<'a> {
     /// The number of stored elements, including expired ones.
     pub fn positions(&self) -> usize {
         match self.stored {
-            Stored::Small(bytes) => packed::elements(bytes).count(),
+            Stored::Small(bytes) => packed::live_count(bytes, 0),
             Stored::Large(elements) => elements.len(),
         }
     }
