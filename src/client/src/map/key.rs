@@ -19,6 +19,16 @@ pub trait Key {
     /// Returns [`Error::Encode`] if the key can't be encoded.
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error>;
 
+    /// Like `to_bytes`, but may use `buffer` instead of an allocation.
+    ///
+    /// # Errors
+    /// As for `to_bytes`.
+    #[doc(hidden)]
+    #[inline]
+    fn to_bytes_in<'a>(&'a self, _buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        self.to_bytes()
+    }
+
     /// Decodes a key.
     ///
     /// # Errors
@@ -33,6 +43,7 @@ pub struct Coded<T>(pub T);
 impl Key for str {
     type Owned = String;
 
+    #[inline]
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
         Ok(Cow::Borrowed(self.as_bytes()))
     }
@@ -45,6 +56,7 @@ impl Key for str {
 impl Key for String {
     type Owned = String;
 
+    #[inline]
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
         self.as_str().to_bytes()
     }
@@ -57,6 +69,7 @@ impl Key for String {
 impl Key for [u8] {
     type Owned = Vec<u8>;
 
+    #[inline]
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
         Ok(Cow::Borrowed(self))
     }
@@ -69,6 +82,7 @@ impl Key for [u8] {
 impl Key for Vec<u8> {
     type Owned = Vec<u8>;
 
+    #[inline]
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
         Ok(Cow::Borrowed(self))
     }
@@ -85,6 +99,15 @@ macro_rules! integer_keys {
 
             fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
                 Ok(Cow::Owned(itoa::Buffer::new().format(*self).as_bytes().to_vec()))
+            }
+
+            #[inline]
+            fn to_bytes_in<'a>(&'a self, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
+                let mut digits = itoa::Buffer::new();
+                let digits = digits.format(*self).as_bytes();
+                let Some(used) = buffer.get_mut(..digits.len()) else { return Key::to_bytes(self) };
+                used.copy_from_slice(digits);
+                Ok(Cow::Borrowed(used))
             }
 
             fn from_bytes(bytes: Vec<u8>) -> Result<$integer, Error> {
@@ -105,6 +128,10 @@ impl<T: Serialize + DeserializeOwned> Key for Coded<T> {
         Ok(Cow::Owned(bytes))
     }
 
+    fn to_bytes_in<'a>(&'a self, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        super::Value::to_bytes_in(&self.0, buffer)
+    }
+
     fn from_bytes(bytes: Vec<u8>) -> Result<Coded<T>, Error> {
         let decoded = postcard::from_bytes(&bytes).map_err(|error| Error::Decode(error.to_string()))?;
         Ok(Coded(decoded))
@@ -117,6 +144,9 @@ mod tests {
 
     fn comes_back<K: Key<Owned = K> + PartialEq + std::fmt::Debug>(key: K, bytes: &[u8]) {
         assert_eq!(&*key.to_bytes().unwrap(), bytes);
+        for len in [0, bytes.len() - 1, bytes.len(), 32] {
+            assert_eq!(&*key.to_bytes_in(&mut vec![0; len]).unwrap(), bytes);
+        }
         assert_eq!(K::from_bytes(bytes.to_vec()), Ok(key));
     }
 

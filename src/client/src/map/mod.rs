@@ -8,6 +8,7 @@
 //! `key` and `value` define the encodings, `options` defines the options of writes and maps, and `reply` converts
 //! replies to Rust types. The other submodules implement counters, locks, scans, collections, streams and scripts.
 
+mod answer;
 mod borrow;
 mod collection;
 mod counter;
@@ -27,6 +28,8 @@ mod stream;
 mod tests;
 mod value;
 
+#[doc(hidden)]
+pub use answer::{Answer, ReplyBuffer};
 pub use borrow::BorrowKey;
 pub use counter::Counter;
 pub use from_reply::FromReply;
@@ -61,6 +64,9 @@ use std::time::{Duration, SystemTime};
 /// Maximum number of single-key operations that [`Map::set_many`] and [`Map::delete_many`] have in
 /// flight.
 const CONCURRENT_MAX: usize = 256;
+/// [`Map::get`] and [`Map::set`] encode keys and values of up to these sizes without an allocation.
+const INLINE_KEY_BYTES: usize = 32;
+const INLINE_VALUE_BYTES: usize = 128;
 
 /// Executes the commands of a map. Implemented by [`Client`](crate::client::Client), and by the handle of an embedded
 /// node.
@@ -68,6 +74,12 @@ pub trait Caller: Clone + Send + Sync {
     /// Runs a command on a map. The first argument is the command's name. An error reply is returned as `Err`, never as
     /// [`Ok(Reply::Error)`](Reply::Error).
     fn call(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Reply, Error>> + Send;
+
+    /// Like [`Caller::call`], but the reply may still be encoded.
+    #[doc(hidden)]
+    fn answer(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Answer, Error>> + Send {
+        async move { self.call(map, args).await.map(Answer::Parsed) }
+    }
 }
 
 /// Marker for `PhantomData`: a handle accepts keys and returns values, but owns neither.
@@ -122,8 +134,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: BorrowKey<Q>,
     {
-        let key = key.to_bytes()?;
-        reply::value(self.call(&[b"GET", &key]).await?)
+        let mut buffer = [0; INLINE_KEY_BYTES];
+        let key = key.to_bytes_in(&mut buffer)?;
+        self.caller.answer(self.id, &[b"GET", &key]).await?.into_value()
     }
 
     /// Returns the value of a key without relying on clocks. Before the primary answers, it asks every replica that
@@ -206,8 +219,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: BorrowKey<Q>,
     {
-        let (key, value) = (key.to_bytes()?, value.to_bytes()?);
-        reply::ok(self.call(&[b"SET", &key, &value]).await?)
+        let mut buffers = ([0; INLINE_KEY_BYTES], [0; INLINE_VALUE_BYTES]);
+        let (key, value) = (key.to_bytes_in(&mut buffers.0)?, value.to_bytes_in(&mut buffers.1)?);
+        self.caller.answer(self.id, &[b"SET", &key, &value]).await?.into_ok()
     }
 
     /// Sets a key with the given options. Returns whether the key was written and, if requested, the previous value.

@@ -14,11 +14,31 @@ pub trait Value: Sized {
     /// Returns [`Error::Encode`] if the value can't be encoded.
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error>;
 
+    /// Like `to_bytes`, but may use `buffer` instead of an allocation.
+    ///
+    /// # Errors
+    /// As for `to_bytes`.
+    #[doc(hidden)]
+    #[inline]
+    fn to_bytes_in<'a>(&'a self, _buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        self.to_bytes()
+    }
+
     /// Decodes a value.
     ///
     /// # Errors
     /// Returns [`Error::Decode`] if the bytes aren't a value of this type.
     fn from_bytes(bytes: Vec<u8>) -> Result<Self, Error>;
+
+    /// Like `from_bytes`, for borrowed bytes.
+    ///
+    /// # Errors
+    /// As for `from_bytes`.
+    #[doc(hidden)]
+    #[inline]
+    fn from_borrowed_bytes(bytes: &[u8]) -> Result<Self, Error> {
+        Self::from_bytes(bytes.to_vec())
+    }
 }
 
 /// Bytes that are stored unchanged, to share values with Redis clients.
@@ -35,12 +55,25 @@ impl<T: Serialize + DeserializeOwned> Value for T {
         Ok(Cow::Owned(bytes))
     }
 
+    fn to_bytes_in<'a>(&'a self, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        match postcard::to_slice(self, buffer) {
+            Ok(used) => Ok(Cow::Borrowed(used)),
+            // The buffer is probably too short. If there is another cause, `to_bytes` reports it.
+            Err(_) => self.to_bytes(),
+        }
+    }
+
     fn from_bytes(bytes: Vec<u8>) -> Result<T, Error> {
-        postcard::from_bytes(&bytes).map_err(|error| Error::Decode(error.to_string()))
+        Value::from_borrowed_bytes(&bytes)
+    }
+
+    fn from_borrowed_bytes(bytes: &[u8]) -> Result<T, Error> {
+        postcard::from_bytes(bytes).map_err(|error| Error::Decode(error.to_string()))
     }
 }
 
 impl Value for Raw {
+    #[inline]
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
         Ok(Cow::Borrowed(&self.0))
     }
@@ -51,6 +84,7 @@ impl Value for Raw {
 }
 
 impl Value for Text {
+    #[inline]
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
         Ok(Cow::Borrowed(self.0.as_bytes()))
     }

@@ -1,0 +1,119 @@
+//! Replies that may still be encoded, so that the most frequent calls of an embedded node need no allocation.
+
+use super::reply;
+use super::value::Value;
+use crate::error::Error;
+use ringdove_core::resp::{Reply, ReplyLimits};
+use std::cell::Cell;
+
+/// A buffer with a larger capacity is freed instead of being reused.
+const REUSED_BYTES_MAX: usize = 16 << 10;
+
+thread_local! {
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// A buffer for an encoded reply. When it is dropped, the thread keeps its memory for the next reply.
+#[derive(Debug)]
+pub struct ReplyBuffer(pub Vec<u8>);
+
+impl Default for ReplyBuffer {
+    #[inline]
+    fn default() -> ReplyBuffer {
+        ReplyBuffer(SPARE.try_with(Cell::take).unwrap_or_default())
+    }
+}
+
+impl Drop for ReplyBuffer {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.capacity() <= REUSED_BYTES_MAX {
+            self.0.clear();
+            let _thread_is_ending = SPARE.try_with(|spare| spare.set(std::mem::take(&mut self.0)));
+        }
+    }
+}
+
+/// The reply to a command.
+#[derive(Debug)]
+pub enum Answer {
+    /// A reply that is not an error.
+    Parsed(Reply),
+    /// Exactly one reply in RESP3, which may be an error.
+    Encoded(ReplyBuffer),
+}
+
+impl Answer {
+    /// Parses the reply.
+    ///
+    /// # Errors
+    /// If the reply is an error, or is not valid RESP.
+    pub fn into_reply(self) -> Result<Reply, Error> {
+        match self {
+            Answer::Parsed(reply) => Ok(reply),
+            Answer::Encoded(buffer) => Answer::parse(&buffer.0),
+        }
+    }
+
+    /// Parses an encoded reply.
+    ///
+    /// # Errors
+    /// As for [`Answer::into_reply`].
+    pub fn parse(encoded: &[u8]) -> Result<Reply, Error> {
+        match Reply::parse(encoded, &ReplyLimits::default()) {
+            Ok(Some((Reply::Error(text), _))) => Err(Error::of_reply(&text)),
+            Ok(Some((reply, _))) => Ok(reply),
+            _ => Err(Error::UnexpectedReply("not RESP".to_owned())),
+        }
+    }
+
+    #[inline]
+    pub(super) fn into_value<V: Value>(self) -> Result<Option<V>, Error> {
+        if let Answer::Encoded(buffer) = &self
+            && let [b'$', b'0'..=b'9', rest @ .., b'\r', b'\n'] = &buffer.0[..]
+            && let Some(line_end) = rest.iter().position(|&byte| byte == b'\n')
+        {
+            return V::from_borrowed_bytes(&rest[line_end + 1..]).map(Some);
+        }
+        reply::value(self.into_reply()?)
+    }
+
+    #[inline]
+    pub(super) fn into_ok(self) -> Result<(), Error> {
+        match &self {
+            Answer::Encoded(buffer) if buffer.0 == b"+OK\r\n" => Ok(()),
+            _ => reply::ok(self.into_reply()?),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::map::Raw;
+
+    fn encoded(bytes: &[u8]) -> Answer {
+        let mut buffer = ReplyBuffer::default();
+        buffer.0.extend_from_slice(bytes);
+        Answer::Encoded(buffer)
+    }
+
+    #[test]
+    fn encoded_replies_mean_the_same_as_parsed_ones() {
+        let replies: [&[u8]; 9] = [
+            b"$0\r\n\r\n",
+            b"$1\r\n\n\r\n",
+            b"$12\r\n$3\r\nabc\r\n+OK\r\n",
+            b"$-1\r\n",
+            b"_\r\n",
+            b"+OK\r\n",
+            b":1\r\n",
+            b"-WRONGTYPE no\r\n",
+            b"",
+        ];
+        for bytes in replies {
+            assert_eq!(encoded(bytes).into_value::<Raw>(), Answer::parse(bytes).and_then(reply::value));
+            assert_eq!(encoded(bytes).into_ok(), Answer::parse(bytes).and_then(reply::ok));
+        }
+    }
+}
