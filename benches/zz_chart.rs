@@ -95,8 +95,27 @@ fn front_end() -> Panel {
     }
 }
 
+fn embedded() -> Panel {
+    let kept = results::kept("embedded");
+    let bars = list(&kept).iter().filter(|row| number(&row["keys"]) == 1e6).map(|row| {
+        let (store, ns) = (text(&row["store"]), number(&row["cpu_ns"]));
+        Bar {
+            label: format!("{}, {store}", text(&row["method"])),
+            value: ns,
+            shown: format!("{ns:.0} ns, two callers {:.1} ×", number(&row["gain_of_two"])),
+            is_ours: store == "ringdove",
+        }
+    });
+    Panel {
+        title: "Calls of an embedded node: CPU time".to_owned(),
+        note: "one node beside hash maps in the same process, 1 M keys".to_owned(),
+        bars: bars.collect(),
+        reference: None,
+    }
+}
+
 fn bench() -> Result<(), Failure> {
-    let panels = [front_end(), replication(), forwarding(), streaming()];
+    let panels = [embedded(), front_end(), replication(), forwarding(), streaming()];
     if panels.iter().all(|panel| panel.bars.is_empty()) {
         println!("nothing was measured yet");
         return Ok(());
