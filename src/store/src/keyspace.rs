@@ -170,6 +170,12 @@ impl<'a> Keyspace<'a> {
         self.arena_bytes_max.saturating_sub(self.arena.bytes_used()).min(self.arena.bytes_left())
     }
 
+    /// Read access to the stored entries, including the expired ones.
+    #[inline]
+    pub fn shard_and_arena(&self) -> (&Shard, &Arena) {
+        (self.shard, self.arena)
+    }
+
     /// Whether keyspace notifications are enabled.
     #[inline]
     pub fn has_notifications(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Limits for commands whose work or memory could be far larger than their arguments and the data at their keys.
 //!
-//! A node runs one command at a time, and the other nodes declare it down if it is silent for a second or two. Three
-//! limits keep a small command from causing that, or from exhausting the node's memory:
+//! A long command runs in a job (see `work/mod.rs`), but the other commands for its lane still have to wait for it. Three
+//! limits keep a small command from occupying a lane for a long time, or from exhausting the node's memory:
 //!
 //! - **Work.** A command or a whole transaction has a [`Budget`] of steps. A step takes roughly a nanosecond, but steps
 //!   are counted instead of timed, so that the outcome does not depend on the load. The budget is a fixed amount plus

@@ -111,7 +111,7 @@ const AMPLIFIED: &[(&str, &str)] = &[
 /// The metered commands that only need room for their result. `tests/it/memory_of_results.rs` tests them.
 const RESERVING: &str = "restore setrange setbit bitfield copy";
 
-fn ask(node: &mut TestNode, commands: &[Vec<String>]) -> String {
+pub(super) fn ask(node: &mut TestNode, commands: &[Vec<String>]) -> String {
     let mut connection = node.connect();
     let mut reply = String::new();
     for words in commands {
@@ -123,7 +123,7 @@ fn ask(node: &mut TestNode, commands: &[Vec<String>]) -> String {
     reply
 }
 
-fn words(form: &str) -> Vec<String> {
+pub(super) fn words(form: &str) -> Vec<String> {
     let expand = |word: &str| -> Vec<String> {
         match word.rsplit_once('*').and_then(|(group, count)| Some((group, count.parse().ok()?))) {
             Some((group, count)) => {

@@ -9,6 +9,7 @@ use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
 use super::spec::{CommandSpec, Flags, Group};
+use crate::command::work::estimates;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId};
@@ -23,7 +24,8 @@ use std::collections::HashSet;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots"),
+    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots")
+        .with_work(estimates::UP_TO_BYTES),
 ];
 
 /// The maximum total size of the values that one command may copy, in bytes.

@@ -20,6 +20,7 @@
 //! | Timeout and awaited keys | `blocking` | `blocking.rs` |
 //! | Size in a transaction | `with_size`, `with_elements` | `size.rs` |
 //! | Work or memory beyond the size of the arguments | `Flags::METERED` | `budget.rs` |
+//! | Running time that depends on stored data | `with_work` | `work/mod.rs` |
 //! | Arguments that the slow log redacts | `with_secrets` | `server/secrets.rs` |
 //!
 //! A command's ACL categories, and the access that it needs to each key, follow from its row. `permissions/` lists the
@@ -60,6 +61,7 @@ mod tests;
 mod transaction;
 #[cfg(test)]
 mod undo_tests;
+mod work;
 
 pub use blocking::{Awaited, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
 pub use error::CommandError;
@@ -88,3 +90,4 @@ pub(crate) use stream::waiting::check_stream_read;
 pub(crate) use table::is_secret;
 pub use table::{all, lookup, resolve};
 pub use transaction::{CommandList, Locality, keys_of as transaction_keys, locality_of, needs_script_run};
+pub use work::Stored;

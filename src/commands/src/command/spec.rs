@@ -9,6 +9,7 @@ use super::script::management::ScriptingOp;
 use super::server::acl::AclOp;
 use super::server::olric::DMapOp;
 use super::size::{self, ElementBound, Size};
+use super::work::Work;
 use ringdove_core::acl::Categories;
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
 use ringdove_core::limits::VALUE_BYTES_MAX;
@@ -60,6 +61,8 @@ pub struct CommandSpec {
     pub collection_read: Option<&'static CollectionRead>,
     /// How many stored elements count toward the size of the command in a transaction.
     pub(super) elements: ElementBound,
+    /// How the running time depends on stored data.
+    pub(super) work: Work,
     /// The keyspace events that the command sends. Every command that writes at a partition must set this field, or the
     /// command table does not compile.
     pub(super) events: Option<Events>,
@@ -458,6 +461,7 @@ impl CommandSpec {
             subcommands,
             collection_read: None,
             elements: ElementBound::All,
+            work: Work::Arguments,
             events: None,
             misses: Misses::ReadKeys,
             blocking: None,
@@ -499,6 +503,11 @@ impl CommandSpec {
 
     pub(super) const fn with_elements(mut self, elements: ElementBound) -> CommandSpec {
         self.elements = elements;
+        self
+    }
+
+    pub(super) const fn with_work(mut self, work: Work) -> CommandSpec {
+        self.work = work;
         self
     }
 

@@ -155,6 +155,12 @@ impl TestNode {
         self.arena.bytes_used()
     }
 
+    /// The estimated work of a command in database 0 of the first partition.
+    pub fn steps(&self, args: &[&[u8]]) -> u64 {
+        let stored = crate::command::Stored { shard: &self.shards[0].0, arena: &self.arena };
+        crate::command::resolve(args).unwrap().steps(args, MapId(0), stored)
+    }
+
     pub fn advance_ms(&mut self, ms: u64) {
         self.now = self.now.plus_us(ms * 1_000);
     }
@@ -204,14 +210,20 @@ impl TestNode {
         if op.spec.flags.has(Flags::SCRIPT) {
             let (mut run, stopwatch) = (ScriptRun::new(None), CountingStopwatch::shared(1));
             let (interpreter, table) = (&mut self.interpreter, &self.table);
-            let mut env =
-                Environment { interpreter, table, mode: self.mode, stopwatch: &*stopwatch, pause_at_us: 0 };
+            let mut env = Environment {
+                interpreter,
+                table,
+                mode: self.mode,
+                stopwatch: &*stopwatch,
+                pause_at_us: 0,
+                steps_max: u64::MAX,
+            };
             keys.begin_transaction();
             loop {
                 match run.advance(&mut env, &op, &mut keys, out) {
                     Slice::Paused => {}
                     Slice::Done => return keys.commit(),
-                    Slice::Aborted => return drop(keys.roll_back()),
+                    Slice::Aborted | Slice::Long => return drop(keys.roll_back()),
                 }
             }
         }

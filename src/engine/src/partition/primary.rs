@@ -32,7 +32,7 @@ use crate::partition::queues::Queue;
 use blocked::{Blocked, Recheck};
 use pending::Pending;
 use replies::{Release, ReleaseCondition};
-use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources};
+use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources, Stored};
 use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op};
 use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
@@ -105,6 +105,14 @@ pub(super) struct Context<'a> {
     pub replica: &'a mut Replica,
     pub id: PartitionId,
     pub epoch: Epoch,
+}
+
+impl Context<'_> {
+    /// The estimated work of an operation, for comparison with [`LaneState::short_steps_max`].
+    #[inline(never)]
+    fn steps_of(&self, op: &Op<'_>) -> u64 {
+        op.spec.steps(op.args, op.map, Stored { shard: &self.replica.shard, arena: &self.lane.memory.arena })
+    }
 }
 
 /// An earlier primary, or a node that may have been one, which may still hold a lease from the local node.
@@ -196,6 +204,9 @@ impl Partition {
         }
         if let Some(reason) = primary.obstacle_to(&cx, op) {
             return Executed::NotNow(reason);
+        }
+        if op.spec.may_be_long(op.args) && cx.steps_of(op) > cx.lane.short_steps_max() {
+            return Executed::Long;
         }
         let executed = match op.spec.flags.has(Flags::BLOCKING) {
             true => primary.run_or_block(&mut cx, op, reply_to, deadline_us, out),
@@ -377,12 +388,14 @@ impl Primary {
             return false;
         }
         let (key, now, entropy) = (first_key(op, op.args[1]), lane.view.now, lane.random());
+        let steps_max = lane.short_steps_max();
         let Some(collection) =
             replica.shard.plain_collection(&mut lane.memory.arena, &key, read.kind, now, entropy)
         else {
             return false;
         };
-        let is_answered = (read.reply)(&collection, op.args, &mut ReplyWriter::new(out, op.proto)).is_ok();
+        let is_answered = op.spec.is_short_read(&collection, op.args, steps_max)
+            && (read.reply)(&collection, op.args, &mut ReplyWriter::new(out, op.proto)).is_ok();
         lane.stats.operations += u64::from(is_answered);
         lane.stats.hits += u64::from(is_answered);
         is_answered

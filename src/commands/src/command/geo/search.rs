@@ -10,6 +10,7 @@ use crate::command::execution::{Execution, check_unguarded};
 use crate::command::size::stored_and_arguments;
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Exec, Flags};
+use crate::command::work::{Estimation, WRITE_STEPS, Work};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
 use ringdove_core::number::parse_integer;
@@ -24,18 +25,24 @@ const WRITE: Flags =
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle."),
+    CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.")
+        .with_work(Work::Custom(|e| steps(e, Form::Search))),
     CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
+        .with_work(Work::Custom(|e| steps(e, Form::SearchStore)))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_size(stored_and_arguments)
         .with_events(Events::Stored("geosearchstore")),
     radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point")
+        .with_work(Work::Custom(|e| steps(e, Form::Radius { stores: true })))
         .with_events(Events::Stored("georadiusstore")),
     radius("georadiusbymember", -5, |e| search(e, Form::RadiusByMember { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member")
+        .with_work(Work::Custom(|e| steps(e, Form::RadiusByMember { stores: true })))
         .with_events(Events::Stored("georadiusstore")),
-    CommandSpec::key(G, "georadius_ro", -6, READ, |e| search(e, Form::Radius { stores: false }), "3.2.10", "A read-only variant for GEORADIUS"),
-    CommandSpec::key(G, "georadiusbymember_ro", -5, READ, |e| search(e, Form::RadiusByMember { stores: false }), "3.2.10", "A read-only variant for GEORADIUSBYMEMBER"),
+    CommandSpec::key(G, "georadius_ro", -6, READ, |e| search(e, Form::Radius { stores: false }), "3.2.10", "A read-only variant for GEORADIUS")
+        .with_work(Work::Custom(|e| steps(e, Form::Radius { stores: false }))),
+    CommandSpec::key(G, "georadiusbymember_ro", -5, READ, |e| search(e, Form::RadiusByMember { stores: false }), "3.2.10", "A read-only variant for GEORADIUSBYMEMBER")
+        .with_work(Work::Custom(|e| steps(e, Form::RadiusByMember { stores: false }))),
 ];
 
 const fn radius(
@@ -248,6 +255,23 @@ fn hits<'a>(set: &Collection<'a>, query: &Query<'_>, budget: &Budget<'_>) -> Vec
     }
     hits.truncate(count_max);
     hits
+}
+
+/// Estimates the work of a search from the number of members in the cells that cover its area.
+fn steps(e: &Estimation<'_>, form: Form) -> u64 {
+    e.selected(e.args[if form == Form::SearchStore { 2 } else { 1 }], WRITE_STEPS, |set| {
+        let Ok(Query { center: Some(center), shape: Some(shape), .. }) =
+            Query::parse(form, e.args, Some(set))
+        else {
+            return 0;
+        };
+        let rank = |score: f64| set.rank_of(Score::of(score), b"");
+        shape
+            .scores(center)
+            .into_iter()
+            .map(|scores| rank(scores.end).saturating_sub(rank(scores.start)))
+            .sum()
+    })
 }
 
 fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), CommandError> {

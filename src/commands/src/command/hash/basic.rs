@@ -12,6 +12,7 @@ use crate::command::size::{ElementBound, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::string::counters::float;
 use crate::command::string::long_double::Extended;
+use crate::command::work::estimates;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::EntryKind::Hash;
@@ -37,9 +38,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
         .with_read(&CollectionRead { kind: Hash, reply: hget }),
     CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
-    CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Get all the fields and values in a hash"),
-    CommandSpec::key(H, "hkeys", 2, READ, hkeys, "2.0.0", "Get all the fields in a hash"),
-    CommandSpec::key(H, "hvals", 2, READ, hvals, "2.0.0", "Get all the values in a hash"),
+    CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Get all the fields and values in a hash")
+        .with_work(estimates::READ_ALL),
+    CommandSpec::key(H, "hkeys", 2, READ, hkeys, "2.0.0", "Get all the fields in a hash")
+        .with_work(estimates::READ_ALL),
+    CommandSpec::key(H, "hvals", 2, READ, hvals, "2.0.0", "Get all the values in a hash")
+        .with_work(estimates::READ_ALL),
     CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash"),
     CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Determine if a hash field exists")
         .with_read(&CollectionRead { kind: Hash, reply: contains }),
@@ -55,8 +59,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_size(float)
         .with_events(Events::Changed("hincrbyfloat"))
         .with_elements(ElementBound::Named),
-    CommandSpec::key(H, "hscan", -3, READ.and(Flags::METERED), hscan, "2.8.0", "Incrementally iterate hash fields and associated values"),
-    CommandSpec::key(H, "hrandfield", -2, READ.and(Flags::METERED), |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
+    CommandSpec::key(H, "hscan", -3, READ.and(Flags::METERED), hscan, "2.8.0", "Incrementally iterate hash fields and associated values")
+        .with_work(estimates::SCAN_ELEMENTS),
+    CommandSpec::key(H, "hrandfield", -2, READ.and(Flags::METERED), |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash")
+        .with_work(estimates::PICK),
 ];
 
 /// An upper bound on the bytes that HINCRBY writes. Its result has at most 20 characters.

@@ -5,6 +5,7 @@ use super::scan::{ScanArgs, per_partition, reply_page};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group};
+use crate::command::work::estimates;
 use ringdove_core::ids::MapId;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
@@ -20,8 +21,10 @@ const LARGE_BYTES: usize = 256 << 10;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does"),
-    CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does"),
+    per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does")
+        .with_work(estimates::SCAN_KEYS),
+    CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does")
+        .with_work(estimates::UP_TO_BYTES),
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),
 ];
 

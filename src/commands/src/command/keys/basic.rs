@@ -7,6 +7,7 @@ use crate::command::execution::{Execution, check_unguarded};
 use crate::command::number::database;
 use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
+use crate::command::work::estimates;
 use ringdove_core::database::Spread;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes, KeySpec};
@@ -37,19 +38,23 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_route(COUNTED),
     CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key"),
     CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key")
+        .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
+        .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Copy a key")
+        .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_changes(Changes::Last)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::copy)),
     CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database")
+        .with_work(estimates::COPY_ALL)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::move_key)),
     CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")

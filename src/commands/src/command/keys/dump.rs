@@ -10,6 +10,7 @@ use crate::command::list::basic::list_of;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::stream::add::entry_fits;
 use crate::command::stream::check_level;
+use crate::command::work::estimates;
 use ringdove_core::number::parse_integer;
 use ringdove_store::elements::Element;
 use ringdove_store::value::stream::load_parts;
@@ -23,10 +24,13 @@ const DECODED_BYTES_MIN: u64 = 16 << 20;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
+    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key.")
+        .with_work(estimates::READ_ALL),
     CommandSpec::key(G, "restore", -4, WRITE.and(Flags::METERED), restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
+        .with_work(estimates::DECODE)
         .with_events(Events::Custom(events::restore)),
     CommandSpec::key(Group::RINGDOVE, "rd.xrestore", -3, WRITE, restore_stream_parts, "0.2.0", "Add serialized parts to a stream, as `ringdove restore` does")
+        .with_work(estimates::DECODE)
         .with_events(Events::Changed("restore")),
 ];
 

@@ -7,6 +7,7 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
+use crate::command::work::estimates;
 use ringdove_core::database::DATABASES;
 use ringdove_core::glob::{Glob, WILDCARD_BYTES_MAX, wildcard_len};
 use ringdove_core::ids::{MapId, SLOT_COUNT, Slot};
@@ -25,14 +26,19 @@ const STEP_ENTRIES: usize = 1_024;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    per_partition(G, "scan", -2, Flags::READONLY.and(Flags::METERED), scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
-    per_partition(G, "keys", 2, LIST.and(Flags::METERED), keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
-    per_partition(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
+    per_partition(G, "scan", -2, Flags::READONLY.and(Flags::METERED), scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space")
+        .with_work(estimates::SCAN_KEYS),
+    per_partition(G, "keys", 2, LIST.and(Flags::METERED), keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern")
+        .with_work(estimates::MATCH_KEYS),
+    per_partition(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace")
+        .with_work(estimates::FIND_KEY),
     per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
     per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
+        .with_work(estimates::ALL_KEYS)
         .with_events(Events::Silent),
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases"),
     per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys")
+        .with_work(estimates::ALL_KEYS)
         .with_events(Events::Silent),
 ];
 

@@ -10,6 +10,7 @@ use crate::command::set::order::{ascending, is_small_integer_set};
 use crate::command::size::arguments;
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Flags, Group};
+use crate::command::work::estimates;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::key::KeyRef;
@@ -26,11 +27,13 @@ const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUND
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
+        .with_work(estimates::SORT)
         .with_keys(KeySpec::FIRST.and(Movable::Stored(2)))
         .with_changes(Changes::Others)
         .with_size(sorted)
         .with_events(Events::Stored("sortstore")),
-    CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT."),
+    CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT.")
+        .with_work(estimates::SORT),
 ];
 
 /// An upper bound on the bytes that SORT writes. Stored as list items, the elements take up to five times their current

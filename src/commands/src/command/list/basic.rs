@@ -12,6 +12,7 @@ use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::size::{ElementBound, stored_and_arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
+use crate::command::work::{READ_STEPS, SKIP_STEPS, Work, estimates};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::number::parse_integer;
@@ -42,25 +43,32 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists")
         .with_events(Events::Changed("rpush")),
     CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
+        .with_work(estimates::POP)
         .with_events(Events::Changed("lpop"))
         .with_elements(ElementBound::Count),
     CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
+        .with_work(estimates::POP)
         .with_events(Events::Changed("rpop"))
         .with_elements(ElementBound::Count),
     CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
+        .with_work(Work::Selected(READ_STEPS, range_len))
         .with_read(&CollectionRead { kind: List, reply: |list, args, reply| write_range(list, limits(args)?, reply) }),
-    CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Return the index of matching elements on a list"),
+    CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Return the index of matching elements on a list")
+        .with_work(estimates::SEARCH),
     CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index")
         .with_events(Events::Changed("lset")),
     CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::UNBOUNDED_WRITES).and(Flags::METERED), linsert, "2.2.0", "Insert an element before or after another element in a list")
+        .with_work(estimates::SEARCH)
         .with_size(stored_and_arguments)
         .with_events(Events::Changed("linsert"))
         .with_elements(ElementBound::Zero),
     CommandSpec::key(L, "lrem", 4, Flags::WRITE.and(Flags::METERED), lrem, "1.0.0", "Remove elements from a list")
+        .with_work(estimates::SEARCH_AND_REMOVE)
         .with_events(Events::Changed("lrem")),
     CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range")
+        .with_work(Work::Selected(SKIP_STEPS, |list, args| list.len() - range_len(list, args)))
         .with_events(Events::Custom(events::ltrim)),
     CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it")
         .with_keys(KeySpec::TWO)
@@ -73,6 +81,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Custom(events::rpoplpush))
         .with_elements(ElementBound::Count),
     CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
+        .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::lmpop))
         .with_elements(ElementBound::Count),
@@ -99,6 +108,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
+        .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::lmpop))
         .with_elements(ElementBound::Count)
@@ -329,6 +339,11 @@ fn lindex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn limits(args: &[&[u8]]) -> Result<(i64, i64), CommandError> {
     let [start, stop] = [2, 3].map(|index| parse_integer(args[index]).ok_or(CommandError::NotInteger));
     Ok((start?, stop?))
+}
+
+/// The number of items between the two indexes of LRANGE or LTRIM.
+fn range_len(list: &Collection<'_>, args: &[&[u8]]) -> usize {
+    limits(args).map_or(0, |(from, to)| range_of(from, to, list.len()).len())
 }
 
 fn lrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

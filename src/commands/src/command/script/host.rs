@@ -10,6 +10,7 @@ use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::run_part;
 use crate::command::transaction::size::WRITTEN_BYTES_MAX;
+use crate::command::work::Stored;
 use crate::session::{ServerMode, write_static_info};
 use ringdove_core::acl::User;
 use ringdove_core::database::Spread;
@@ -38,6 +39,10 @@ pub(super) struct OperationState {
     pub out_of_memory: Option<String>,
     /// The kind of server that INFO describes.
     pub mode: ServerMode,
+    /// The most steps that one command may take in the current time slice.
+    pub steps_max: u64,
+    /// Whether the operation was aborted because a command would have exceeded `steps_max`.
+    pub is_long: bool,
     /// Whether a command that needs memory has run.
     pub has_grown: bool,
     /// The messages to publish once the writes are committed.
@@ -48,6 +53,21 @@ pub(super) struct OperationState {
 }
 
 impl OperationState {
+    /// Fails if a command would take too long for the current time slice. No client sees the error, because the whole
+    /// operation is undone and runs again in a job.
+    pub fn check_work(
+        &mut self,
+        keys: &Keyspace<'_>,
+        map: MapId,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+    ) -> Result<(), CommandError> {
+        let (shard, arena) = keys.shard_and_arena();
+        self.is_long |=
+            spec.may_be_long(args) && spec.steps(args, map, Stored { shard, arena }) > self.steps_max;
+        if self.is_long { Err(CommandError::TooMuchWork) } else { Ok(()) }
+    }
+
     /// Fails if the operation has written more than its replicas can receive at once.
     pub fn check_size(&self, keys: &Keyspace<'_>) -> Result<(), CommandError> {
         if keys.logged_bytes() + self.published_bytes > WRITTEN_BYTES_MAX {
@@ -172,6 +192,7 @@ impl ScriptHost<'_, '_> {
             }
             self.operation.has_grown = true;
         }
+        self.operation.check_work(self.keys, self.script.map, spec, args).map_err(CallError::Abort)?;
         self.script.ignores_memory |= spec.is_write();
         run_part(self.keys, self.script.map, spec, args, reply);
         Ok(())

@@ -33,6 +33,8 @@ pub struct Environment<'a> {
     pub stopwatch: &'a dyn Stopwatch,
     /// The reading of `stopwatch` at which the slice ends.
     pub pause_at_us: u64,
+    /// The most [steps](CommandSpec::steps) that one command may take.
+    pub steps_max: u64,
 }
 
 /// How a time slice has ended.
@@ -44,6 +46,9 @@ pub enum Slice {
     Paused,
     /// An error has been appended to the output, and the caller must roll back the writes.
     Aborted,
+    /// A command would exceed [`Environment::steps_max`]. Nothing has been appended to the output. The caller must roll
+    /// back the writes, and start the operation again with a higher limit.
+    Long,
 }
 
 /// The progress of an operation.
@@ -94,10 +99,13 @@ impl ScriptRun {
     ) -> Slice {
         let start = out.len();
         let mut reply = ReplyWriter::new(out, op.proto);
+        self.operation.steps_max = env.steps_max;
         if let Err(error) = self.run_slice(env, op, keys, &mut reply) {
             reply.out.truncate(start);
+            if std::mem::take(&mut self.operation).is_long {
+                return Slice::Long;
+            }
             reply.error(&error.to_string());
-            self.operation = OperationState::default();
             return Slice::Aborted;
         }
         if self.current.is_some() || self.words_left != Some(0) {
@@ -145,7 +153,10 @@ impl ScriptRun {
             let op = &Op { map: self.selected.unwrap_or(op.map), ..*op };
             match spec.route {
                 Route::Script(_) => self.start_script(env, op, spec, args, keys, reply)?,
-                _ => run_part(keys, op.map, spec, args, reply),
+                _ => {
+                    self.operation.check_work(keys, op.map, spec, args)?;
+                    run_part(keys, op.map, spec, args, reply);
+                }
             }
             self.operation.check_size(keys)?;
             if is_too_long(self, reply.out) || env.stopwatch.now_us() >= env.pause_at_us {

@@ -6,6 +6,7 @@ use crate::command::error::CommandError;
 use crate::command::keys::scan::{count_keys_in_slot, get_keys_in_slot};
 use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp as Op};
+use crate::command::work::estimates;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::Now;
@@ -110,9 +111,11 @@ const CONFIG: &[CommandSpec] = &[
 const CLUSTER: &[CommandSpec] = &[
     CommandSpec::session(K, "cluster|count-failure-reports", 3, STALE, Op::ClusterFailureReports, "3.0.0", "Return the number of failure reports active for a given node: none, because a node is declared dead by all at once"),
     CommandSpec::key(K, "cluster|countkeysinslot", 3, Flags::READONLY, count_keys_in_slot, "3.0.0", "Return the number of keys in the specified hash slot")
+        .with_work(estimates::ALL_KEYS)
         .with_keys(KeySpec::NONE)
         .with_route(Route::Slot),
     CommandSpec::key(K, "cluster|getkeysinslot", 4, Flags::READONLY, get_keys_in_slot, "3.0.0", "Return key names in the specified hash slot")
+        .with_work(estimates::ALL_KEYS)
         .with_keys(KeySpec::NONE)
         .with_route(Route::Slot),
     help("cluster|help", "5.0.0"),

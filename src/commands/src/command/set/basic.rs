@@ -13,6 +13,7 @@ use crate::command::execution::{Execution, check_unguarded};
 use crate::command::random::{parse_count, positions, random};
 use crate::command::size::{ElementBound, all_stored, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Route};
+use crate::command::work::estimates;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
 use ringdove_core::number::parse_integer;
@@ -38,28 +39,39 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
         .with_read(&CollectionRead { kind: Set, reply: contains }),
     CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
-    CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set"),
+    CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set")
+        .with_work(estimates::READ_ALL),
     CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),
     CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Remove and return one or multiple random members from a set")
+        .with_work(estimates::POP)
         .with_events(Events::Changed("spop"))
         .with_elements(ElementBound::Count),
-    CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set"),
+    CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set")
+        .with_work(estimates::PICK),
     CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
         .with_keys(KeySpec::TWO)
         .with_size(arguments)
         .with_events(Events::Custom(events::smove)),
-    CommandSpec::key(S, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Incrementally iterate Set elements"),
-    combine("sinter", READ, inter, "Intersect multiple sets"),
-    combine("sunion", READ, union, "Add multiple sets"),
-    combine("sdiff", READ, diff, "Subtract multiple sets"),
+    CommandSpec::key(S, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Incrementally iterate Set elements")
+        .with_work(estimates::SCAN_ELEMENTS),
+    combine("sinter", READ, inter, "Intersect multiple sets")
+        .with_work(estimates::INTERSECTION),
+    combine("sunion", READ, union, "Add multiple sets")
+        .with_work(estimates::UNION),
+    combine("sdiff", READ, diff, "Subtract multiple sets")
+        .with_work(estimates::DIFFERENCE),
     CommandSpec::key(S, "sintercard", -3, Flags::READONLY.and(Flags::METERED), sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
+        .with_work(estimates::INTERSECTION)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
     store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")
+        .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("sinterstore")),
     store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key")
+        .with_work(estimates::UNION)
         .with_events(Events::Stored("sunionstore")),
     store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key")
+        .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("sdiffstore")),
 ];
 

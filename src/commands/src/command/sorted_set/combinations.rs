@@ -9,6 +9,7 @@ use crate::command::execution::{Execution, check_unguarded};
 use crate::command::set::algebra::{Combination, Source, count_common, len_of, members};
 use crate::command::size::all_stored;
 use crate::command::spec::{CommandSpec, Exec, Flags, Route};
+use crate::command::work::estimates;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
 use ringdove_core::number::parse_integer;
@@ -20,15 +21,22 @@ use std::collections::HashMap;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    read("zunion", |e| reply(e, Combination::Union), "6.2.0", "Add multiple sorted sets"),
-    read("zinter", |e| reply(e, Combination::Inter), "6.2.0", "Intersect multiple sorted sets"),
-    read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets"),
-    read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result"),
+    read("zunion", |e| reply(e, Combination::Union), "6.2.0", "Add multiple sorted sets")
+        .with_work(estimates::UNION),
+    read("zinter", |e| reply(e, Combination::Inter), "6.2.0", "Intersect multiple sorted sets")
+        .with_work(estimates::INTERSECTION),
+    read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets")
+        .with_work(estimates::DIFFERENCE),
+    read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result")
+        .with_work(estimates::INTERSECTION),
     write("zunionstore", |e| store_combined(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
+        .with_work(estimates::UNION)
         .with_events(Events::Stored("zunionstore")),
     write("zinterstore", |e| store_combined(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key")
+        .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("zinterstore")),
     write("zdiffstore", |e| store_combined(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key")
+        .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("zdiffstore")),
 ];
 

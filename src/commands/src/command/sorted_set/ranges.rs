@@ -10,6 +10,7 @@ use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::range_of;
 use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags};
+use crate::command::work::{READ_STEPS, WRITE_STEPS, Work};
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
@@ -21,27 +22,40 @@ use std::ops::Range;
 
 const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
 
+/// The steps for adding a member and its score to a reply.
+const MEMBER_STEPS: u64 = 2 * READ_STEPS;
+
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
+        .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::default(), true)))
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| RangeQuery::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
+        .with_work(Work::Custom(|e| e.selected(e.args[2], WRITE_STEPS, |set| range_len(set, &e.args[3..], Options::default(), true))))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_size(stored_and_arguments)
         .with_events(Events::Stored("zrangestore")),
-    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low"),
-    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score"),
-    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low"),
-    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, false), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range"),
-    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings."),
+    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low")
+        .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, true), false))),
+    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score")
+        .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, false), false))),
+    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low")
+        .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, true), false))),
+    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, false), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range")
+        .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, false), false))),
+    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings.")
+        .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, true), false))),
     CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
     CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
     CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes")
+        .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, false), false)))
         .with_events(Events::Changed("zremrangebyrank")),
     CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores")
+        .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, false), false)))
         .with_events(Events::Changed("zremrangebyscore")),
     CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range")
+        .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, false), false)))
         .with_events(Events::Changed("zremrangebylex")),
 ];
 
@@ -298,6 +312,12 @@ impl<'a> RangeQuery<'a> {
             false => found.try_for_each(write),
         }
     }
+}
+
+/// The number of members that the arguments after the key select.
+fn range_len(set: &Collection<'_>, args: &[&[u8]], options: Options, is_general: bool) -> usize {
+    let query = RangeQuery::parse(args, options, is_general);
+    query.map_or(0, |query| selected(set, &query.options, query.min, query.max).len())
 }
 
 fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Result<(), CommandError> {

@@ -3,6 +3,7 @@
 use super::args::{self, is};
 use super::reply::{self, DELIVERY_BYTES_MAX};
 use super::trim::{Trim, block_len_max};
+use super::work;
 use super::{G, WRITE, apply, check_level, notify, stream_at};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
@@ -18,8 +19,10 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Append an entry to a stream")
+        .with_work(work::TRIM)
         .with_size(added_bytes).with_elements(ElementBound::Zero).with_events(Events::Direct),
     CommandSpec::key(G, "xtrim", -4, WRITE.and(Flags::METERED), xtrim, "5.0.0", "Remove the oldest entries of a stream")
+        .with_work(work::TRIM)
         .changing_groups().with_events(Events::Direct),
     CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Set the last ID and the counters of a stream")
         .with_events(Events::Changed("xsetid")),

@@ -4,6 +4,7 @@ use super::args::{self, Ids, is};
 use super::delivery::{Delivery, Names, redelivered};
 use super::pending::is_idle;
 use super::reply::{self, DELIVERY_BYTES_MAX, List};
+use super::work;
 use super::{G, WRITE_AND_READ, check_name, group_at, quoted};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
@@ -20,6 +21,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xclaim", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
         .changing_groups().with_events(Events::Direct),
     CommandSpec::key(G, "xautoclaim", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
+        .with_work(work::AUTO_CLAIM)
         .changing_groups().with_events(Events::Direct),
 ];
 

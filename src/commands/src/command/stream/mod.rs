@@ -22,6 +22,7 @@ mod reply;
 mod tests;
 mod trim;
 pub(super) mod waiting;
+mod work;
 
 use super::error::CommandError;
 use super::execution::Execution;

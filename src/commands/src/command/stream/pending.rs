@@ -2,6 +2,7 @@
 
 use super::args::{self, is};
 use super::delivery::DELIVERIES_MAX;
+use super::work;
 use super::{G, READ, WRITE, WRITE_AND_READ, apply, find_group, group_at, quoted, reply};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
@@ -17,7 +18,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .changing_groups().with_events(Events::Silent).with_misses(Misses::AllKeys),
     CommandSpec::key(G, "xnack", -7, WRITE_AND_READ.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
         .changing_groups().with_events(Events::Silent),
-    CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED), xpending, "5.0.0", "Summarize or list the pending entries of a group"),
+    CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED), xpending, "5.0.0", "Summarize or list the pending entries of a group")
+        .with_work(work::PENDING),
 ];
 
 fn xack(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -4,6 +4,7 @@ use super::args::{self, is};
 use super::delivery::{Delivery, Names};
 use super::reply::{self, List};
 use super::waiting;
+use super::work;
 use super::{G, READ, WRITE_AND_READ, check_name, group_at, no_key_or_group, stream_at};
 use crate::command::blocking::{AwaitedKeys, Blocking, Sources, Until};
 use crate::command::budget::LOOKUP_STEPS;
@@ -21,9 +22,11 @@ use ringdove_store::value::stream::{Group, Stream, StreamId};
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xread", -4, READ.and(Flags::METERED), read, "5.0.0", "Get the entries after given IDs from one or more streams")
+        .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Entries),
     CommandSpec::key(G, "xreadgroup", -7, WRITE_AND_READ.and(Flags::METERED), read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
+        .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Deliverable)
         .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
@@ -40,7 +43,7 @@ const BLOCK_MS_MAX: u64 = i64::MAX as u64 - (1 << 41);
 #[derive(Default)]
 pub(super) struct Options<'a> {
     /// The most entries per stream.
-    count: usize,
+    pub count: usize,
     pub block_ms: Option<u64>,
     /// `None` for XREAD.
     pub names: Option<Names<'a>>,

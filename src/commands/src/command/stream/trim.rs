@@ -2,11 +2,13 @@
 //! remove nothing.
 
 use super::args::{self, RefPolicy, is};
+use super::work::of_stream;
 use super::{apply, notify, stream_at};
 use crate::command::budget::{Budget, LOOKUP_STEPS};
 use crate::command::collections::remove_range;
 use crate::command::error::CommandError;
 use crate::command::execution::Execution;
+use crate::command::work::{Estimation, READ_STEPS, WRITE_STEPS};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_store::EntryKind;
@@ -22,6 +24,16 @@ const LIMIT_BLOCKS: usize = 100;
 enum Threshold {
     MaxLen(usize),
     MinId(StreamId),
+}
+
+impl Threshold {
+    /// The maximum number of entries that remain after exact trimming.
+    fn kept(self, stream: &Stream<'_>) -> usize {
+        match self {
+            Threshold::MaxLen(len) => len,
+            Threshold::MinId(id) => id.previous().map_or(usize::MAX, |id| stream.count_after(id)),
+        }
+    }
 }
 
 /// The options `MAXLEN | MINID [= | ~] threshold`, `LIMIT count` and `KEEPREF | DELREF | ACKED`.
@@ -94,22 +106,39 @@ impl Trim {
         }
     }
 
+    /// Estimates the work of trimming the stream at the command's key.
+    pub fn steps(&self, e: &Estimation<'_>) -> u64 {
+        let Some(threshold) = self.threshold else { return 0 };
+        let excess = |stream: &Stream<'_>| stream.len().saturating_sub(threshold.kept(stream));
+        match self.policy.unwrap_or_default() {
+            RefPolicy::Keep if self.is_approximate && self.limit.is_none() => 0,
+            RefPolicy::Keep => of_stream(e, e.args[1], READ_STEPS, |stream| {
+                excess(stream).min(self.limit.filter(|&limit| limit > 0).unwrap_or(usize::MAX))
+            }),
+            // Each group may have a pending entry, with its indexes, for each removed entry.
+            RefPolicy::Delete => of_stream(e, e.args[1], WRITE_STEPS, |stream| {
+                excess(stream).saturating_mul(1 + 3 * stream.group_count())
+            }),
+            // Any number of pending entries may precede the entries that can be removed.
+            RefPolicy::Acked => of_stream(e, e.args[1], WRITE_STEPS, |stream| match excess(stream) {
+                0 => 0,
+                count => count + stream.groups().map(|(_, it)| stream.pending_count(it.id)).sum::<usize>(),
+            }),
+        }
+    }
+
     /// Trims the stream at `key`, and returns the number of removed entries.
     pub fn run(&self, e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<usize, CommandError> {
         let Some(threshold) = self.threshold else { return Ok(0) };
         let block_len_max = block_len_max(e) as usize;
         let Some(stream) = stream_at(e.keys, key)? else { return Ok(0) };
         let entries = stream.entry_positions();
-        let kept = match threshold {
-            Threshold::MaxLen(len) => len,
-            Threshold::MinId(id) => id.previous().map_or(usize::MAX, |id| stream.count_after(id)),
-        };
         let limit = match self.limit {
             None if self.is_approximate => LIMIT_BLOCKS * block_len_max,
             None | Some(0) => usize::MAX,
             Some(limit) => limit,
         };
-        let excess = entries.len().saturating_sub(kept);
+        let excess = entries.len().saturating_sub(threshold.kept(&stream));
         let rounded = |count: usize| whole_blocks(&stream, &entries, count.min(entries.len()), block_len_max);
         let mut count = match self.policy.unwrap_or_default() {
             _ if !self.is_approximate || excess == 0 => excess,

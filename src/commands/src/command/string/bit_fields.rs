@@ -7,6 +7,7 @@ use crate::command::events::Events;
 use crate::command::execution::{Execution, string_at};
 use crate::command::size::arguments;
 use crate::command::spec::{CommandSpec, Flags};
+use crate::command::work::estimates;
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_store::Value;
@@ -14,6 +15,7 @@ use ringdove_store::Value;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
+        .with_work(estimates::REWRITE)
         .with_size(up_to_last)
         .with_events(Events::Custom(events::bitfield)),
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),

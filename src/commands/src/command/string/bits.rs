@@ -5,6 +5,7 @@ use crate::command::events::Events;
 use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at};
 use crate::command::size::{arguments, stored_and_arguments};
 use crate::command::spec::{CommandSpec, Flags, Group};
+use crate::command::work::estimates;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_core::limits::VALUE_BYTES_MAX;
@@ -19,11 +20,15 @@ pub(super) const B: Group = Group::of_strings("bitmap", "@bitmap");
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
     CommandSpec::key(B, "setbit", 4, WRITE.and(Flags::METERED), setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
+        .with_work(estimates::REWRITE)
         .with_size(up_to_offset)
         .with_events(Events::Changed("setbit")),
-    CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count set bits in a string"),
-    CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string"),
+    CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count set bits in a string")
+        .with_work(estimates::READ_ALL),
+    CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string")
+        .with_work(estimates::READ_ALL),
     CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Perform bitwise operations between strings")
+        .with_work(estimates::READ_SOURCES)
         .with_keys(KeySpec::of_range(2, -1, 1))
         .with_changes(Changed::First)
         .with_size(stored_and_arguments)

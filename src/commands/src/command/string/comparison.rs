@@ -6,6 +6,7 @@ use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
 use crate::command::spec::{CommandSpec, Flags, Group};
+use crate::command::work::estimates;
 use xxhash_rust::xxh3::xxh3_64;
 
 const DELETE: Flags = Flags::WRITE.and(Flags::FAST);
@@ -14,11 +15,13 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "delex", -2, DELETE.and(Flags::METERED), delex, "8.4.0", "Delete a key, optionally only if its value or its digest meets a condition")
+        .with_work(estimates::READ_ALL)
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "delifeq", 3, DELETE, delifeq, "9.0.0", "Delete a key if it has the given value")
         .with_events(Events::Deleted),
-    CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Get the XXH3 hash of the value of a key"),
+    CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Get the XXH3 hash of the value of a key")
+        .with_work(estimates::READ_ALL),
 ];
 
 /// The length of a digest, in hexadecimal digits.

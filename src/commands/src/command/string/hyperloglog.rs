@@ -8,6 +8,7 @@ use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
+use crate::command::work::estimates;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_store::Value;
 
@@ -19,8 +20,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
         .with_size(sketch)
         .with_events(Events::Changed("pfadd")),
-    CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies),
+    CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies)
+        .with_work(estimates::SKETCHES),
     CommandSpec::key(H, "pfmerge", -2, WRITE.and(Flags::METERED), pfmerge, "2.8.9", "Merge N different HyperLogLogs into a single one.")
+        .with_work(estimates::SKETCHES)
         .with_keys(KeySpec::ALL)
         .with_changes(Changed::First)
         .with_size(sketch)

@@ -3,6 +3,7 @@
 use crate::command::error::CommandError;
 use crate::command::execution::{Execution, string_at};
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
+use crate::command::work::estimates;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 
@@ -10,7 +11,8 @@ const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUN
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::STRING, "lcs", -3, READ.and(Flags::METERED), lcs, "7.0.0", "Find longest common substring").with_keys(KeySpec::TWO).with_route(Route::Copies),
+    CommandSpec::key(Group::STRING, "lcs", -3, READ.and(Flags::METERED), lcs, "7.0.0", "Find longest common substring").with_keys(KeySpec::TWO).with_route(Route::Copies)
+        .with_work(estimates::PAIRS_OF_BYTES),
 ];
 
 /// For each pair of prefixes, the length of their longest common subsequence.

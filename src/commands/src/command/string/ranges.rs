@@ -6,6 +6,7 @@ use crate::command::events::Events;
 use crate::command::execution::{Execution, string_at};
 use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CommandSpec, Flags, Group};
+use crate::command::work::estimates;
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_store::Value;
@@ -16,12 +17,14 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Append a value to a key")
+        .with_work(estimates::REWRITE)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::append)),
     CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key"),
     CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "setrange", 4, WRITE.and(Flags::METERED), setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
+        .with_work(estimates::REWRITE)
         .with_size(patched)
         .with_events(Events::Changed("setrange")),
 ];

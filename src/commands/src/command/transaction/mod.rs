@@ -27,6 +27,7 @@ use super::script::ScriptCall;
 use super::server::basic::{answer_anywhere, is_answered_anywhere};
 use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use super::table::resolve;
+use super::work::{self, Work};
 use guard::Guard;
 use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::ids::{MapId, Slot};
@@ -58,6 +59,7 @@ const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> Comman
     CommandSpec::key(R, name, -4, flags, exec, "0.1.0", summary)
         .with_keys(KeySpec::NONE)
         .with_route(Route::Slot)
+        .with_work(Work::Custom(work::transaction))
         // Each command of the transaction sends its own events.
         .with_events(Events::Silent)
 }
@@ -153,11 +155,16 @@ pub(super) fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), Comma
     watched.and_then(|count| args[1..].split_at_checked(count)).ok_or(CommandError::Syntax)
 }
 
+/// The commands of a transaction. Stops at the first invalid argument.
+pub(super) fn commands_of<'a>(args: Words<'a>) -> impl Iterator<Item = Words<'a>> {
+    let (_, mut rest) = split(args.get(WATCHED_AT..).unwrap_or_default()).unwrap_or_default();
+    std::iter::from_fn(move || next_command(&mut rest).ok().flatten())
+}
+
 /// All keys that a transaction reads or writes. Stops at the first invalid argument.
 pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
-    let (watched, mut rest) = split(args.get(WATCHED_AT..).unwrap_or_default()).unwrap_or_default();
-    let commands = std::iter::from_fn(move || next_command(&mut rest).ok().flatten());
-    let keys = commands.filter_map(|args| Some(resolve(args).ok()?.keys.of(args))).flatten();
+    let (watched, _) = split(args.get(WATCHED_AT..).unwrap_or_default()).unwrap_or_default();
+    let keys = commands_of(args).filter_map(|args| Some(resolve(args).ok()?.keys.of(args))).flatten();
     watched.iter().step_by(2).copied().chain(keys)
 }
 

@@ -4,6 +4,8 @@
 //! Operations are queued in order of arrival (`queue.rs`), and run again when their key has what they await. A pop runs
 //! only after its client's node has confirmed that the client is still waiting (`wakeup.rs`). Blocked operations do
 //! not delay other operations.
+//!
+//! An operation that would be long work when it is woken leaves the queue. The node retries it, which moves it to a job.
 
 mod queue;
 mod wakeup;
@@ -26,6 +28,8 @@ use wakeup::Presence;
 
 /// The maximum number of blocked operations that are retried in one step. The rest follow with the next tick.
 const SERVED_AT_ONCE_MAX: usize = 256;
+/// Toward that maximum, an operation counts once more for each time that its work reaches this number of steps.
+const SERVED_STEPS: u64 = 100_000;
 /// The delay before retrying an operation that could not run, for example during a handover.
 const RETRY_US: u64 = 50_000;
 
@@ -128,7 +132,9 @@ impl Primary {
                 blocked.served = None;
                 continue;
             };
-            let has_ended = self.run_again(cx, position, Sources::Only(key));
+            let steps = blocked.steps_of(cx, position);
+            served += (steps / SERVED_STEPS).min(SERVED_AT_ONCE_MAX as u64) as usize;
+            let has_ended = self.run_again(cx, position, Sources::Only(key), steps);
             let Some(blocked) = &mut self.blocked else { return };
             if !has_ended {
                 if matches!(awaited, Awaited::Delivery(_)) {
@@ -161,10 +167,16 @@ impl Primary {
         executed
     }
 
-    /// Runs an operation again. Returns false if it has to continue to wait.
-    fn run_again(&mut self, cx: &mut Context<'_>, position: Position, sources: Sources) -> bool {
+    /// Runs an operation again, whose estimated work is `steps`. Returns false if it has to continue to wait.
+    fn run_again(&mut self, cx: &mut Context<'_>, position: Position, sources: Sources, steps: u64) -> bool {
         let taken = self.blocked.as_mut().and_then(|blocked| blocked.remove(position));
         let Some(waiting) = taken else { return true };
+        if steps > cx.lane.short_steps_max() {
+            self.blocked.get_or_insert_default().note_ended(&waiting);
+            let BlockedOp { reply_to, op, deadline_us, .. } = waiting;
+            cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain });
+            return true;
+        }
         let again_us = self.try_again(cx, &waiting, sources);
         let blocked = self.blocked.get_or_insert_default();
         match again_us {
@@ -203,7 +215,17 @@ impl Primary {
             return blocked.recheck_queues(cx.lane, position);
         }
         let sources = blocked.sources_at_timeout(cx, position);
-        self.run_again(cx, position, sources);
+        let steps = if sources == Sources::None { 0 } else { blocked.steps_of(cx, position) };
+        self.run_again(cx, position, sources, steps);
+    }
+}
+
+impl Blocked {
+    /// The estimated work of a blocked operation, if it ran now.
+    fn steps_of(&self, cx: &Context<'_>, position: Position) -> u64 {
+        let opened = self.ops.get(&position).and_then(|it| it.op.encoded().open(&cx.lane.view.table.places));
+        let op = opened.as_ref().map(|opened| opened.as_op());
+        op.filter(|op| op.spec.may_be_long(op.args)).map_or(0, |op| cx.steps_of(&op))
     }
 }
 

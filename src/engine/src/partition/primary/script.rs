@@ -5,6 +5,8 @@
 //! operation is parked, later operations queue behind it, and each turn retries it (`interface/scripts.rs`). Only that
 //! retry can commit the script. A paused script can therefore be undone at any time, without notifying anyone.
 //!
+//! A script that calls a long command is undone, and starts again in a job. All its further slices then run in jobs too.
+//!
 //! **Invariant:** while a script is paused, the replica contains changes that no record describes, so nothing else may
 //! read or change its entries. Operations, snapshots, digests, compaction, expiry and eviction wait for the script.
 //! Changes of the epoch, the role or the replicas never wait: they call [`Partition::undo_script`] first. The shard
@@ -45,6 +47,11 @@ pub(super) struct Script {
     /// The partition table at the start, in which the operation finds its scripts and functions.
     table: Arc<Table>,
     is_killed: bool,
+    /// Whether the operation has started in a job, so that it may call long commands.
+    is_long: bool,
+    /// The duration of the longest slice that has run in a job. It does not count toward the time limit, because a
+    /// command that has started always runs to its end.
+    longest_slice_us: u64,
 }
 
 /// Keeps a series of long scripts from starving the partition's snapshots.
@@ -76,6 +83,11 @@ impl Partition {
                 && op.spec.flags.has(Flags::PLAIN_READ)
                 && primary.read_at_once(&mut cx, op, out);
             return if reads { Executed::Done } else { WAIT };
+        }
+        if paused.is_long && !cx.lane.is_in_job {
+            // The job needs the turn.
+            cx.lane.scripts.grant_turn(cx.id);
+            return Executed::Long;
         }
         let started_us = paused.started.mono_us;
         let executed = primary.resume_script(&mut cx, op, out);
@@ -142,7 +154,7 @@ impl Primary {
         if view.now.mono_us < self.snapshot_share.break_until_us {
             return WAIT;
         }
-        if !cx.lane.scripts.may_start() {
+        if !cx.lane.scripts.may_start() && !cx.lane.is_in_job {
             cx.lane.scripts.request_turn(cx.id);
             return WAIT;
         }
@@ -161,12 +173,18 @@ impl Primary {
         cx.lane.stats.operations += 1;
         let (run, started, table) =
             (ScriptRun::new(out_of_memory), cx.lane.view.now, cx.lane.view.table.clone());
-        self.run_slice(
-            cx,
-            op,
-            Script { run, undo_log: None, reply_to, started, table, is_killed: false },
-            out,
-        )
+        let is_long = cx.lane.is_in_job;
+        let script = Script {
+            run,
+            undo_log: None,
+            reply_to,
+            started,
+            table,
+            is_killed: false,
+            is_long,
+            longest_slice_us: 0,
+        };
+        self.run_slice(cx, op, script, out)
     }
 
     fn resume_script(&mut self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> Executed {
@@ -178,7 +196,7 @@ impl Primary {
             tracing::warn!(partition = %cx.id, "killed a script at a client's request; its writes were undone");
             reply.error(KILLED);
             Executed::Done
-        } else if cx.lane.view.now.mono_us >= script.started.mono_us + limit_us {
+        } else if cx.lane.view.now.mono_us >= script.started.mono_us + script.longest_slice_us + limit_us {
             let limit_ms = limit_us / 1_000;
             tracing::warn!(
                 partition = %cx.id, limit_ms,
@@ -215,6 +233,7 @@ impl Primary {
             mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,
             pause_at_us: began_us + SLICE_US,
+            steps_max: cx.lane.short_steps_max(),
         };
         script.run.monitor(cx.lane.view.reported.commands);
         let now = std::mem::replace(&mut cx.lane.view.now, script.started);
@@ -237,7 +256,11 @@ impl Primary {
             .monitor(false)
             .into_iter()
             .for_each(|line| cx.lane.outbox.report_activity(Activity::Command(line)));
-        cx.lane.scripts.return_interpreter(interpreter, stopwatch.now_us().saturating_sub(began_us));
+        let slice_us = stopwatch.now_us().saturating_sub(began_us);
+        cx.lane.scripts.return_interpreter(interpreter, slice_us);
+        if cx.lane.is_in_job {
+            script.longest_slice_us = script.longest_slice_us.max(slice_us);
+        }
         cx.lane.stats.hits += hits;
         cx.lane.stats.misses += lookups - hits;
         match slice {
@@ -250,6 +273,12 @@ impl Primary {
                 self.roll_back(cx, script.undo_log);
                 // The error may depend on what the script has read, so it waits like the reply to a read.
                 self.conclude(cx, op, script.reply_to, 0, out, start)
+            }
+            Slice::Long => {
+                self.roll_back(cx, script.undo_log);
+                // The operation is counted when it starts again.
+                cx.lane.stats.operations = cx.lane.stats.operations.saturating_sub(1);
+                Executed::Long
             }
             Slice::Done => self.commit_script(cx, op, script, written_bytes, out, start),
         }

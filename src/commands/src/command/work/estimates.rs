@@ -1,0 +1,134 @@
+//! The estimates that several families of commands share. An estimate that needs a command's own parser is next to
+//! that parser.
+
+use super::{Estimation, Extent, READ_STEPS, SKIP_STEPS, WRITE_STEPS, Work, sum};
+use crate::command::budget::KEY_STEPS;
+use crate::command::keys::scan::ScanArgs;
+use ringdove_core::glob::wildcard_len;
+use ringdove_core::limits::KEY_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+
+/// The steps for visiting a key in a scan of the partition.
+const SCANNED_KEY_STEPS: u64 = 256;
+/// The steps for one member of an input of a union, an intersection, a difference or a sort.
+const COMBINE_STEPS: u64 = 2 * WRITE_STEPS;
+/// The steps for one byte of a serialized value, which may hold a compressed element in every few bytes.
+const PAYLOAD_BYTE_STEPS: u64 = 64;
+
+/// Returns or processes the whole value at the first key.
+pub const READ_ALL: Work = Work::Custom(|e| e.first().all(READ_STEPS));
+/// Writes the whole value at the first key to another key.
+pub const COPY_ALL: Work = Work::Custom(|e| e.first().all(WRITE_STEPS / 2));
+/// Rewrites the string at the first key, which may grow to the length that the row's `size` states.
+pub const REWRITE: Work = Work::Custom(|e| {
+    let stored = e.first().bytes;
+    stored.max((e.spec.size)(e.args, stored as usize) as u64)
+});
+/// Visits all bytes of all sources.
+pub const READ_SOURCES: Work = Work::Custom(|e| sum(e.sources().map(|source| source.all(READ_STEPS))));
+/// Merges the HyperLogLog sketches at all keys.
+pub const SKETCHES: Work = Work::Custom(|e| e.args.len() as u64 * 2 * KEY_STEPS);
+/// Fills a table with a cell for each pair of bytes of two strings.
+pub const PAIRS_OF_BYTES: Work =
+    Work::Custom(|e| e.sources().fold(4, |steps, string| steps.saturating_mul(string.bytes + 1)));
+/// Decodes a serialized value from the arguments.
+pub const DECODE: Work = Work::Custom(|e| bytes_of(e.args) * PAYLOAD_BYTE_STEPS);
+
+/// Visits all members of all sources.
+pub const UNION: Work = Work::Custom(|e| sum(e.sources().map(|set| set.all(COMBINE_STEPS))));
+/// Looks up the members of the smallest source in all sources.
+pub const INTERSECTION: Work = Work::Custom(|e| {
+    let (count, smallest) = e
+        .sources()
+        .fold((0, u64::MAX), |(count, smallest), set| (count + 1, smallest.min(set.all(COMBINE_STEPS))));
+    smallest.saturating_mul(count)
+});
+/// Looks up the members of the first source in the other sources.
+pub const DIFFERENCE: Work = Work::Custom(|e| {
+    let mut passes = e.sources().map(|set| set.all(COMBINE_STEPS));
+    let first = passes.next().unwrap_or(0);
+    sum(passes.map(|pass| pass.min(first))).saturating_add(first)
+});
+/// Sorts the collection at the first key. Every BY, GET or STORE option adds a lookup for each element.
+pub const SORT: Work = Work::Custom(|e| e.first().all(COMBINE_STEPS).saturating_mul(e.args.len() as u64 / 2));
+
+/// Removes as many elements as the argument after the key says, or else one.
+pub const POP: Work = Work::Custom(|e| {
+    e.args.get(2).and_then(|count| number(count)).map_or(0, |count| e.first().part(count, WRITE_STEPS))
+});
+/// Removes as many elements from one of the keys as a final COUNT option says, or else one.
+pub const MULTI_POP: Work = Work::Custom(|e| {
+    let Some(count) = option(&e.args[e.args.len() - 2..], "COUNT") else { return 0 };
+    e.spec.keys.of(e.args).map(|key| e.extent(key).part(count, WRITE_STEPS)).max().unwrap_or(0)
+});
+/// Picks as many random elements as the argument after the key says. A negative count allows repeats.
+pub const PICK: Work = Work::Custom(|e| match e.args.get(2).and_then(|count| parse_integer(count)) {
+    None => 0,
+    Some(count @ 0..) => e.first().part(count.unsigned_abs(), WRITE_STEPS),
+    Some(count) => e.first().draws(count.unsigned_abs(), WRITE_STEPS),
+});
+/// Compares the items of a list with an argument, up to the number in a MAXLEN option.
+pub const SEARCH: Work = Work::Custom(|e| {
+    let count_max = option(&e.args[3..], "MAXLEN").filter(|&count| count > 0 && !e.spec.is_write());
+    e.first().part(count_max.unwrap_or(u64::MAX), SKIP_STEPS)
+});
+/// Like [`SEARCH`], and removes as many items as the argument after the key says. A count of 0 means all.
+pub const SEARCH_AND_REMOVE: Work = Work::Custom(|e| {
+    let (list, count) = (e.first(), parse_integer(e.args[2]).filter(|&count| count != 0));
+    sum([list.all(SKIP_STEPS), list.part(count.map_or(u64::MAX, i64::unsigned_abs), WRITE_STEPS / 2)])
+});
+
+/// HSCAN and similar commands.
+pub const SCAN_ELEMENTS: Work = Work::Custom(|e| {
+    let options = &e.args[3..];
+    let steps = e.first().part(option(options, "COUNT").unwrap_or(10), 2 * READ_STEPS);
+    let patterns = options.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"MATCH"));
+    steps.saturating_mul(patterns.map(|pair| match_steps(pair[1])).max().unwrap_or(1))
+});
+/// SCAN.
+pub const SCAN_KEYS: Work =
+    Work::Custom(|e| ScanArgs::parse(e.args).map_or(0, |scan| keys(e, scan.count as u64, scan.pattern)));
+/// Matches all keys of the partition against the first argument.
+pub const MATCH_KEYS: Work = Work::Custom(|e| keys(e, u64::MAX, Some(e.args[1])));
+/// Visits all keys of the partition.
+pub const ALL_KEYS: Work = Work::Custom(|e| keys(e, u64::MAX, None));
+/// Visits keys until one belongs to the command's map.
+pub const FIND_KEY: Work = Work::Custom(|e| {
+    let shard = e.stored.shard;
+    keys(e, shard.len().checked_div(shard.len_of(e.map)).unwrap_or(0) as u64, None)
+});
+/// Serializes the value at the first key, up to the number of bytes in the last required argument.
+pub const UP_TO_BYTES: Work = Work::Custom(|e| {
+    let (value, bytes) = (e.first(), number(e.args[e.spec.args_min() - 1]).unwrap_or(0));
+    value.all(READ_STEPS).min(bytes.saturating_mul(SKIP_STEPS))
+});
+
+/// The steps for visiting up to `count` keys of the partition.
+fn keys(e: &Estimation<'_>, count: u64, pattern: Option<&[u8]>) -> u64 {
+    let all = Extent { len: e.stored.shard.len() as u64, bytes: e.stored.shard.entry_bytes() };
+    // Only the size of whole entries is known. Usually, most of that belongs to the values.
+    let key_bytes = (all.bytes / all.len.max(1)).min(KEY_BYTES_MAX.into());
+    count.min(all.len).saturating_mul(SCANNED_KEY_STEPS + key_bytes * pattern.map_or(1, match_steps) / 2)
+}
+
+/// The steps for matching one byte against a pattern.
+fn match_steps(pattern: &[u8]) -> u64 {
+    2 + wildcard_len(pattern) as u64 / 32
+}
+
+/// The total length of the arguments.
+pub fn bytes_of(args: &[&[u8]]) -> u64 {
+    args.iter().map(|arg| arg.len() as u64).sum()
+}
+
+/// Parses a number that is not negative.
+pub fn number(text: &[u8]) -> Option<u64> {
+    u64::try_from(parse_integer(text)?).ok()
+}
+
+/// The number after the last occurrence of the word `name`.
+pub fn option(args: &[&[u8]], name: &str) -> Option<u64> {
+    args.windows(2)
+        .rfind(|pair| pair[0].eq_ignore_ascii_case(name.as_bytes()))
+        .and_then(|pair| number(pair[1]))
+}
