@@ -78,15 +78,14 @@ impl Partition {
         let Some(paused) = &primary.script else {
             return if is_sealed { WAIT } else { primary.start_script(&mut cx, op, reply_to, out) };
         };
-        if paused.reply_to != reply_to || !cx.lane.scripts.take_turn(cx.id) {
+        // The turn of a long script starts a job. If no job can start yet, the script waits for its next turn.
+        if paused.reply_to != reply_to || !(cx.lane.is_in_job || cx.lane.scripts.take_turn(cx.id)) {
             let reads = cx.lane.view.config.mutation.is(Mutant::ReadDuringScript)
                 && op.spec.flags.has(Flags::PLAIN_READ)
                 && primary.read_at_once(&mut cx, op, out);
             return if reads { Executed::Done } else { WAIT };
         }
         if paused.is_long && !cx.lane.is_in_job {
-            // The job needs the turn.
-            cx.lane.scripts.grant_turn(cx.id);
             return Executed::Long;
         }
         let started_us = paused.started.mono_us;
