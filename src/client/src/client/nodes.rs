@@ -34,7 +34,8 @@ impl Views {
 
     /// Adopts a view that a node sent, if it is newer.
     pub(super) fn adopt(&self, from: SocketAddr, view: ClusterView) {
-        let any_version = self.any_version.swap(false, Ordering::Relaxed);
+        // A node that is not in a cluster yet sends an empty view, which must not replace that of a cluster.
+        let any_version = view.incarnation().0 != 0 && self.any_version.swap(false, Ordering::Relaxed);
         self.current.send_if_modified(|current| {
             let is_newer = current
                 .as_ref()

@@ -3,6 +3,10 @@
 //! Numbers let a primary tell a repeated write from a new one ([`dedup`](ringdove_core::dedup)). A number is
 //! outstanding from [`WriteNumbers::take`] until its [`WriteNumber`] is dropped. Each write tells the primary the
 //! lowest outstanding number, so that the primary can drop the stored replies of all earlier writes.
+//!
+//! **Invariant:** no two writes have the same tag, whatever view of the cluster the client had when it numbered them.
+//! Each counter therefore has a client id of its own. With a shared id, a write that was numbered under a wrong number of
+//! partitions could reach a partition with another counter's number, and a later write would count as its repetition.
 
 use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, PartitionId};
@@ -14,7 +18,8 @@ use tokio::sync::Notify;
 /// Assigns the sequence numbers of one client's writes.
 #[derive(Debug)]
 pub(super) struct WriteNumbers {
-    client: ClientId,
+    /// The client id of the counter for partition 0. The ids of the other counters follow it.
+    first_client: ClientId,
     partitions: Mutex<BTreeMap<PartitionId, Counter>>,
     /// Wakes the writes that are waiting for a number because their partition's window is full (see `take`).
     moved: Notify,
@@ -47,7 +52,7 @@ pub(super) struct WriteNumber<'a> {
 
 impl WriteNumbers {
     pub(super) fn new(client: ClientId) -> WriteNumbers {
-        WriteNumbers { client, partitions: Mutex::default(), moved: Notify::new() }
+        WriteNumbers { first_client: client, partitions: Mutex::default(), moved: Notify::new() }
     }
 
     /// Returns the next number for a partition. The primary remembers only a window of `WINDOW_MAX` writes, so this
@@ -89,7 +94,7 @@ impl WriteNumber<'_> {
         let counters = self.write_numbers.counters();
         let acknowledged_below = counters.get(&self.partition).map_or(0, Counter::acknowledged_below);
         RequestTag {
-            client: self.write_numbers.client,
+            client: ClientId(self.write_numbers.first_client.0.wrapping_add(u64::from(self.partition.0))),
             request: self.request,
             acknowledged_below,
             age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX),
@@ -112,6 +117,7 @@ impl Drop for WriteNumber<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, Verdict};
     use std::task::{Context, Poll, Waker};
 
     fn now<T>(future: impl Future<Output = T>) -> Option<T> {
@@ -133,6 +139,19 @@ mod tests {
         drop(first);
         assert_eq!(second.tag(Duration::from_millis(5)).acknowledged_below, 1);
         assert_eq!(second.tag(Duration::from_millis(5)).age_ms, 5);
+    }
+
+    /// Regression: a restarting node sent a view with one partition. Writes then took their numbers from the counter of
+    /// partition 0, and later writes with the same numbers were acknowledged without being executed.
+    #[test]
+    fn a_write_numbered_for_the_wrong_partition_hides_no_later_write() {
+        let (write_numbers, mut table) =
+            (WriteNumbers::new(ClientId(1)), DedupTable::new(DedupLimits::default()));
+        for partition in [0, 20, 20].map(PartitionId) {
+            let tag = now(write_numbers.take(partition)).unwrap().tag(Duration::ZERO);
+            assert_eq!(table.check(&tag, 1), Verdict::Fresh);
+            table.record(&DedupUpdate::of(&tag, 1, b"+OK\r\n"));
+        }
     }
 
     #[test]
