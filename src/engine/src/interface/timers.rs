@@ -93,13 +93,13 @@ impl Engine {
             surveys.push(lane.survey());
             all.wants_tick |= !lane.is_idle();
         }
-        for Survey { keys, migrations, copy_left_bytes, wants_tick } in &surveys {
+        for Survey { keys, migrations, copy_left_bytes, wants_tick, .. } in &surveys {
             all.keys += keys;
             all.migrations += migrations;
             all.copy_left_bytes += copy_left_bytes;
             all.wants_tick |= wants_tick;
         }
-        let sending_lanes = surveys.iter().filter(|survey| survey.migrations > 0).count();
+        let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
         self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());
         let stats = self.stats();

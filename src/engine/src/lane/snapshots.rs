@@ -47,9 +47,9 @@ impl Lane {
 }
 
 impl SnapshotPace {
-    /// The number of lanes among which the limits are divided. Until a survey has counted them, all lanes may be sending.
-    fn sharers(&self, config: &EngineConfig) -> usize {
-        if self.sending_lanes == 0 { config.lanes } else { self.sending_lanes }
+    /// Whether chunks are waiting to be sent, or to be acknowledged.
+    pub(super) fn is_sending(&self) -> bool {
+        !self.waiting.is_empty() || self.in_flight.values().any(|&bytes| bytes > 0)
     }
 
     /// Whether both the rate limit and the send window allow another chunk to `node`.
@@ -58,7 +58,7 @@ impl SnapshotPace {
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
-        is_affordable && in_flight < config.snapshot_window_bytes / self.sharers(config)
+        is_affordable && in_flight < config.snapshot_window_bytes / self.sending_lanes.max(1)
     }
 
     /// The next node, in round-robin order, that has waiting chunks and may be sent one.
@@ -113,7 +113,7 @@ impl SnapshotPace {
     pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
         self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
-        let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(self.sharers(config) as u64);
+        let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(self.sending_lanes.max(1) as u64);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
         }

@@ -28,6 +28,8 @@ pub struct Survey {
     pub migrations: u32,
     /// The estimated bytes that this lane's snapshots still have to send.
     pub copy_left_bytes: u64,
+    /// Whether the lane is using a part of the limits on sending snapshots.
+    pub is_sending: bool,
     /// True if some entry has an expiry, or was cleared and is not freed yet.
     pub wants_tick: bool,
 }
@@ -214,7 +216,7 @@ impl Lane {
     /// Computes all totals in a single pass, because visiting each partition costs cache misses.
     pub fn survey(&mut self) -> Survey {
         let Lane { partitions, state, next_due_s, .. } = self;
-        let mut survey = Survey::default();
+        let mut survey = Survey { is_sending: state.snapshots.is_sending(), ..Survey::default() };
         *next_due_s = u32::MAX;
         for partition in partitions.iter() {
             let Some(replica) = &partition.replica else { continue };
