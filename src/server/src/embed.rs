@@ -3,7 +3,7 @@
 //! The node runs on its own thread. Its handles send calls to that thread over a channel, so they can be used from any
 //! async runtime.
 
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, ThreadCount};
 use crate::node::reply_queue::ReplyQueue;
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
@@ -19,12 +19,10 @@ use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::table::{MapDefaults, MemberStatus};
 use ringdove_engine::partition::primary::ReplyBytes;
-use ringdove_engine::sink::EngineSink;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -102,6 +100,12 @@ impl NodeBuilder {
     /// Limits the memory for entries, in bytes; 0 means no limit.
     pub fn max_memory(mut self, bytes: u64) -> NodeBuilder {
         self.config.memory_bytes_max = bytes;
+        self
+    }
+
+    /// Sets the number of threads that serve Redis and QUIC clients, from 1 to 64.
+    pub fn threads(mut self, threads: usize) -> NodeBuilder {
+        self.config.threads = ThreadCount::Fixed(threads);
         self
     }
 
@@ -402,7 +406,7 @@ fn run(
         }
     };
     runtime.block_on(async move {
-        let node = match serve::start(config).await {
+        let node = match serve::start_embedded(config).await {
             Ok(node) => node,
             Err(error) => {
                 let _ = started.send(Err(NodeError::Start(error)));
@@ -437,10 +441,10 @@ async fn drain(node: &RunningNode) -> bool {
 /// Executes the calls from all handles, until the last handle is dropped.
 async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
     let sink = ReplyQueue::new();
-    let number = core.open_sink(|_| sink.clone());
+    let number = core.open_sink(sink.clone());
     let mut calls = Calls::default();
     let mut waiting: HashMap<u64, oneshot::Sender<ReplyBytes>> = HashMap::new();
-    let mut next = 0;
+    let (mut next, mut summary) = (0, core.summary());
     let mut batch = Vec::new();
     let mut paused = PausedCalls::default();
     let mut replies: Vec<(oneshot::Sender<ReplyBytes>, ReplyBytes)> = Vec::new();
@@ -449,9 +453,11 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
             count = requests.recv_many(&mut batch, 256) => if count == 0 { break },
             () = sink.wake() => {}
         }
-        core.with(|engine, now| {
-            let mut backend = EngineSink { engine, now, sink: number };
+        let has_changed = {
+            let mut backend = core.access(&mut summary, number);
+            let mut has_replies = false;
             while let Some((operation, reply)) = sink.next() {
+                has_replies = true;
                 if let Some((call, reply)) = calls.reply(operation, reply, &mut backend)
                     && let Some(reply_to) = waiting.remove(&call)
                 {
@@ -477,7 +483,7 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
                         }
                     }
                     Call::Members { reply } => {
-                        let members = backend.engine.table().members.values();
+                        let members = backend.table().members.values();
                         let up = members.filter(|member| member.status == MemberStatus::Up).count();
                         let _gave_up = reply.send(up);
                     }
@@ -492,15 +498,9 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
             if !paused.calls.is_empty() {
                 backend.request(ClientRequest::AwaitEndOfPause);
             }
-        });
-        let required_sync = if replies.is_empty() {
-            None
-        } else {
-            core.required_sync().max(core.required_sync_for_changes())
+            backend.finish() || has_replies
         };
-        if let Some(required_sync) = required_sync
-            && core.wait_synced(required_sync).await.is_err()
-        {
+        if !replies.is_empty() && core.commit(has_changed).await.is_err() {
             // The journal failed. Dropping the reply channels gives the callers `Error::InDoubt`.
             replies.clear();
         }
@@ -514,8 +514,8 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
 /// Registers a subscription, and passes messages to it until the subscriber drops it.
 async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Result<(), Error>>) {
     let Listener { kind, names, feed, ended } = listener;
-    let feed = Rc::new(feed);
-    let number = core.open_sink(|_| Rc::new(FeedSink(Rc::downgrade(&feed))));
+    let feed = Arc::new(feed);
+    let number = core.open_sink(Arc::new(FeedSink(Arc::downgrade(&feed))));
     let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
     let admitted = core.with(|engine, _| {
         let registry = engine.registry_mut();

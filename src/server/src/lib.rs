@@ -1,6 +1,6 @@
 //! A ringdove node: the drivers that connect the engine to sockets, clocks and disks, and the node's configuration.
 //!
-//! Start with [`node`], which owns the engine and runs its tasks on one thread. [`node::serve`] starts and stops a node.
+//! Start with [`node`], which owns the engine and runs the node's tasks and threads. [`node::serve`] starts and stops a node.
 //! The node uses [`quic`] to reach other nodes, [`raft`] to agree on the partition table, [`journal`] to write its data
 //! directory, and [`admin_http`] to serve its status and metrics.
 //!
@@ -20,6 +20,7 @@ pub mod buffers;
 pub mod clock;
 pub mod config;
 pub mod embed;
+pub mod handoff;
 pub mod journal;
 pub mod json_lines;
 pub mod log_throttle;
@@ -31,9 +32,8 @@ pub mod quic;
 pub mod raft;
 pub mod terminal;
 pub mod turn;
-pub mod wake;
 
-/// The runtime of a node: one thread, whose tasks share their state without locks.
+/// The runtime of one thread of a node. Its tasks never move to another thread.
 ///
 /// # Errors
 /// If the operating system refuses the resources for an event loop.

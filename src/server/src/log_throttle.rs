@@ -1,25 +1,29 @@
 //! Rate-limits log lines about frequent events. Each line reports the number of events since the previous line.
 
-use std::cell::Cell;
+use parking_lot::Mutex;
 
 /// Minimum time between two lines, in microseconds.
 const LINE_EVERY_US: u64 = 60_000_000;
 
 /// Counts the events of one kind between log lines.
 #[derive(Default)]
-pub struct LogThrottle {
-    unlogged: Cell<u64>,
-    logged_at_us: Cell<Option<u64>>,
+pub struct LogThrottle(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    unlogged: u64,
+    logged_at_us: Option<u64>,
 }
 
 impl LogThrottle {
     /// Counts one event. If a log line is due, returns the number of events since the previous line.
     pub fn note(&self, now_us: u64) -> Option<u64> {
-        self.unlogged.set(self.unlogged.get() + 1);
+        let mut state = self.0.lock();
+        state.unlogged += 1;
         let is_due = |at_us| now_us.saturating_sub(at_us) >= LINE_EVERY_US;
-        self.logged_at_us.get().is_none_or(is_due).then(|| {
-            self.logged_at_us.set(Some(now_us));
-            self.unlogged.take()
+        state.logged_at_us.is_none_or(is_due).then(|| {
+            state.logged_at_us = Some(now_us);
+            std::mem::take(&mut state.unlogged)
         })
     }
 }

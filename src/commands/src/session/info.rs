@@ -246,8 +246,8 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("tracking_total_keys", stats.tracking.keys);
     text.line("tracking_total_items", stats.tracking.readers);
     text.line("tracking_total_prefixes", stats.tracking.prefixes);
-    text.line("total_error_replies", telemetry.commands().errors().values().sum::<u64>());
-    let denials = telemetry.acl_log().denials;
+    text.line("total_error_replies", telemetry.commands().errors.values().sum::<u64>());
+    let denials = telemetry.with_acl_log(|log| log.denials);
     text.line("acl_access_denied_auth", denials.auth);
     text.line("acl_access_denied_cmd", denials.command);
     text.line("acl_access_denied_key", denials.key);
@@ -271,7 +271,7 @@ fn cpu(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
 
 /// Calls by command. This counts all commands that this node received, regardless of which node has their keys.
 fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (name, figures) in telemetry.commands().by_name() {
+    for (name, figures) in telemetry.commands().by_name {
         let (calls, us) = (figures.calls(), figures.us);
         text.line(
             &format!("cmdstat_{name}"),
@@ -286,13 +286,13 @@ fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
 }
 
 fn error_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (code, count) in telemetry.commands().errors() {
+    for (code, count) in telemetry.commands().errors {
         text.line(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
 
 fn latency_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (name, figures) in telemetry.commands().by_name() {
+    for (name, figures) in telemetry.commands().by_name {
         let [p50, p99, p999] = [50.0, 99.0, 99.9].map(|percent| figures.durations.percentile(percent));
         if figures.calls() > 0 {
             text.line(

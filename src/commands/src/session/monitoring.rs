@@ -45,7 +45,7 @@ pub(super) fn monitoring(
             reply.array(0);
         }
         Op::SlowlogGet => slow_commands(&args[2..], telemetry, reply)?,
-        Op::SlowlogLen => reply.integer(telemetry.slow().entries().len() as i64),
+        Op::SlowlogLen => reply.integer(telemetry.with_slow(|slow| slow.entries().len()) as i64),
         Op::SlowlogReset => {
             telemetry.forget_slow();
             reply.ok();
@@ -74,18 +74,19 @@ fn slow_commands(
         },
         _ => return Err(CommandError::Syntax),
     };
-    let slow = telemetry.slow();
-    reply.array(slow.entries().len().min(count));
-    for SlowCommand { id, began_s, us, args, client, client_name } in slow.entries().take(count) {
-        reply.array(6);
-        reply.count(*id);
-        reply.count(*began_s);
-        reply.count(*us);
-        reply.array(args.len());
-        args.iter().for_each(|arg| reply.bulk(arg));
-        reply.bulk(client.to_string().as_bytes());
-        reply.bulk(client_name.as_bytes());
-    }
+    telemetry.with_slow(|slow| {
+        reply.array(slow.entries().len().min(count));
+        for SlowCommand { id, began_s, us, args, client, client_name } in slow.entries().take(count) {
+            reply.array(6);
+            reply.count(*id);
+            reply.count(*began_s);
+            reply.count(*us);
+            reply.array(args.len());
+            args.iter().for_each(|arg| reply.bulk(arg));
+            reply.bulk(client.to_string().as_bytes());
+            reply.bulk(client_name.as_bytes());
+        }
+    });
     Ok(())
 }
 
@@ -98,7 +99,7 @@ fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>
         };
         names.is_empty() || names.iter().any(names_it)
     };
-    let commands = telemetry.commands().by_name();
+    let commands = telemetry.commands().by_name;
     let commands: Vec<_> =
         commands.iter().filter(|(name, figures)| figures.calls() > 0 && is_wanted(name)).collect();
     reply.map(commands.len());

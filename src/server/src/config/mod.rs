@@ -25,6 +25,7 @@ pub(crate) mod log_filter;
 mod names;
 mod settings;
 mod sources;
+mod threads;
 pub(crate) mod tuning;
 mod values;
 mod variables;
@@ -35,6 +36,7 @@ pub use credentials::{Credentials, CredentialsError, Password};
 pub use eviction::{Eviction, EvictionPolicy};
 pub use settings::Settings;
 pub use sources::Origin;
+pub use threads::ThreadCount;
 pub use values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
     PartitionCount, ServerMode, Switch,
@@ -161,6 +163,10 @@ pub struct NodeConfig {
     /// Has no effect, because records are always replicated in batches. The field remains for compatibility with
     /// version 0.1.0.
     pub unbatched_replication: Option<u16>,
+    /// How many threads serve clients.
+    pub threads: ThreadCount,
+    /// How long one command may run before the node stops answering, so that the other members replace it.
+    pub lane_timeout: Duration,
     /// How long a graceful stop may take to hand partitions over.
     pub drain_timeout: Duration,
     /// Rate limit for all snapshots that this node sends to build replicas, in bytes per second; 0 means no limit.
@@ -260,6 +266,8 @@ impl Default for NodeConfig {
             rebuild_after: Duration::from_secs(60),
             limits: Limits::default(),
             unbatched_replication: None,
+            threads: ThreadCount::Fixed(1),
+            lane_timeout: Duration::from_secs(50),
             drain_timeout: Duration::from_secs(60),
             copy_bytes_per_s: 0,
             log_filter: "info".to_owned(),
@@ -423,6 +431,8 @@ impl NodeConfig {
             },
             unbatched_replication: given.unbatched_replication.map(|count| count.0 as u16),
             copy_bytes_per_s: given.copy_rate.map_or(default.copy_bytes_per_s, |size| size.0),
+            threads: given.threads.unwrap_or(default.threads),
+            lane_timeout: given.lane_timeout.map_or(default.lane_timeout, Duration::from),
             drain_timeout: given.drain_timeout.map_or(default.drain_timeout, Duration::from),
             log_filter: given.log.map_or(default.log_filter, |filter| filter.0),
             log_format: given.log_format.unwrap_or(default.log_format),
@@ -483,6 +493,12 @@ impl NodeConfig {
             );
         }
         self.sentinel.check()?;
+        if !(1..=ThreadCount::MAX).contains(&self.threads.resolve()) {
+            return conflict("threads", format!("must be from 1 to {}", ThreadCount::MAX));
+        }
+        if self.lane_timeout < Duration::from_secs(1) {
+            return conflict("lane_timeout", "must be at least 1s");
+        }
         for (key, time) in [("idle_timeout", self.idle_timeout), ("tcp_keepalive", self.tcp_keepalive)] {
             if time.subsec_nanos() != 0 {
                 return conflict(key, "must be a whole number of seconds");

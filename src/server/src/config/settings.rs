@@ -3,6 +3,7 @@
 
 use super::clients::{FileMode, MasterNames};
 use super::eviction::{Eviction, EvictionPolicy};
+use super::threads::ThreadCount;
 use super::values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
     PartitionCount, ServerMode, SpreadDatabase, Switch,
@@ -345,6 +346,14 @@ settings! {
               default_missing_value = "true", help_heading = "Sentinel")]
         sentinel_open: Switch,
 
+        /// Number of threads that serve Redis and QUIC clients and run their commands, from 1 to 64. `auto` starts one
+        /// for each core that the process may use, within the limits of its container [default: 1]
+        #[arg(long, value_name = "N", help_heading = "Operation")]
+        threads: ThreadCount,
+        /// How long one command may run. After that time the node stops answering until the command ends, so that the
+        /// other members take over its partitions [default: 50s]
+        #[arg(long, value_name = "TIME", help_heading = "Operation")]
+        lane_timeout: Millis,
         /// Has no effect, because records are always replicated in batches. Accepted for compatibility with version
         /// 0.1.0
         #[arg(long, value_name = "N", help_heading = "Operation")]

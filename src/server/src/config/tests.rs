@@ -152,6 +152,8 @@ fn every_setting_can_come_from_every_source() {
         ("enable-debug-command", "true"),
         ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),
+        ("threads", "auto"),
+        ("lane-timeout", "20s"),
         ("hold-level", "true"),
         ("copy-rate", "100mb"),
         ("log", "debug"),

@@ -9,6 +9,7 @@ use crate::admin_http::{
     PartitionView, PartitionsStatus, Readiness, SettingsStatus, Standing, describe,
 };
 use crate::process;
+use crate::quic::Mesh;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_core::time::Now;
@@ -18,6 +19,7 @@ use ringdove_engine::node::{Engine, LevelObstacle};
 use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -43,7 +45,8 @@ struct Rates {
 pub async fn answer(
     core: NodeCore,
     certificates: Rc<Certificates>,
-    front: Rc<RespServer>,
+    front: Arc<RespServer>,
+    mesh: Mesh,
     started_with: ClusterSettings,
     mut requests: mpsc::Receiver<AdminRequest>,
 ) {
@@ -88,9 +91,7 @@ pub async fn answer(
                             .sample(&[], core.inspect(|engine, _| engine.registry().len()) as f64);
                         certificates.describe(&mut metrics);
                         front.describe(&mut metrics);
-                        if let Some(mesh) = core.mesh() {
-                            mesh_metrics(&mesh.counters(), &mut metrics);
-                        }
+                        mesh_metrics(&mesh.counters(), &mut metrics);
                         let _ = reply.send(metrics);
                     }
                 }

@@ -11,6 +11,7 @@ use ringdove_client::pki::{self, Daily, Expiry, Reminder, Role, Watch, files};
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// Interval between checks of the files. A change is loaded one check after it is first detected.
@@ -49,7 +50,7 @@ struct FileSet {
 pub struct Certificates {
     config: NodeConfig,
     mesh: Mesh,
-    front: Rc<RespServer>,
+    front: Arc<RespServer>,
     /// Empty if the certificates are derived from a secret: those are renewed automatically.
     sets: RefCell<Vec<FileSet>>,
     password: RefCell<Option<PasswordFile>>,
@@ -61,7 +62,7 @@ impl Certificates {
     ///
     /// # Errors
     /// [`StartError::Credentials`], [`StartError::RespTls`].
-    pub fn start(config: NodeConfig, mesh: Mesh, front: Rc<RespServer>) -> Result<Certificates, StartError> {
+    pub fn start(config: NodeConfig, mesh: Mesh, front: Arc<RespServer>) -> Result<Certificates, StartError> {
         let file = config.require_pass.as_ref().and_then(Password::file);
         let password = RefCell::new(file.map(|file| PasswordFile::new(file, front.clone())));
         let certificates = Certificates { config, mesh, front, sets: RefCell::default(), password };

@@ -2,11 +2,11 @@
 //! engine.
 
 use super::NodeCore;
+use super::access::Access;
 use super::leave_waiter::LeaveWaiter;
-use super::offline::Offline;
 use super::reply_queue::ReplyQueue;
 use ringdove_client::quic::ClientConnection;
-use ringdove_commands::session::{Call, Calls};
+use ringdove_commands::session::{Backend, Call, Calls};
 use ringdove_core::client_wire::frame::OFFLINE;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
@@ -15,19 +15,23 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
-use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Serves the clients that the node's QUIC endpoint accepts, until the node ends.
+/// Serves the clients that the node's QUIC endpoint accepts, until the node ends. The endpoint stays on the links
+/// thread, and the sessions are spread over all threads.
 pub async fn accept(
     core: NodeCore,
     limits: SessionLimits,
     mut clients: mpsc::UnboundedReceiver<ClientConnection>,
 ) {
     while let Some(connection) = clients.recv().await {
-        tokio::task::spawn_local(serve(core.clone(), limits, connection));
+        let (seat, served) = (core.threads().seat(), core.clone());
+        core.threads().spawn(seat.thread, move || async move {
+            serve(served, limits, connection).await;
+            drop(seat);
+        });
     }
 }
 
@@ -40,7 +44,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
     let ClientConnection { hello, addr, mut send, mut recv, connection } = connection;
     tracing::debug!(%addr, name = %hello.name, "client connected");
     let sink = ReplyQueue::new();
-    let number = core.open_sink(|_| sink.clone());
+    let number = core.open_sink(sink.clone());
     let mut tables = core.tables();
     let first_view = view_of(&tables.borrow_and_update());
     let mut session = ClientSession::new(limits, first_view);
@@ -48,7 +52,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
     let mut maps = AwaitedMaps::default();
     let mut leave_waiter = LeaveWaiter::new(core.clone());
     let mut out = Vec::new();
-    let mut required_sync = None;
+    let (mut summary, mut has_changed) = (core.summary(), false);
     let result = loop {
         if sink.messages().has_overflowed() {
             tracing::warn!(%addr, "closed a client that doesn't read the messages of its subscriptions");
@@ -56,9 +60,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
         }
         session.take_output(&mut out);
         if !out.is_empty() {
-            if let Some(required_sync) = required_sync.take()
-                && core.wait_synced(required_sync).await.is_err()
-            {
+            if core.commit(std::mem::take(&mut has_changed)).await.is_err() {
                 break Ok(());
             }
             let is_sent = tokio::select! {
@@ -104,18 +106,18 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
                 continue;
             }
         }
-        let (mut has_replies, maps_awaited) = (false, maps.0.len());
-        let received = core.with(|engine, now| {
+        let maps_awaited = maps.0.len();
+        let received = {
             let mut host = Host {
                 calls: &mut calls,
                 maps: &mut maps,
                 leave_waiter: &mut leave_waiter,
-                offline: core.0.offline.get(),
-                sink: EngineSink { engine, now, sink: number },
+                core: &core,
+                access: core.access(&mut summary, number),
             };
             while let Some((operation, reply)) = sink.next() {
-                has_replies = true;
-                if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.sink) {
+                has_changed = true;
+                if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.access) {
                     let outcome = outcome_of(reply.outcome());
                     session.complete(CallId(request_id), outcome, host.payload(outcome, &reply));
                 }
@@ -129,14 +131,10 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             {
                 session.put_message(&message);
             }
-            let table = engine.table().clone();
-            maps.open(&table, &mut session);
+            host.maps.open(host.access.table(), &mut session);
+            has_changed |= host.access.finish();
             received
-        });
-        required_sync = core.required_sync().max(required_sync);
-        if has_replies {
-            required_sync = core.required_sync_for_changes().max(required_sync);
-        }
+        };
         if maps.0.len() < maps_awaited && core.wait_all_synced().await.is_err() {
             break Ok(());
         }
@@ -196,8 +194,8 @@ struct Host<'a> {
     calls: &'a mut Calls,
     maps: &'a mut AwaitedMaps,
     leave_waiter: &'a mut LeaveWaiter,
-    offline: Offline,
-    sink: EngineSink<'a>,
+    core: &'a NodeCore,
+    access: Access<'a>,
 }
 
 impl Host<'_> {
@@ -209,15 +207,16 @@ impl Host<'_> {
         let error = reply.strip_prefix(b"-").unwrap_or(reply).trim_ascii_end();
         // Only the leader knows which members have data directories. Assume that all members are configured like the
         // local node.
-        let config = self.sink.engine.config();
+        let config = self.access.summary().config();
         let return_us = if config.keeps_journal { config.rebuild_after_us } else { 0 };
-        if self.offline.lasts(error, return_us, self.sink.now.mono_us) { OFFLINE.as_bytes() } else { error }
+        let offline = *self.core.0.offline.lock();
+        if offline.lasts(error, return_us, self.access.mono_us()) { OFFLINE.as_bytes() } else { error }
     }
 }
 
 impl ClientHost for Host<'_> {
     fn prefetch(&mut self, keys: &[(PartitionId, u64)], writes: bool) {
-        self.sink.engine.prefetch(keys, writes);
+        self.access.prefetch(keys, writes);
     }
 
     fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
@@ -225,7 +224,7 @@ impl ClientHost for Host<'_> {
             return None;
         }
         let RequestHead { map, exactly_once, .. } = request.head;
-        let table = self.sink.engine.table();
+        let table = self.access.table();
         let is_known = match map.database() {
             Some(number) => number == 0 || table.level >= Level(3),
             None => table.map_definition(map).is_some(),
@@ -236,7 +235,7 @@ impl ClientHost for Host<'_> {
         let map = table.places.named(map);
         let reply_at = reply.len();
         let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
-        let op_outcome = self.calls.submit(&call, &mut self.sink, reply).outcome()?;
+        let op_outcome = self.calls.submit(&call, &mut self.access, reply).outcome()?;
         let outcome = outcome_of(op_outcome);
         if outcome != Outcome::Ok {
             let text = self.payload(outcome, &reply[reply_at..]).to_vec();
@@ -250,22 +249,19 @@ impl ClientHost for Host<'_> {
         // The request is answered once the partition table contains the map. The connection's task checks every new
         // table.
         self.maps.0.entry(name.to_owned()).or_default().push(request_id);
-        self.sink.engine.open_map(self.sink.now, name, defaults);
+        self.access.with(|engine, now| engine.open_map(now, name, defaults));
     }
 
     fn subscribe(&mut self, is_pattern: bool, name: &[u8]) -> Result<(), String> {
         let kind = if is_pattern { Kind::Pattern } else { Kind::Channel };
-        self.sink
-            .engine
-            .registry_mut()
-            .admit(self.sink.sink, &[name])
-            .map_err(|refusal| refusal.to_string())?;
-        self.sink.engine.registry_mut().subscribe(self.sink.sink, kind, name);
+        let (sink, registry) = (self.access.sink(), self.access.registry());
+        registry.admit(sink, &[name]).map_err(|refusal| refusal.to_string())?;
+        registry.subscribe(sink, kind, name);
         Ok(())
     }
 
     fn view(&mut self) -> Arc<[u8]> {
-        view_of(self.sink.engine.table())
+        view_of(self.access.table())
     }
 }
 

@@ -1,9 +1,10 @@
 //! TLS handshakes of Redis clients.
 
 use crate::log_throttle::LogThrottle;
-use std::cell::Cell;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -15,25 +16,25 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Counts the handshakes that fail, and logs the reason once a minute.
 #[derive(Default)]
 pub struct Handshakes {
-    failed: Cell<u64>,
-    failed_at_reset: Cell<u64>,
+    failed: AtomicU64,
+    failed_at_reset: AtomicU64,
     unlogged: LogThrottle,
 }
 
 impl Handshakes {
     /// Number of failed handshakes since the node started.
     pub fn failed(&self) -> u64 {
-        self.failed.get()
+        self.failed.load(Relaxed)
     }
 
     /// Number of failed handshakes since the last [`reset`](Handshakes::reset).
     pub fn failed_lately(&self) -> u64 {
-        self.failed.get() - self.failed_at_reset.get()
+        self.failed().saturating_sub(self.failed_at_reset.load(Relaxed))
     }
 
     /// Resets the count of `failed_lately`, for `CONFIG RESETSTAT`.
     pub fn reset(&self) {
-        self.failed_at_reset.set(self.failed.get());
+        self.failed_at_reset.store(self.failed(), Relaxed);
     }
 
     /// Performs the TLS handshake with a client; `None` if that fails. `now_us` reads the clock.
@@ -50,7 +51,7 @@ impl Handshakes {
         match handshake_result.unwrap_or_else(timed_out) {
             Ok(stream) => stream,
             Err(error) => {
-                self.failed.set(self.failed.get() + 1);
+                self.failed.fetch_add(1, Relaxed);
                 if let Some(failed) = self.unlogged.note(now_us()) {
                     tracing::warn!(
                         failed,

@@ -2,7 +2,7 @@
 //! client connections to `clients`.
 
 use super::NodeCore;
-use crate::quic::{Links, LocalFuture, Rejection};
+use crate::quic::{Links, LocalFuture, Mesh, Rejection};
 use crate::raft::{RaftLog, Route};
 use bytes::Bytes;
 use ringdove_client::quic::{ClientConnection, DialError, DownReason, Hello};
@@ -14,14 +14,20 @@ use tokio::sync::mpsc;
 /// The node's implementation of the callbacks that the mesh invokes.
 pub struct NodeLinks {
     core: NodeCore,
+    mesh: Mesh,
     log: RaftLog,
     clients: mpsc::UnboundedSender<ClientConnection>,
 }
 
 impl NodeLinks {
     /// Connections of clients are sent to `clients`; the mesh limits their number.
-    pub fn new(core: NodeCore, log: RaftLog, clients: mpsc::UnboundedSender<ClientConnection>) -> NodeLinks {
-        NodeLinks { core, log, clients }
+    pub fn new(
+        core: NodeCore,
+        mesh: Mesh,
+        log: RaftLog,
+        clients: mpsc::UnboundedSender<ClientConnection>,
+    ) -> NodeLinks {
+        NodeLinks { core, mesh, log, clients }
     }
 }
 
@@ -97,7 +103,7 @@ impl Links for NodeLinks {
         self.core.with(|engine, now| engine.replaced(now, peer));
         // The node now at this address is probably a restarted process on the peer's machine, and may even be the local
         // node. Dial the address, because the new process may know no other node through which to join.
-        let Some(mesh) = self.core.mesh().cloned() else { return };
+        let mesh = self.mesh.clone();
         tokio::task::spawn_local(async move {
             if matches!(mesh.dial(addr).await, Ok(_) | Err(DialError::Itself)) {
                 mesh.forget(peer);

@@ -1,8 +1,12 @@
 //! Runs one node: drives the engine, and performs its network, clock, disk and Raft I/O.
 //!
-//! All tasks run on one thread, in a `LocalRuntime`. This file defines [`NodeCore`], the state that the tasks share,
-//! and the tasks that flush the engine, tick it, resume scripts and send snapshot chunks. The main submodules are:
+//! This file defines [`NodeCore`], the state that all threads share, and the tasks that flush the engine, tick it, resume
+//! scripts and send snapshot chunks. Those tasks run on the links thread, together with the QUIC mesh and Raft. The main
+//! submodules are:
 //!
+//! - [`threads`]: the threads that serve clients. `jobs` runs long commands on further threads.
+//! - `lock`: the node lock, which protects the engine and the journal.
+//! - [`access`]: how the commands of a client reach a lane or the engine.
 //! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join.
 //! - [`links`]: passes events from the QUIC mesh to the engine.
 //! - [`resp`]: connections of Redis clients. It uses `handshakes` for TLS, `requests` to read ahead for slow clients,
@@ -10,7 +14,6 @@
 //! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
-//! - `queries`: applies CLIENT KILL and similar commands of other nodes to the connections.
 //! - `surveys`: asks other members to count their keys or to sync their journals.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
@@ -19,24 +22,26 @@
 //! - `reclamation`: frees the memory of deleted data.
 //!
 //! Task order provides batching. The first connection that gives the engine input wakes the flusher (the task that
-//! sends the engine's output), but the flusher only runs after the other ready connections, and then sends all their
+//! sends the engine's output), but the flusher only runs after the other ready connections of its thread, and then sends all their
 //! output at once.
 
+pub mod access;
 pub mod admin;
 mod advertise;
 pub mod certificates;
 pub mod clients;
 mod data_directory;
 mod handshakes;
+mod jobs;
 pub mod leave_waiter;
 pub mod links;
+mod lock;
 pub mod maps;
 mod messages;
 mod offline;
 mod parameters;
 mod password;
 pub mod persistence;
-mod queries;
 pub mod raft_tasks;
 mod reclamation;
 pub mod reply_queue;
@@ -46,31 +51,36 @@ mod restart;
 mod seeds;
 pub mod serve;
 mod surveys;
+pub mod threads;
 
 use crate::clock::Clock;
-use crate::journal::Journal;
+use crate::handoff::{Padded, Published, Slots, Wake};
 use crate::journal::replay_progress::ReplayProgress;
 use crate::quic::Mesh;
 use crate::raft::Loaded;
 use crate::turn::Turn;
-use crate::wake::Wake;
+use lock::{Locked, Purpose};
+use parking_lot::Mutex;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::ids::{Incarnation, VoterId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
 use ringdove_core::time::Now;
-use ringdove_engine::journal::Position;
-use ringdove_engine::node::{Engine, Output};
+use ringdove_engine::lane::Lane;
+use ringdove_engine::node::{Engine, Output, Summary};
 use ringdove_engine::partition::primary::ReplyBytes;
-use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
+use threads::Threads;
 use tokio::sync::{mpsc, watch};
 
 /// Receives the replies and messages for a connection.
-pub trait ReplySink {
+///
+/// Any thread may call these methods. They must return quickly, and must not use the engine.
+pub trait ReplySink: Send + Sync {
     /// Delivers the reply to this sink's operation with the id `number`.
     fn complete(&self, number: u64, reply: ReplyBytes);
     /// Delivers a message that this sink subscribes to.
@@ -80,63 +90,60 @@ pub trait ReplySink {
     fn may_have_missed(&self) {}
     /// Signals that the engine has messages for this sink, or that a pause has ended.
     fn wake(&self) {}
-    /// Applies a query to the connection, and returns whether the query counts the connection. Returns `None` if the
-    /// connection answers the query itself.
-    fn apply(&self, _query: &Arc<Query>, _core: &NodeCore) -> Option<bool> {
-        Some(false)
-    }
 }
 
 /// How long the node keeps dialling a removed member's address, in case a new node starts there.
 const REDIAL_REMOVED_FOR: Duration = Duration::from_secs(3_600);
 
-/// Once this many bytes are pending, the journal is written immediately, so that compaction can keep up with large
-/// writes from many clients.
-const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
+/// The flusher keeps memory for this many outputs.
+const OUTPUTS_RETAINED_MAX: usize = 4_096;
 
-/// The state that all tasks of a node share. Cheap to clone.
+/// The state that all threads of a node share. Cheap to clone.
 #[derive(Clone)]
-pub struct NodeCore(Rc<Shared>);
+pub struct NodeCore(Arc<Shared>);
 
+/// The fields that are written often have cache lines of their own, because every command reads some of the others.
 struct Shared {
-    engine: RefCell<Engine>,
+    locked: Padded<Mutex<Locked>>,
+    /// The lanes, if threads may enter them without the node lock.
+    lanes: Option<Arc<Slots<Lane>>>,
+    summary: Published<Summary>,
     clock: Clock,
-    mesh: OnceCell<Mesh>,
-    flush: Wake,
+    threads: Threads,
+    jobs: jobs::Jobs,
+    flush: Padded<Wake>,
     /// Notified when a snapshot chunk is due to be sent.
     chunks: Wake,
     scripts: Wake,
-    sinks: RefCell<HashMap<u64, Rc<dyn ReplySink>>>,
-    next_sink: Cell<u64>,
+    sinks: Padded<Mutex<HashMap<u64, Arc<dyn ReplySink>>>>,
+    next_sink: AtomicU64,
     log_orders: mpsc::UnboundedSender<LogOrder>,
+    queries: mpsc::UnboundedSender<Arc<Query>>,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
     /// Has one receiver for each connection that waits for the reply to `RD.LEFT`.
     leave_waiters: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
-    offline: Cell<offline::Offline>,
+    offline: Mutex<offline::Offline>,
     /// Peak memory used by entries, in bytes.
-    memory_peak_bytes: Cell<u64>,
+    memory_peak_bytes: AtomicU64,
     /// Whether the node has a data directory.
     keeps_data: bool,
     /// Progress of the journal replay, once it has begun.
-    replay_progress: RefCell<Option<ReplayProgress>>,
-    /// The journal, once it has been replayed.
-    journal: OnceCell<RefCell<Journal>>,
+    replay_progress: Mutex<Option<ReplayProgress>>,
     /// Notified when the journal has background work, such as saving replicas received from other nodes.
     saving: Wake,
-    /// The journal position that must be synced before replies to the last input may be sent.
-    required_sync: Cell<Option<Position>>,
+    /// Whether, when the node lock was last released, the engine had no unwritten items and reads needed no sync.
+    is_journal_settled: Padded<AtomicBool>,
 }
 
-/// When to write the journal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Journaling {
-    /// Immediately after the input.
-    Now,
-    /// Before the caller sends any output, when it calls [`NodeCore::commit`]. Until then, other connections can add
-    /// their changes to the same write.
-    BeforeOutput,
+/// The engine's outputs that other tasks carry out. Both queues stay short: the controller has one proposal in flight,
+/// other orders are rare, and each query belongs to a connection that waits for the answer.
+pub struct Orders {
+    /// For [`raft_tasks::run`].
+    pub log: mpsc::UnboundedReceiver<LogOrder>,
+    /// For [`resp::RespServer::answer_queries`].
+    pub queries: mpsc::UnboundedReceiver<Arc<Query>>,
 }
 
 /// The engine's orders to the Raft log.
@@ -155,84 +162,59 @@ pub enum LogOrder {
 }
 
 impl NodeCore {
-    /// Wraps an engine. The receiver is for [`raft_tasks::run`].
-    pub fn new(engine: Engine, clock: Clock) -> (NodeCore, mpsc::UnboundedReceiver<LogOrder>) {
-        // The queue stays short: the controller has one proposal in flight, and other orders are rare.
-        let (log_orders, receiver) = mpsc::unbounded_channel();
-        let (tables, _) = watch::channel(engine.table().clone());
-        let (left, _) = watch::channel(false);
-        let keeps_data = engine.config().keeps_journal;
-        let first_sink = ConnectionId::first_of(engine.me()).0;
+    /// Wraps an engine. With `shares_lanes`, threads can run operations in different lanes at the same time.
+    pub fn new(mut engine: Engine, clock: Clock, threads: Threads, shares_lanes: bool) -> (NodeCore, Orders) {
+        let (log_orders, log) = mpsc::unbounded_channel();
+        let (queries, asked) = mpsc::unbounded_channel();
+        let lanes = shares_lanes.then(|| Arc::new(Slots::new(engine.config().lanes)));
+        if let Some(lanes) = &lanes {
+            engine.share_lanes(lanes.clone());
+        }
         let shared = Shared {
-            engine: RefCell::new(engine),
+            lanes,
+            summary: Published::new(engine.summary()),
             clock,
-            mesh: OnceCell::new(),
-            flush: Wake::default(),
+            threads,
+            jobs: jobs::Jobs::default(),
+            flush: Padded::default(),
             chunks: Wake::default(),
             scripts: Wake::default(),
-            sinks: RefCell::new(HashMap::new()),
-            next_sink: Cell::new(first_sink),
+            sinks: Padded::default(),
+            next_sink: AtomicU64::new(ConnectionId::first_of(engine.me()).0),
             log_orders,
-            tables,
-            left,
+            queries,
+            tables: watch::Sender::new(engine.table().clone()),
+            left: watch::Sender::default(),
             leave_waiters: watch::Sender::default(),
             end: watch::Sender::default(),
-            offline: Cell::default(),
-            memory_peak_bytes: Cell::new(0),
-            keeps_data,
-            replay_progress: RefCell::default(),
-            journal: OnceCell::new(),
+            offline: Mutex::default(),
+            memory_peak_bytes: AtomicU64::new(0),
+            keeps_data: engine.config().keeps_journal,
+            replay_progress: Mutex::default(),
             saving: Wake::default(),
-            required_sync: Cell::new(None),
+            is_journal_settled: Padded::default(),
+            locked: Padded(Mutex::new(Locked { engine, journal: None })),
         };
-        (NodeCore(Rc::new(shared)), receiver)
+        (NodeCore(Arc::new(shared)), Orders { log, queries: asked })
     }
 
-    /// Gives the engine an input. The resulting output is sent after all ready tasks have run.
+    /// Gives the engine an input under the node lock, and writes its changes to the journal. The flusher sends the
+    /// resulting output. `input` must not use the `NodeCore` to reach the engine or the journal.
     pub fn with<R>(&self, input: impl FnOnce(&mut Engine, Now) -> R) -> R {
-        self.with_journal(Journaling::Now, input)
+        let mut guard = self.lock(Purpose::Input);
+        input(&mut guard.locked.engine, guard.now)
     }
 
-    /// Like [`NodeCore::with`], but `journaling` determines when the input's changes are written to the journal.
-    pub(crate) fn with_journal<R>(
-        &self,
-        journaling: Journaling,
-        input: impl FnOnce(&mut Engine, Now) -> R,
-    ) -> R {
-        let mut engine = self.0.engine.borrow_mut();
-        let now = engine.clocks(self.0.clock.now());
-        let result = input(&mut engine, now);
-        if journaling == Journaling::Now || engine.unwritten_bytes() >= UNWRITTEN_BYTES_MAX {
-            self.write_journal(&mut engine, now);
-        }
-        // Reads, and writes that no other replica needs, leave nothing to flush.
-        if engine.wants_flush() {
-            self.0.flush.notify();
-        }
-        if engine.has_chunk_due(now) {
-            self.0.chunks.notify();
-        }
-        if engine.has_script_due() {
-            self.0.scripts.notify();
-        }
-        result
-    }
-
-    /// Writes the engine's changes to the journal, if there is one. Must be called before any output is sent.
-    #[inline]
-    fn write_journal(&self, engine: &mut Engine, now: Now) {
-        if let Some(journal) = self.0.journal.get() {
-            self.0.required_sync.set(journal.borrow_mut().write(engine, now));
-            if engine.has_unsaved() || journal.borrow().is_behind() {
-                self.0.saving.notify();
-            }
-        }
-    }
-
-    /// Reads the engine's state without changing it.
+    /// Reads the engine's state under the node lock. `read` must not use the `NodeCore` to reach the engine or the
+    /// journal.
     pub fn inspect<R>(&self, read: impl FnOnce(&Engine, Now) -> R) -> R {
-        let engine = self.0.engine.borrow();
-        read(&engine, engine.cluster_now(self.0.clock.now()))
+        let guard = self.lock(Purpose::Read);
+        read(&guard.locked.engine, guard.now)
+    }
+
+    /// The threads that serve clients.
+    pub fn threads(&self) -> &Threads {
+        &self.0.threads
     }
 
     /// This machine's clocks. The wall clock is not the cluster's time.
@@ -248,16 +230,6 @@ impl NodeCore {
     /// The clock.
     pub fn clock(&self) -> Clock {
         self.0.clock.clone()
-    }
-
-    /// Sets the mesh (the node's QUIC connections), once its socket is bound.
-    pub fn set_mesh(&self, mesh: Mesh) {
-        let _already_set = self.0.mesh.set(mesh);
-    }
-
-    /// The mesh; `None` before it is bound.
-    pub fn mesh(&self) -> Option<&Mesh> {
-        self.0.mesh.get()
     }
 
     /// Returns a receiver that is notified of every new partition table.
@@ -285,41 +257,41 @@ impl NodeCore {
 
     /// Registers a sink, which receives a connection's replies. Returns the sink's id, for use as
     /// [`RequestId::sink`](ringdove_core::outcome::RequestId::sink).
-    pub fn open_sink(&self, sink: impl FnOnce(u64) -> Rc<dyn ReplySink>) -> u64 {
-        let number = self.0.next_sink.get();
-        self.0.next_sink.set(number + 1);
-        self.0.sinks.borrow_mut().insert(number, sink(number));
-        self.update_clients();
+    pub fn open_sink(&self, sink: Arc<dyn ReplySink>) -> u64 {
+        let number = self.0.next_sink.fetch_add(1, Relaxed);
+        self.0.sinks.0.lock().insert(number, sink);
+        self.update_clients(&mut self.lock(Purpose::Commands).locked.engine);
         number
     }
 
     /// Removes a sink. Replies that are still in progress are dropped.
     pub fn close_sink(&self, number: u64) {
-        self.0.sinks.borrow_mut().remove(&number);
-        self.0.engine.borrow_mut().close_connection(ConnectionId(number));
-        self.update_clients();
+        let _closed = self.0.sinks.0.lock().remove(&number);
+        let engine = &mut self.lock(Purpose::Commands).locked.engine;
+        engine.close_connection(ConnectionId(number));
+        self.update_clients(engine);
     }
 
-    fn sink(&self, number: u64) -> Option<Rc<dyn ReplySink>> {
-        self.0.sinks.borrow().get(&number).cloned()
+    fn sink(&self, number: u64) -> Option<Arc<dyn ReplySink>> {
+        self.0.sinks.0.lock().get(&number).cloned()
     }
 
-    fn update_clients(&self) {
-        let clients = self.0.sinks.borrow().len() as u32;
-        self.0.engine.borrow_mut().set_clients(clients);
+    fn update_clients(&self, engine: &mut Engine) {
+        engine.set_clients(self.0.sinks.0.lock().len() as u32);
     }
 
     /// Records the memory that entries use now, and returns the peak so far, in bytes.
     fn sample_memory(&self, used_bytes: u64) -> u64 {
-        self.0.memory_peak_bytes.update(|peak| peak.max(used_bytes));
-        self.0.memory_peak_bytes.get()
+        self.0.memory_peak_bytes.fetch_max(used_bytes, Relaxed).max(used_bytes)
     }
 
     /// Flushes the engine whenever there was input.
-    pub async fn run_flusher(self) {
+    pub async fn run_flusher(self, mesh: Mesh) {
+        let mut outputs = Vec::new();
         loop {
-            self.0.flush.notified().await;
-            self.flush().await;
+            self.0.flush.0.notified().await;
+            self.flush(&mesh, &mut outputs).await;
+            outputs.shrink_to(OUTPUTS_RETAINED_MAX);
         }
     }
 
@@ -356,48 +328,49 @@ impl NodeCore {
             let wait_us = || self.inspect(|_, now| wake_us.saturating_sub(now.mono_us));
             reclamation::free_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
-            self.with(|engine, now| {
+            let has_hung_lane = self.with(|engine, now| {
                 self.sample_memory(engine.bytes_used());
                 engine.tick(now);
+                engine.has_hung_lane()
             });
+            if has_hung_lane {
+                self.stay_silent_while_hung();
+            }
             // Heartbeats are triggered by time rather than by input, so always flush after a tick.
-            self.0.flush.notify();
+            self.0.flush.0.notify();
         }
     }
 
     /// Flushes the engine and carries out its outputs, such as sending messages and delivering replies. With `--sync
     /// always`, the changes that the outputs reveal are synced to disk first.
-    async fn flush(&self) {
+    async fn flush(&self, mesh: &Mesh, outputs: &mut Vec<Output>) {
         let required_sync = {
-            let mut engine = self.0.engine.borrow_mut();
-            let now = engine.clocks(self.0.clock.now());
-            engine.flush(now);
-            // The flush may have started a script that was parked.
-            if engine.has_script_due() {
-                self.0.scripts.notify();
-            }
-            self.write_journal(&mut engine, now);
-            self.required_sync_for_changes()
+            let mut guard = self.lock(Purpose::Upkeep);
+            guard.locked.engine.flush(guard.now);
+            guard.write_journal();
+            outputs.extend(std::iter::from_fn(|| guard.locked.engine.poll()));
+            guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(true))
         };
-        if let Some(required_sync) = required_sync {
-            let outputs: Vec<Output> = std::iter::from_fn(|| self.0.engine.borrow_mut().poll()).collect();
-            let has_failed = self.wait_synced_if_required(required_sync).await.is_err();
+        if let Some(required_sync) = required_sync
+            && self.wait_synced_if_required(required_sync).await.is_err()
+        {
             // Gossip reveals nothing about the data, so it may be sent even if the journal has failed.
-            let may_leave = |output: &Output| !has_failed || matches!(output, Output::Datagram(..));
-            outputs.into_iter().filter(may_leave).for_each(|output| self.act(output));
-            return;
+            outputs.retain(|output| matches!(output, Output::Datagram(..)));
         }
-        loop {
-            let output = self.0.engine.borrow_mut().poll();
-            let Some(output) = output else { return };
-            self.act(output);
+        let mut last_sink = None;
+        for output in outputs.drain(..) {
+            self.act(output, mesh, &mut last_sink);
         }
     }
 
-    fn act(&self, output: Output) {
+    /// Carries out an output. `last_sink` remembers the receiver of the last reply, which often gets the next one too.
+    fn act(&self, output: Output, mesh: &Mesh, last_sink: &mut Option<(u64, Arc<dyn ReplySink>)>) {
         match output {
             Output::Complete(request_id, reply) => {
-                if let Some(sink) = self.sink(request_id.sink) {
+                if last_sink.as_ref().is_none_or(|(number, _)| *number != request_id.sink) {
+                    *last_sink = self.sink(request_id.sink).map(|sink| (request_id.sink, sink));
+                }
+                if let Some((_, sink)) = last_sink {
                     sink.complete(request_id.number, reply);
                 }
             }
@@ -412,36 +385,28 @@ impl NodeCore {
                 }
             }
             Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
-            Output::Query(query) => self.answer_query(&query),
+            Output::Query(query) => drop(self.0.queries.send(query)),
             Output::Send(peer, class, frame) => {
-                if let Some(mesh) = self.mesh() {
-                    // The frame is dropped if there is no link or the queue is full. The engine retransmits it.
-                    mesh.send(peer, class, frame);
-                }
+                // The frame is dropped if there is no link or the queue is full. The engine retransmits it.
+                mesh.send(peer, class, frame);
             }
             Output::Datagram(peer, _addr, bytes) => {
-                if let Some(mesh) = self.mesh() {
-                    mesh.send_datagram(peer, bytes);
-                }
+                mesh.send_datagram(peer, bytes);
             }
             Output::Maintain(peer, addr) => {
-                if let Some(mesh) = self.mesh() {
-                    mesh.maintain(peer, addr);
-                }
+                mesh.maintain(peer, addr);
             }
             Output::Forget(peer) => {
-                if let Some(mesh) = self.mesh().cloned() {
-                    // Keep dialling the address for a while. A new node there may know no other node, and would
-                    // otherwise form its own cluster.
-                    let core = self.clone();
-                    tokio::task::spawn_local(async move {
-                        tokio::time::sleep(REDIAL_REMOVED_FOR).await;
-                        // The peer may have become a member again in the meantime.
-                        if !core.inspect(|engine, _| engine.maintains(peer)) {
-                            mesh.forget(peer);
-                        }
-                    });
-                }
+                // Keep dialling the address for a while. A new node there may know no other node, and would
+                // otherwise form its own cluster.
+                let (core, mesh) = (self.clone(), mesh.clone());
+                tokio::task::spawn_local(async move {
+                    tokio::time::sleep(REDIAL_REMOVED_FOR).await;
+                    // The peer may have become a member again in the meantime.
+                    if !core.inspect(|engine, _| engine.maintains(peer)) {
+                        mesh.forget(peer);
+                    }
+                });
             }
             Output::Propose(entry) => self.order(LogOrder::Propose(entry)),
             Output::Voters(voters) => self.order(LogOrder::Voters(voters)),
@@ -454,11 +419,11 @@ impl NodeCore {
                     }
                     (engine.table().clone(), engine.settled_incarnation())
                 });
-                if let Some(mesh) = self.mesh() {
-                    mesh.set_incarnation(settled);
-                    mesh.end_outdated();
-                }
-                self.0.offline.set(self.0.offline.get().after(&table, self.mono_us()));
+                mesh.set_incarnation(settled);
+                mesh.end_outdated();
+                let mut offline = self.0.offline.lock();
+                *offline = offline.after(&table, self.mono_us());
+                drop(offline);
                 self.0.tables.send_replace(table);
             }
             Output::Removed => self.end(

@@ -113,7 +113,8 @@ fn change_one(
                 .ok_or_else(|| invalid("argument must be a number from 0 to 4294967295"))?;
         }
         "maxclients" | "proto-max-bulk-len" | "port" | "bind" | "databases" | "unixsocket"
-        | "unixsocketperm" | "save" | "appendonly" | "appendfsync" | "dir" | "cluster-enabled" => {
+        | "unixsocketperm" | "save" | "appendonly" | "appendfsync" | "dir" | "cluster-enabled"
+        | "threads" => {
             return Err(ConfigSetError::Immutable);
         }
         name => tuning.set(name, value)?,

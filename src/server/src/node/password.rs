@@ -5,21 +5,21 @@ use super::resp::RespServer;
 use crate::config::Password;
 use ringdove_client::pki::{Daily, Watch};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 /// The file that a node's password comes from.
 pub struct PasswordFile {
     path: PathBuf,
     watch: Watch,
-    front: Rc<RespServer>,
+    front: Arc<RespServer>,
     /// Set while the file is invalid. Limits how often the error is logged.
     refused: Option<Daily>,
 }
 
 impl PasswordFile {
     /// Starts watching the file at `path`, which was first read when the configuration was loaded.
-    pub fn new(path: &Path, front: Rc<RespServer>) -> PasswordFile {
+    pub fn new(path: &Path, front: Arc<RespServer>) -> PasswordFile {
         let path = path.to_owned();
         PasswordFile { watch: Watch::new(vec![path.clone()]), path, front, refused: None }
     }

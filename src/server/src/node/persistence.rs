@@ -2,6 +2,7 @@
 //! and compaction in the background, and lets connections wait for the disk before they send replies.
 
 use super::NodeCore;
+use super::lock::{Locked, Purpose};
 use super::restart::Findings;
 use crate::journal::directory::{DirectoryError, RESTORE};
 use crate::journal::reader::{self, PositionedItems, ScanResult};
@@ -11,7 +12,7 @@ use crate::journal::{Directory, Journal, SyncPolicy, preallocation};
 use ringdove_core::time::Now;
 use ringdove_engine::journal::{ItemError, Position, ReplayError};
 use ringdove_engine::node::Engine;
-use std::cell::RefCell;
+use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -70,7 +71,7 @@ impl NodeCore {
         let path = directory.path().to_owned();
         let mut replay_progress = ReplayProgress::begin(&directory).map_err(|error| error.to_string())?;
         let show = |replay_progress: &ReplayProgress| {
-            drop(self.0.replay_progress.replace(Some(replay_progress.clone())))
+            *self.0.replay_progress.lock() = Some(replay_progress.clone());
         };
         show(&replay_progress);
         let (directory, is_damaged) = match options.skips_damage {
@@ -143,19 +144,17 @@ impl NodeCore {
         let level = self.inspect(|engine, _| engine.journaled_level());
         let journal =
             Journal::start(directory, found, options.policy, level).map_err(|error| error.to_string())?;
-        let _first = self.0.journal.set(RefCell::new(journal));
+        self.lock(Purpose::Upkeep).locked.journal = Some(journal);
         let keys = self.inspect(|engine, _| engine.loaded_keys());
         replay_progress.end();
         show(&replay_progress);
         let has_data = self.with(|engine, now| engine.resume(now, arrival));
         self.with_journal_and_engine(|journal, engine, _| journal.note_beginning(engine));
-        self.0.flush.notify();
+        self.0.flush.0.notify();
         // `record_use` erases the evidence that the directory is a copy, so the journal must record that fact on disk
         // first.
-        if self.wait_all_synced().await.is_ok()
-            && let Some(journal) = self.0.journal.get()
-        {
-            journal.borrow().directory().record_use();
+        if self.wait_all_synced().await.is_ok() {
+            self.with_journal(|journal| journal.directory().record_use());
         }
         if has_data {
             let (mib, ms) = (replay_progress.bytes() >> 20, replay_progress.duration().as_millis() as u64);
@@ -186,13 +185,15 @@ impl NodeCore {
         let mut period = tokio::time::interval(SYNC_PERIOD);
         period.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let is_behind = self.0.journal.get().is_some_and(|journal| journal.borrow().is_behind());
+            let is_behind = self.with_journal(|journal| journal.is_behind());
             let is_tick = tokio::select! {
                 _ = period.tick() => true,
                 () = self.0.saving.notified() => false,
                 () = tokio::time::sleep(CATCH_UP_PERIOD), if is_behind => false,
             };
-            let Some(journal) = self.0.journal.get() else { continue };
+            if !self.with_journal(|_| true) {
+                continue;
+            }
             if self.check_journal().is_err() {
                 return;
             }
@@ -201,19 +202,22 @@ impl NodeCore {
             if !is_tick {
                 continue;
             }
-            let is_removed = journal.borrow().is_removed();
-            if is_removed && !std::mem::replace(&mut was_removed, true) {
+            if self.with_journal(|journal| journal.is_removed())
+                && !std::mem::replace(&mut was_removed, true)
+                && let Some(status) = self.journal_status()
+            {
                 tracing::error!(
-                    path = %journal.borrow().status().path.display(),
+                    path = %status.path.display(),
                     "the data directory was deleted while this node uses it: its data is in memory only. Add a node with a new \
                      directory, or make a backup, before you stop this one"
                 );
             }
             self.with_journal_and_engine(Journal::tick);
-            let is_full = journal.borrow().is_full();
-            if is_full != was_full {
+            let is_full = self.with_journal(|journal| journal.is_full());
+            if is_full != was_full
+                && let Some(JournalStatus { path, space_shortage, .. }) = self.journal_status()
+            {
                 was_full = is_full;
-                let JournalStatus { path, space_shortage, .. } = journal.borrow().status();
                 match is_full {
                     true => tracing::error!(
                         path = %path.display(), reason = space_shortage,
@@ -252,13 +256,9 @@ impl NodeCore {
         if !self.inspect(|engine, _| engine.has_unsynced()) {
             return;
         }
-        let Some(journal) = self.0.journal.get().filter(|journal| !journal.borrow().is_stalled()) else {
-            return;
-        };
-        let (end, waits) = {
-            let journal = journal.borrow();
-            (journal.end(), journal.syncs())
-        };
+        let unsynced =
+            self.with_journal(|journal| (!journal.is_stalled()).then(|| (journal.end(), journal.syncs())));
+        let Some((end, waits)) = unsynced else { return };
         if !waits || self.wait_synced(end).await.is_ok() {
             self.with(|engine, _| engine.synced(end));
         }
@@ -268,18 +268,27 @@ impl NodeCore {
         &self,
         act: impl FnOnce(&mut Journal, &mut Engine, Now) -> R,
     ) -> R {
-        let Some(journal) = self.0.journal.get() else { return R::default() };
-        let mut engine = self.0.engine.borrow_mut();
-        let now = engine.clocks(self.0.clock.now());
-        act(&mut journal.borrow_mut(), &mut engine, now)
+        let mut guard = self.lock(Purpose::Upkeep);
+        let Locked { engine, journal: Some(journal) } = &mut *guard.locked else { return R::default() };
+        act(journal, engine, guard.now)
+    }
+
+    /// Uses the journal under the node lock. Returns the default if the journal is not open.
+    fn with_journal<R: Default>(&self, act: impl FnOnce(&mut Journal) -> R) -> R {
+        if !self.keeps_data() {
+            return R::default();
+        }
+        self.lock(Purpose::Read).locked.journal.as_mut().map(act).unwrap_or_default()
     }
 
     /// Stops the node if the journal can't be written, because any further write would be lost.
     fn check_journal(&self) -> Result<(), JournalFailed> {
-        let Some(journal) = self.0.journal.get() else { return Ok(()) };
-        let Some(reason) = journal.borrow().failure() else { return Ok(()) };
-        journal.borrow().directory().record_failure();
-        let path = journal.borrow().status().path;
+        let failure = self.with_journal(|journal| {
+            let reason = journal.failure()?;
+            journal.directory().record_failure();
+            Some((reason, journal.status().path))
+        });
+        let Some((reason, path)) = failure else { return Ok(()) };
         let path = path.display();
         self.end(format!(
             "{path}: the journal can't be written ({reason}): check the disk, then start the node again"
@@ -289,12 +298,15 @@ impl NodeCore {
 
     /// Whether the journal can't be written any more.
     pub(super) fn has_failed(&self) -> bool {
-        self.0.journal.get().is_some_and(|journal| journal.borrow().failure().is_some())
+        self.with_journal(|journal| journal.failure().is_some())
     }
 
     /// Makes the journal's background work rewrite all partitions. Returns false if the journal is not open yet.
     pub(super) fn request_compaction(&self) -> bool {
-        self.0.journal.get().map(|journal| journal.borrow_mut().request_compaction()).is_some()
+        self.with_journal(|journal| {
+            journal.request_compaction();
+            true
+        })
     }
 
     /// Whether this node keeps its data on disk.
@@ -304,18 +316,12 @@ impl NodeCore {
 
     /// Progress of the journal replay; `None` without a data directory.
     pub fn replay_progress(&self) -> Option<ReplayProgress> {
-        self.0.replay_progress.borrow().clone()
+        self.0.replay_progress.lock().clone()
     }
 
     /// Statistics of the journal; `None` without a data directory, or during replay.
     pub fn journal_status(&self) -> Option<JournalStatus> {
-        self.0.journal.get().map(|journal| journal.borrow().status())
-    }
-
-    /// The journal position that must be synced before the node sends output that reveals any change. Unlike
-    /// `required_sync`, it covers the changes of all inputs, not only the last one. `None` if there is no need to wait.
-    pub fn required_sync_for_changes(&self) -> Option<Position> {
-        self.0.journal.get().and_then(|journal| journal.borrow().required_sync(true))
+        self.with_journal(|journal| Some(journal.status()))
     }
 
     /// Waits until everything executed so far is on the disk.
@@ -323,37 +329,44 @@ impl NodeCore {
     /// # Errors
     /// Fails if the journal can no longer be written.
     pub async fn wait_all_synced(&self) -> Result<(), JournalFailed> {
-        match self.0.journal.get().map(|journal| journal.borrow().end()) {
+        match self.with_journal(|journal| Some(journal.end())) {
             Some(end) => self.wait_synced(end).await,
             None => Ok(()),
         }
     }
 
-    /// The journal position that must be synced before replies to the last input may be sent. `None` if there is no
-    /// need to wait.
+    /// Whether the replies of a client that has changed nothing may be sent without [`NodeCore::commit`], because every
+    /// change that the client may have seen is in the journal. Takes no lock.
     #[inline]
-    pub fn required_sync(&self) -> Option<Position> {
-        self.0.required_sync.get()
+    pub fn is_committed(&self) -> bool {
+        // The lanes are checked first. An item that has left its lane is covered by the flag, which the holder of the
+        // node lock stores before it returns that lane.
+        !self.keeps_data()
+            || (self.0.lanes.as_ref().is_none_or(|lanes| lanes.flagged() == 0)
+                && self.0.is_journal_settled.0.load(Acquire))
     }
 
-    /// Writes the journal, so that replies to inputs submitted with [`Journaling::BeforeOutput`] may be sent. If
-    /// `has_changed` is true, yields first so that other connections can add their changes, because one combined write
-    /// is much cheaper.
+    /// Writes the journal, so that the replies of an [`Access`](super::access::Access) may be sent. `has_changed` must be
+    /// true if the client has changed data, or has received the reply to a pending operation. The task then yields
+    /// first so that other connections can add their changes, because one combined write is much cheaper.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written. The replies must not be sent in that case.
-    pub(super) async fn commit(&self, has_changed: bool) -> Result<(), JournalFailed> {
-        let Some(journal) = self.0.journal.get() else { return Ok(()) };
-        let has_unwritten = || self.0.engine.borrow_mut().unwritten().is_some();
-        if has_unwritten() {
-            if has_changed {
-                tokio::task::yield_now().await;
-            }
-            if has_unwritten() {
-                self.with(|_, _| ());
-            }
+    pub async fn commit(&self, has_changed: bool) -> Result<(), JournalFailed> {
+        let is_committed = self.is_committed();
+        if !self.keeps_data() || (is_committed && !has_changed) {
+            return Ok(());
         }
-        let required_sync = journal.borrow().required_sync(has_changed);
+        if has_changed && !is_committed {
+            tokio::task::yield_now().await;
+        }
+        let required_sync = {
+            let mut guard = self.lock(Purpose::Commands);
+            if guard.locked.engine.unwritten_bytes() > 0 {
+                guard.write_journal();
+            }
+            guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(has_changed))
+        };
         match required_sync {
             Some(required_sync) => self.wait_synced_if_required(required_sync).await,
             None => Ok(()),
@@ -372,7 +385,7 @@ impl NodeCore {
             {
                 return wait_synced;
             }
-            if self.required_sync_for_changes().is_none() {
+            if self.with_journal(|journal| journal.required_sync(true)).is_none() {
                 return Ok(());
             }
         }
@@ -384,10 +397,13 @@ impl NodeCore {
     /// Fails if the journal can no longer be written. Replies that depend on the position must not be sent in that
     /// case.
     pub async fn wait_synced(&self, required_sync: Position) -> Result<(), JournalFailed> {
-        let Some(journal) = self.0.journal.get() else { return Ok(()) };
         self.check_journal()?;
-        let mut progress = journal.borrow().progress();
-        journal.borrow_mut().sync();
+        let progress = self.with_journal(|journal| {
+            let progress = journal.progress();
+            journal.sync();
+            Some(progress)
+        });
+        let Some(mut progress) = progress else { return Ok(()) };
         let reached = progress
             .wait_for(|progress| progress.failure.is_some() || progress.synced >= required_sync)
             .await;
@@ -400,7 +416,7 @@ impl NodeCore {
     /// # Errors
     /// Fails if the last writes may be missing after a restart.
     pub(super) async fn close_journal(&self) -> Result<(), JournalFailed> {
-        if self.0.journal.get().is_none() {
+        if !self.with_journal(|_| true) {
             return Ok(());
         }
         let deadline = Instant::now() + CLOSING_MAX;
@@ -411,7 +427,7 @@ impl NodeCore {
         self.with(|engine, _| engine.end_journal());
         self.written_by(deadline).await?;
         self.wait_all_synced().await?;
-        let is_removed = self.0.journal.get().is_some_and(|journal| journal.borrow().is_removed());
+        let is_removed = self.with_journal(|journal| journal.is_removed());
         if is_removed { Err(JournalFailed) } else { Ok(()) }
     }
 

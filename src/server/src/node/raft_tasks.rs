@@ -2,7 +2,7 @@
 //! and leader changes back to the engine, and send Raft's requests over the QUIC mesh.
 
 use super::{LogOrder, NodeCore};
-use crate::quic::RequestError;
+use crate::quic::{Mesh, RequestError};
 use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Synced};
 use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
@@ -155,12 +155,8 @@ pub async fn watch(core: NodeCore, log: RaftLog) {
 }
 
 /// Sends Raft's requests over the mesh.
-pub async fn send_rpcs(core: NodeCore, mut requests: mpsc::Receiver<OutgoingRpc>) {
+pub async fn send_rpcs(core: NodeCore, mesh: Mesh, mut requests: mpsc::Receiver<OutgoingRpc>) {
     while let Some(OutgoingRpc { route, body, timeout, reply }) = requests.recv().await {
-        let Some(mesh) = core.mesh() else {
-            let _ = reply.send(Err(RpcFailure::Unreachable));
-            continue;
-        };
         let (me, to) = core.inspect(|engine, _| (engine.me(), engine.process_of(route.to)));
         let answer = mesh.request(to, route.seal(me, to, body), timeout);
         tokio::task::spawn_local(async move {

@@ -1,6 +1,7 @@
 //! Frees the memory of deleted data between requests.
 
 use super::NodeCore;
+use super::lock::Purpose;
 use crate::turn::Turn;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ pub(super) async fn free_until(core: &NodeCore, until_us: u64) {
     loop {
         let step = || {
             let began_us = core.mono_us();
-            core.0.engine.borrow_mut().free_some().then(|| core.mono_us() - began_us)
+            core.lock(Purpose::Upkeep).locked.engine.free_some().then(|| core.mono_us() - began_us)
         };
         let Some(took_us) = turn.step(step).await else { return };
         own_us += took_us;

@@ -3,28 +3,64 @@
 
 use super::ReplySink;
 use super::messages::Messages;
-use crate::wake::Wake;
+use crate::handoff::Wake;
+use parking_lot::Mutex;
 use ringdove_core::pubsub::Delivery;
 use ringdove_engine::partition::primary::ReplyBytes;
-use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The replies that wait for one client, each with the number of its operation. A reader that finds none takes no lock,
+/// so it may miss a reply that has just arrived. The writer must therefore wake the reader afterwards.
+#[derive(Default)]
+pub(super) struct Replies {
+    waiting: Mutex<VecDeque<(u64, ReplyBytes)>>,
+    /// Changes only while `waiting` is locked.
+    has_some: AtomicBool,
+}
+
+impl Replies {
+    pub(super) fn push(&self, number: u64, reply: ReplyBytes) {
+        let mut waiting = self.waiting.lock();
+        waiting.push_back((number, reply));
+        self.has_some.store(true, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        !self.has_some.load(Relaxed)
+    }
+
+    fn next(&self) -> Option<(u64, ReplyBytes)> {
+        let mut waiting = (!self.is_empty()).then(|| self.waiting.lock())?;
+        self.has_some.store(waiting.len() > 1, Relaxed);
+        waiting.pop_front()
+    }
+
+    /// Moves all replies to `empty`.
+    pub(super) fn take_all(&self, empty: &mut VecDeque<(u64, ReplyBytes)>) {
+        let mut waiting = self.waiting.lock();
+        self.has_some.store(false, Relaxed);
+        std::mem::swap(&mut *waiting, empty);
+    }
+}
 
 /// A sink that keeps replies and messages until its task takes them.
 #[derive(Default)]
 pub struct ReplyQueue {
-    replies: RefCell<VecDeque<(u64, ReplyBytes)>>,
+    replies: Replies,
     messages: Messages,
-    may_have_missed: Cell<bool>,
+    may_have_missed: AtomicBool,
     wake: Wake,
     overflow: Wake,
 }
 
 impl ReplyQueue {
     /// An empty queue.
-    pub fn new() -> Rc<ReplyQueue> {
-        Rc::new(ReplyQueue::default())
+    pub fn new() -> Arc<ReplyQueue> {
+        Arc::new(ReplyQueue::default())
     }
 
     /// Returns when there are replies or messages to take.
@@ -39,7 +75,7 @@ impl ReplyQueue {
 
     /// Whether messages may have been lost since the last call.
     pub fn take_missed(&self) -> bool {
-        self.may_have_missed.replace(false)
+        self.may_have_missed.load(Relaxed) && self.may_have_missed.swap(false, Relaxed)
     }
 
     /// Returns when the message queue has overflowed because the subscriber reads too slowly.
@@ -49,13 +85,13 @@ impl ReplyQueue {
 
     /// The next reply, with the number of its operation.
     pub fn next(&self) -> Option<(u64, ReplyBytes)> {
-        self.replies.borrow_mut().pop_front()
+        self.replies.next()
     }
 }
 
 impl ReplySink for ReplyQueue {
     fn complete(&self, number: u64, reply: ReplyBytes) {
-        self.replies.borrow_mut().push_back((number, reply));
+        self.replies.push(number, reply);
         self.wake.notify();
     }
 
@@ -67,7 +103,7 @@ impl ReplySink for ReplyQueue {
     }
 
     fn may_have_missed(&self) {
-        self.may_have_missed.set(true);
+        self.may_have_missed.store(true, Relaxed);
         self.wake.notify();
     }
 

@@ -10,10 +10,11 @@
 use crate::config::ByteSize;
 use crate::process;
 use bytes::{Buf, BufMut, BytesMut};
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::Result;
 use std::pin::{Pin, pin};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
@@ -28,7 +29,7 @@ const AHEAD_BYTES_DEFAULT: (u64, u64) = (64 << 20, 1 << 30);
 
 /// The requests that have been read ahead for all clients of a node.
 pub struct ReadAhead {
-    bytes: Cell<usize>,
+    bytes: AtomicUsize,
     bytes_max: usize,
 }
 
@@ -38,7 +39,7 @@ impl ReadAhead {
         let (least, most) = AHEAD_BYTES_DEFAULT;
         let default = || (process::memory_max().unwrap_or(most) / 8).clamp(least, most);
         let bytes_max = bytes_max.unwrap_or_else(default).try_into().unwrap_or(usize::MAX);
-        ReadAhead { bytes: Cell::new(0), bytes_max }
+        ReadAhead { bytes: AtomicUsize::new(0), bytes_max }
     }
 
     /// The error for a client whose pipeline exceeds the limit.
@@ -53,19 +54,23 @@ impl ReadAhead {
 
 /// One connection's contribution to a node-wide counter. Dropping it subtracts the contribution.
 pub struct Share<'a> {
-    all: &'a Cell<usize>,
+    all: &'a AtomicUsize,
     own: usize,
 }
 
 impl<'a> Share<'a> {
-    pub fn new(all: &'a Cell<usize>, own: usize) -> Share<'a> {
-        all.set(all.get() + own);
-        Share { all, own }
+    pub fn new(all: &'a AtomicUsize, own: usize) -> Share<'a> {
+        let mut share = Share { all, own: 0 };
+        share.set(own);
+        share
     }
 
     pub fn set(&mut self, own: usize) {
-        self.all.set(self.all.get() - self.own + own);
-        self.own = own;
+        // Most shares stay at 0, and then never write to the counter that all threads use.
+        if own != self.own {
+            self.all.fetch_add(own.wrapping_sub(self.own), Relaxed);
+            self.own = own;
+        }
     }
 }
 
@@ -104,7 +109,7 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
     /// Reads ahead once, if input is available and the limit allows it, and wakes the task to read more. Returns
     /// whether the client has closed its side of the connection.
     pub fn read_ahead(&mut self, context: &mut Context<'_>) -> bool {
-        if self.is_discarding || self.ahead_bytes.all.get() < self.bytes_max {
+        if self.is_discarding || self.ahead_bytes.all.load(Relaxed) < self.bytes_max {
             self.read_chunk(context);
         }
         self.has_ended
@@ -114,7 +119,7 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
     /// been reached.
     pub fn overflows(&mut self, context: &mut Context<'_>) -> bool {
         let so_far = self.ahead_bytes.own;
-        if self.is_discarding || self.ahead_bytes.all.get() < self.bytes_max {
+        if self.is_discarding || self.ahead_bytes.all.load(Relaxed) < self.bytes_max {
             return false;
         }
         self.read_chunk(context);
@@ -204,23 +209,23 @@ mod tests {
         for _ in 0..100 {
             requests.read_ahead(&mut context);
         }
-        assert_eq!(all.bytes.get(), early.len());
+        assert_eq!(all.bytes.load(Relaxed), early.len());
         theirs.write_all(late).now_or_never().expect("room").expect("a pipe");
         drop(theirs);
         let mut got = Vec::new();
         requests.read_to_end(&mut got).now_or_never().expect("all is there").expect("a pipe");
         assert!(got == sent);
-        assert_eq!(all.bytes.get(), 0);
+        assert_eq!(all.bytes.load(Relaxed), 0);
     }
 
     #[test]
     fn read_ahead_stops_at_the_memory_limit() {
-        let all = ReadAhead { bytes: Cell::new(100), bytes_max: 100 };
+        let all = ReadAhead { bytes: AtomicUsize::new(100), bytes_max: 100 };
         let (ours, mut theirs) = duplex(16);
         let mut requests = Requests::new(ours, &all);
         theirs.write_all(b"request").now_or_never().expect("room").expect("a pipe");
         requests.read_ahead(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(all.bytes.get(), 100);
+        assert_eq!(all.bytes.load(Relaxed), 100);
         // The client's request can still be read.
         let mut got = [0; 7];
         requests.read_exact(&mut got).now_or_never().expect("it is there").expect("a pipe");

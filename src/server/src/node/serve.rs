@@ -4,6 +4,7 @@ use super::certificates::Certificates;
 use super::links::NodeLinks;
 use super::persistence::LoadOptions;
 use super::resp::{RespServer, UnixSocket};
+use super::threads::{RunningThreads, Threads};
 use super::{NodeCore, admin, advertise, clients, leave_waiter, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
@@ -20,6 +21,7 @@ use ringdove_core::frame::Class;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{Member, MemberStatus};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::lane::LANES_MAX;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::{Engine, UnreplicatedData};
 use ringdove_store::record;
@@ -27,6 +29,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -35,6 +38,9 @@ use tokio::time::Instant;
 
 /// How long a stopping node waits for its stop announcement to reach the other nodes.
 const GOODBYE_TIME: Duration = Duration::from_millis(50);
+
+/// The minimum number of lanes. A long command delays only the partitions of its own lane.
+const LANES_MIN: usize = 8;
 
 /// Why a node could not start.
 #[derive(Debug, thiserror::Error)]
@@ -81,18 +87,21 @@ pub struct Addresses {
     pub admin: SocketAddr,
 }
 
-/// A node that runs on this thread's `LocalRuntime`.
+/// A node whose links thread is this thread. Dropping it ends the node's other threads.
 pub struct RunningNode {
     core: NodeCore,
     mesh: Mesh,
     log: RaftLog,
     addresses: Addresses,
     drain_timeout: Duration,
-    front: Rc<RespServer>,
+    front: Arc<RespServer>,
     certificates: Rc<Certificates>,
     /// The tasks that accept Redis clients.
     accepting: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
+    /// When the drain timeout ends, once the node has begun to stop.
+    stops_by: OnceCell<Instant>,
+    _threads: RunningThreads,
 }
 
 /// Binds the node's sockets and starts its tasks. Must be called inside a tokio `LocalRuntime`.
@@ -100,8 +109,30 @@ pub struct RunningNode {
 /// # Errors
 /// See [`StartError`]; nothing is left running then.
 pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
+    start_node(config, false).await
+}
+
+/// Like [`start`], for a node whose engine is also used by the threads of the program that embeds it.
+///
+/// # Errors
+/// As for [`start`].
+pub async fn start_embedded(config: NodeConfig) -> Result<RunningNode, StartError> {
+    start_node(config, true).await
+}
+
+async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode, StartError> {
     // Open the directory before binding any port, because two nodes must not use the same directory.
     let directory = config.data.as_deref().map(Directory::open).transpose()?;
+    let thread_count = config.threads.resolve();
+    let (threads, running_threads) =
+        Threads::start(thread_count).await.map_err(|error| StartError::Bind {
+            what: "RESP",
+            addr: config.resp,
+            error: io::Error::new(
+                error.kind(),
+                format!("cannot start {thread_count} threads (--threads): {error}"),
+            ),
+        })?;
     let clock = Clock::new();
     let me = NodeId(rand::random::<u64>() | 1);
     let (rpc, requests) = raft::channel();
@@ -156,33 +187,37 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
         status: MemberStatus::Up,
     };
 
-    let mut engine = Engine::new(member, engine_config(&config), MembershipConfig::default(), rand::random());
-    engine.set_stopwatch(std::sync::Arc::new(clock.clone()));
+    let mut engine = Engine::new(
+        member,
+        engine_config(&config, thread_count),
+        MembershipConfig::default(),
+        rand::random(),
+    );
+    engine.set_stopwatch(Arc::new(clock.clone()));
     if let Some(file) = &config.acl_file {
         engine.set_acl_file(file.users());
     }
     if directory.is_some() {
         engine.begin_replay();
     }
-    let (core, orders) = NodeCore::new(engine, clock);
-    core.set_mesh(mesh.clone());
+    let (core, orders) = NodeCore::new(engine, clock, threads, is_embedded || thread_count > 1);
     let (clients, client_connections) = mpsc::unbounded_channel();
-    late.set(NodeLinks::new(core.clone(), log.clone(), clients));
+    late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));
 
     let mut tasks = vec![
-        tokio::task::spawn_local(core.clone().run_flusher()),
+        tokio::task::spawn_local(core.clone().run_flusher(mesh.clone())),
         tokio::task::spawn_local(core.clone().run_ticker()),
         tokio::task::spawn_local(core.clone().run_chunks()),
         tokio::task::spawn_local(core.clone().run_scripts()),
-        tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders)),
+        tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
-        tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), requests)),
+        tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
     ];
-    let front = RespServer::new(core.clone(), config.clone(), resp);
+    let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
     tasks.push(tokio::task::spawn_local(front.clone().watch_users()));
-    tasks.push(tokio::task::spawn_local(front.clone().supervise()));
+    tasks.push(tokio::task::spawn_local(front.clone().answer_queries(orders.queries)));
     let mut accepting = vec![tokio::task::spawn_local(front.clone().accept(resp_listener))];
     accepting.extend(unix_socket.map(|socket| tokio::task::spawn_local(front.clone().accept_unix(socket))));
     let (admin_source, admin_requests) = mpsc::channel(64);
@@ -190,6 +225,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
         core.clone(),
         certificates.clone(),
         front.clone(),
+        mesh.clone(),
         config.cluster,
         admin_requests,
     )));
@@ -211,7 +247,19 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     }
     tasks.push(tokio::task::spawn_local(begin(core.clone(), mesh.clone(), config.clone(), directory)));
     let drain_timeout = config.drain_timeout;
-    Ok(RunningNode { core, mesh, log, addresses, drain_timeout, front, certificates, accepting, tasks })
+    Ok(RunningNode {
+        core,
+        mesh,
+        log,
+        addresses,
+        drain_timeout,
+        front,
+        certificates,
+        accepting,
+        tasks,
+        stops_by: OnceCell::new(),
+        _threads: running_threads,
+    })
 }
 
 /// Loads the data directory, if there is one, and then joins or forms a cluster.
@@ -235,7 +283,7 @@ fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixS
     UnixSocket::bind(path, mode.0).map_err(|error| DirectoryError::Io { path: path.clone(), what, error })
 }
 
-fn engine_config(config: &NodeConfig) -> EngineConfig {
+fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
     EngineConfig {
         holds_level: config.hold_level,
         mode: config.announce_mode,
@@ -249,6 +297,9 @@ fn engine_config(config: &NodeConfig) -> EngineConfig {
         eviction: config.eviction_policy(),
         snapshot_bytes_per_s: config.copy_bytes_per_s,
         op_timeout_us: u64::from(config.limits.op_timeout_ms) * 1_000,
+        lanes: (2 * threads).clamp(LANES_MIN, LANES_MAX),
+        short_steps_max: EngineConfig::SHORT_STEPS_MAX,
+        job_us_max: config.lane_timeout.as_micros().try_into().unwrap_or(u64::MAX),
         ..EngineConfig::default()
     }
 }
@@ -280,14 +331,16 @@ impl RunningNode {
     /// A node with a data directory only hands over its primary roles and stays a member. In that case the result is
     /// always true.
     pub async fn drain(&self, mut progress: impl FnMut(usize)) -> bool {
+        let deadline = *self.stops_by.get_or_init(|| deadline_after(self.drain_timeout));
         self.front.begin_stopping();
+        // The partitions of a busy lane cannot be handed over.
+        self.core.finish_jobs(deadline).await;
         if self.core.keeps_data() {
             // The node will return with its data, so its replicas don't need to move.
-            self.hand_over_primaries().await;
+            self.hand_over_primaries(deadline).await;
             return true;
         }
         let mut left = self.core.left();
-        let deadline = deadline_after(self.drain_timeout);
         self.core.with(|engine, now| engine.leave(now));
         loop {
             if *left.borrow_and_update() {
@@ -313,13 +366,12 @@ impl RunningNode {
 
     /// Hands this node's primary roles to other members, so that clients don't notice the stop. If the whole cluster is
     /// stopping, no member takes over.
-    async fn hand_over_primaries(&self) {
+    async fn hand_over_primaries(&self, deadline: Instant) {
         /// Give up after this long without progress: either the other nodes are stopping too, or there is no leader
         /// that supports planned stops.
         const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
         // Resign as Raft leader first, because the next leader would not know about orders that the local node gave.
         self.log.resign().await;
-        let deadline = deadline_after(self.drain_timeout);
         let (mut left_before, mut progress) = (usize::MAX, Instant::now());
         loop {
             let left = self.core.with(|engine, now| engine.prepare_stop(now));
@@ -339,6 +391,10 @@ impl RunningNode {
     /// data directory.
     pub async fn stop(self) -> bool {
         self.front.begin_stopping();
+        if let Some(&deadline) = self.stops_by.get() {
+            // Long commands may have begun during the handover.
+            self.core.finish_jobs(deadline).await;
+        }
         for task in self.accepting {
             task.abort();
             // Wait until the listener is dropped, which removes the file of a Unix socket.

@@ -5,6 +5,7 @@
 //! in progress, which all waiting clients share, so that clients cannot crowd Raft out.
 
 use super::NodeCore;
+use crate::quic::Mesh;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ringdove_commands::session::KeyCounts;
@@ -63,12 +64,13 @@ async fn sync_own(core: &NodeCore) -> bool {
 
 async fn ask<T: DeserializeOwned>(
     core: &NodeCore,
+    mesh: &Mesh,
     node: NodeId,
     question: &'static [u8],
     timeout: Duration,
 ) -> Option<T> {
     let understands = core.inspect(|engine, _| engine.peers().builds.level(node) >= Level::SCRIPTS);
-    let mesh = core.mesh().filter(|_| understands)?;
+    let mesh = understands.then_some(mesh)?;
     postcard::from_bytes(&mesh.request(node, Bytes::from_static(question), timeout).await.ok()?).ok()
 }
 
@@ -99,9 +101,9 @@ pub struct Durability {
     pub unconfirmed: Vec<String>,
 }
 
-/// The surveys of one node.
-#[derive(Default)]
+/// The surveys of one node. They run on the links thread.
 pub struct Surveys {
+    mesh: Mesh,
     /// The member that has answered the latest probe.
     alive: Shared<Option<NodeId>>,
     keys: Shared<KeyCounts>,
@@ -109,26 +111,32 @@ pub struct Surveys {
 }
 
 impl Surveys {
+    /// Surveys that reach the other members through `mesh`.
+    pub fn new(mesh: Mesh) -> Surveys {
+        Surveys { mesh, alive: Shared::default(), keys: Shared::default(), durability: Shared::default() }
+    }
+
     /// Whether `node` has answered a request that was sent after this call.
     pub async fn probe(&self, core: &NodeCore, node: NodeId) -> bool {
-        let survey = async { ask::<bool>(core, node, PROBE, SHORT_TIMEOUT).await.map(|_| node) };
+        let survey = async { ask::<bool>(core, &self.mesh, node, PROBE, SHORT_TIMEOUT).await.map(|_| node) };
         self.alive.fresh(survey).await == Some(node)
     }
 
     /// Counts the keys of the whole cluster. For a primary that doesn't answer in time, the count is the one that the
     /// primary reported last, which says nothing about expiry times.
     pub async fn count_keys(&self, core: &NodeCore) -> KeyCounts {
-        let of_primary = async |node: NodeId| match ask::<[_; 3]>(core, node, COUNT_KEYS, SHORT_TIMEOUT).await
-        {
-            Some([keys, expiring, subexpiring]) => KeyCounts { keys, expiring, subexpiring },
-            None => core.inspect(|engine, _| {
-                let mut counts = KeyCounts::default();
-                for load in engine.peers().get(node).iter().flat_map(|peer| &peer.databases) {
-                    counts.keys[usize::from(load.number)] = load.keys;
-                }
-                counts
-            }),
-        };
+        let of_primary =
+            async |node: NodeId| match ask::<[_; 3]>(core, &self.mesh, node, COUNT_KEYS, SHORT_TIMEOUT).await
+            {
+                Some([keys, expiring, subexpiring]) => KeyCounts { keys, expiring, subexpiring },
+                None => core.inspect(|engine, _| {
+                    let mut counts = KeyCounts::default();
+                    for load in engine.peers().get(node).iter().flat_map(|peer| &peer.databases) {
+                        counts.keys[usize::from(load.number)] = load.keys;
+                    }
+                    counts
+                }),
+            };
         let survey = async {
             let (me, table, mut counts) =
                 core.inspect(|engine, _| (engine.me(), engine.table().clone(), own_keys(engine)));
@@ -151,7 +159,7 @@ impl Surveys {
             let confirm = async |&node: &NodeId| {
                 let is_synced = match node == me {
                     true => sync_own(core).await,
-                    false => ask(core, node, SYNC_JOURNAL, SYNC_TIMEOUT).await.unwrap_or(false),
+                    false => ask(core, &self.mesh, node, SYNC_JOURNAL, SYNC_TIMEOUT).await.unwrap_or(false),
                 };
                 is_synced.then_some(node)
             };

@@ -1,8 +1,8 @@
 //! One connection between two nodes, and the tasks that read and write it.
 
 use super::mesh::{Rejection, RequestError, Shared};
+use crate::handoff::Wake;
 use crate::turn::Turn;
-use crate::wake::Wake;
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, WriteError};
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason};

@@ -156,7 +156,7 @@ impl Session {
         let mut client = String::new();
         write_line(&mut client, &self.info, now);
         let (object, user) = (object.to_vec(), user[..user.len().min(NAME_BYTES_MAX)].to_vec());
-        telemetry.acl_log().add(Event { reason, context, object, user }, client, now.wall_ms);
+        telemetry.with_acl_log(|log| log.add(Event { reason, context, object, user }, client, now.wall_ms));
     }
 
     /// Logs a denial if an error reply says that one has ended the client's script. The primary does not tell the name of

@@ -65,12 +65,15 @@ pub(super) fn acl(
             let users = host.load_acl_file().map_err(CommandError::err)?;
             return change(UserChange::Load(users), host);
         }
-        (AclOp::Log, []) => telemetry.acl_log().write(LOG_COUNT, host.now(), reply),
+        (AclOp::Log, []) => telemetry.with_acl_log(|log| log.write(LOG_COUNT, host.now(), reply)),
         (AclOp::Log, [reset]) if reset.eq_ignore_ascii_case(b"RESET") => {
-            telemetry.acl_log().clear();
+            telemetry.with_acl_log(AclLog::clear);
             reply.ok();
         }
-        (AclOp::Log, [count]) => telemetry.acl_log().write(integer(count)?, host.now(), reply),
+        (AclOp::Log, [count]) => {
+            let count = integer(count)?;
+            telemetry.with_acl_log(|log| log.write(count, host.now(), reply));
+        }
         (AclOp::Save, _) => {
             let users: Vec<_> = host.table().catalog.users().map(|user| as_saved(user, host)).collect();
             host.save_acl_file(&users).map_err(CommandError::err)?;

@@ -22,7 +22,7 @@ pub struct CommandStats {
 /// Statistics by command.
 ///
 /// Commands are looked up by the address of their name, which takes only a few instructions. If the same name exists at
-/// two addresses, it has two entries, which [`Commands::by_name`] adds up.
+/// two addresses, it has two entries, which are added up in [`CommandTotals`].
 #[derive(Debug, Default)]
 pub struct Commands {
     /// A hash table with open addressing. It is empty until the first call.
@@ -61,19 +61,24 @@ impl Commands {
         }
     }
 
-    /// Commands that were called or refused, by name.
-    pub fn by_name(&self) -> BTreeMap<&'static str, CommandStats> {
-        let mut found = BTreeMap::<_, CommandStats>::new();
+    /// Adds these statistics to `totals`.
+    pub(super) fn add_to(&self, totals: &mut CommandTotals) {
         for (name, stats) in self.buckets.iter().flatten() {
-            found.entry(*name).or_default().add(stats);
+            totals.by_name.entry(*name).or_default().add(stats);
         }
-        found
+        for (code, count) in &self.errors {
+            *totals.errors.entry(code.clone()).or_default() += count;
+        }
     }
+}
 
+/// The statistics of all threads.
+#[derive(Debug, Default)]
+pub struct CommandTotals {
+    /// Commands that were called or refused, by name.
+    pub by_name: BTreeMap<&'static str, CommandStats>,
     /// Error replies by code.
-    pub fn errors(&self) -> &BTreeMap<Box<str>, u64> {
-        &self.errors
-    }
+    pub errors: BTreeMap<Box<str>, u64>,
 }
 
 impl CommandStats {

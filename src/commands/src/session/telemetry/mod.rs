@@ -1,59 +1,61 @@
 //! Telemetry of commands: calls, durations and errors, and the slow log.
 //!
-//! All connections of a node share one [`Telemetry`]. It reads no clock; its callers pass in the durations. Short
-//! commands that were received together are timed together, and each gets an equal share of the time, because reading
-//! the clock for every command would slow a pipeline by 5%.
+//! All connections of a thread share one [`Telemetry`], and all threads share a [`TelemetryStore`]. Neither reads a
+//! clock; the callers pass in the durations. Short commands that were received together are timed together, and each
+//! gets an equal share of the time, because reading the clock for every command would slow a pipeline by 5%.
 
 mod commands;
 mod histogram;
 mod rate;
 mod slow_log;
+mod store;
 
-pub use commands::{CommandStats, Commands};
+pub use commands::{CommandStats, CommandTotals, Commands};
 pub use histogram::Histogram;
 use rate::Rate;
 pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use slow_log::{logged_args, logged_args_of_resp};
+use store::LocalStore;
+pub use store::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 
 use super::AclLog;
 use ringdove_core::time::Now;
-use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
+
+/// The maximum number of entries that wait for [`Telemetry::flush`].
+const UNFLUSHED_MAX: usize = 64;
 
 /// Statistics about the commands of a node's Redis clients.
 #[derive(Debug)]
 pub struct Telemetry {
-    commands: RefCell<Commands>,
-    slow: RefCell<SlowLog>,
-    /// Minimum duration of commands in the slow log, in microseconds. A negative value disables the slow log.
-    slower_than_us: Cell<i64>,
-    slow_len_max: Cell<usize>,
+    store: Box<dyn TelemetryStore>,
+    /// Calls that are not in the store yet. Collecting them here lets a whole pipeline share one use of the store.
+    unflushed: RefCell<Vec<Calls>>,
     /// When the clock was last read for a measurement.
     measured_at_us: Cell<u64>,
-    rate: RefCell<Rate>,
     started_s: u64,
-    acl_log: RefCell<AclLog>,
+}
+
+/// `count` calls of one command that took `us` microseconds each.
+#[derive(Debug)]
+struct Calls {
+    name: &'static str,
+    count: u64,
+    us: u64,
 }
 
 impl Default for Telemetry {
-    /// Uses Redis's defaults for the slow log: a threshold of 10 ms, and 128 entries.
+    /// The telemetry of a node with one thread.
     fn default() -> Telemetry {
-        Telemetry {
-            commands: RefCell::default(),
-            slow: RefCell::default(),
-            slower_than_us: Cell::new(10_000),
-            slow_len_max: Cell::new(128),
-            measured_at_us: Cell::new(0),
-            rate: RefCell::default(),
-            started_s: 0,
-            acl_log: RefCell::default(),
-        }
+        Telemetry::new(Now::default(), Box::new(LocalStore::default()))
     }
 }
 
 impl Telemetry {
-    /// The telemetry of a node that starts now.
-    pub fn begin(now: Now) -> Telemetry {
-        Telemetry { started_s: now.wall_ms / 1_000, ..Telemetry::default() }
+    /// The telemetry of one thread of a node that has started at `started`.
+    pub fn new(started: Now, store: Box<dyn TelemetryStore>) -> Telemetry {
+        let started_s = started.wall_ms / 1_000;
+        Telemetry { store, unflushed: RefCell::default(), measured_at_us: Cell::new(0), started_s }
     }
 
     /// When the node started, in seconds since 1970.
@@ -61,42 +63,75 @@ impl Telemetry {
         self.started_s
     }
 
-    /// The commands and logins that the node has denied.
-    pub fn acl_log(&self) -> RefMut<'_, AclLog> {
-        self.acl_log.borrow_mut()
+    fn with_logs<R>(&self, act: impl FnOnce(&mut Logs) -> R) -> R {
+        let (mut act, mut result) = (Some(act), None);
+        self.store.with_logs(&mut |logs| result = act.take().map(|act| act(logs)));
+        result.expect("a store calls the closure once")
+    }
+
+    /// Uses the log of the commands and logins that the node has denied.
+    pub fn with_acl_log<R>(&self, act: impl FnOnce(&mut AclLog) -> R) -> R {
+        self.with_logs(|logs| act(&mut logs.acl))
     }
 
     /// Counts `count` calls that took `us` microseconds each until their replies.
     #[inline]
     pub fn note_calls(&self, name: &'static str, count: u64, us: u64) {
-        let mut commands = self.commands.borrow_mut();
-        let stats = commands.of(name);
-        stats.durations.add(us, count);
-        stats.us += us * count;
-        self.rate.borrow_mut().add(self.measured_at_us.get(), count);
+        let mut unflushed = self.unflushed.borrow_mut();
+        match unflushed.last_mut() {
+            Some(last) if std::ptr::eq(last.name, name) && last.us == us => last.count += count,
+            _ => unflushed.push(Calls { name, count, us }),
+        }
+        if unflushed.len() >= UNFLUSHED_MAX {
+            drop(unflushed);
+            self.flush();
+        }
+    }
+
+    /// Makes the calls that this thread has counted visible to other threads. Call this before their replies are sent.
+    pub fn flush(&self) {
+        let mut unflushed = self.unflushed.borrow_mut();
+        if unflushed.is_empty() {
+            return;
+        }
+        self.store.with_own_calls(&mut |CallStats { commands, rate }| {
+            for &Calls { name, count, us } in &*unflushed {
+                let stats = commands.of(name);
+                stats.durations.add(us, count);
+                stats.us += us * count;
+                rate.add(self.measured_at_us.get(), count);
+            }
+        });
+        unflushed.clear();
+    }
+
+    fn with_all_calls(&self, mut visit: impl FnMut(&mut CallStats)) {
+        self.flush();
+        self.store.with_all_calls(&mut visit);
     }
 
     /// Counts an error reply, which may begin with `-`. `name` is the command's name, if it is in the command table.
     #[cold]
     pub fn note_error(&self, name: Option<&'static str>, has_run: bool, text: &[u8]) {
-        let mut commands = self.commands.borrow_mut();
-        commands.note_error(text.strip_prefix(b"-").unwrap_or(text));
-        if let Some(name) = name {
-            let stats = commands.of(name);
-            *if has_run { &mut stats.failed } else { &mut stats.rejected } += 1;
-        }
+        self.store.with_own_calls(&mut |CallStats { commands, .. }| {
+            commands.note_error(text.strip_prefix(b"-").unwrap_or(text));
+            if let Some(name) = name {
+                let stats = commands.of(name);
+                *if has_run { &mut stats.failed } else { &mut stats.rejected } += 1;
+            }
+        });
     }
 
     /// Whether a command that took `us` microseconds belongs in the slow log.
     #[inline]
     pub fn is_slow(&self, us: u64) -> bool {
-        u64::try_from(self.slower_than_us.get()).is_ok_and(|slower_than_us| us >= slower_than_us)
+        u64::try_from(self.slower_than_us()).is_ok_and(|slower_than_us| us >= slower_than_us)
     }
 
     /// Adds a command that [is slow](Telemetry::is_slow) to the slow log.
     #[cold]
     pub fn note_slow(&self, entry: SlowCommand) {
-        self.slow.borrow_mut().push(entry, self.slow_len_max.get());
+        self.with_logs(|logs| logs.slow.push(entry, logs.slow_len_max));
     }
 
     /// The time since the last measurement ended, or since `now_us` if that is later. Begins the next measurement.
@@ -113,48 +148,55 @@ impl Telemetry {
 
     /// Calls per second over the last 1.6 s.
     pub fn calls_per_s(&self, now_us: u64) -> u64 {
-        self.rate.borrow().per_s(now_us)
+        let mut per_s = 0;
+        self.with_all_calls(|calls| per_s += calls.rate.per_s(now_us));
+        per_s
     }
 
-    /// Statistics by command, and errors.
-    pub fn commands(&self) -> Ref<'_, Commands> {
-        self.commands.borrow()
+    /// Statistics by command, and errors, of all threads.
+    pub fn commands(&self) -> CommandTotals {
+        let mut totals = CommandTotals::default();
+        self.with_all_calls(|calls| calls.commands.add_to(&mut totals));
+        totals
     }
 
-    /// The slow log.
-    pub fn slow(&self) -> Ref<'_, SlowLog> {
-        self.slow.borrow()
+    /// Reads the slow log.
+    pub fn with_slow<R>(&self, read: impl FnOnce(&SlowLog) -> R) -> R {
+        self.with_logs(|logs| read(&logs.slow))
     }
 
     /// Empties the slow log.
     pub fn forget_slow(&self) {
-        self.slow.borrow_mut().shorten(0);
+        self.with_logs(|logs| logs.slow.shorten(0));
     }
 
     /// Resets the command statistics and the error counts. The slow log is not cleared.
     pub fn reset(&self) {
-        *self.commands.borrow_mut() = Commands::default();
-        self.acl_log().denials = super::Denials::default();
+        self.with_all_calls(|calls| calls.commands = Commands::default());
+        self.with_acl_log(|log| log.denials = super::Denials::default());
     }
 
     /// The minimum duration of commands in the slow log, in microseconds. A negative value disables the slow log.
+    #[inline]
     pub fn slower_than_us(&self) -> i64 {
-        self.slower_than_us.get()
+        self.store.slower_than_us()
     }
 
     /// Sets the minimum duration of commands in the slow log, in microseconds.
     pub fn set_slower_than_us(&self, us: i64) {
-        self.slower_than_us.set(us);
+        self.store.set_slower_than_us(us);
     }
 
     /// The maximum number of entries in the slow log.
     pub fn slow_len_max(&self) -> usize {
-        self.slow_len_max.get()
+        self.with_logs(|logs| logs.slow_len_max)
     }
 
     /// Sets the maximum number of entries in the slow log, and removes the oldest entries beyond it.
     pub fn set_slow_len_max(&self, len: usize) {
-        self.slow_len_max.set(len);
-        self.slow.borrow_mut().shorten(len);
+        self.with_logs(|logs| {
+            logs.slow_len_max = len;
+            logs.slow.shorten(len);
+        });
     }
 }

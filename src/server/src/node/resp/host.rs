@@ -1,15 +1,18 @@
 //! Implements the `Host` and `NodeInfo` traits, through which a Redis connection accesses the engine, the node's
 //! configuration and statistics, and other connections.
 
-use super::{RespServer, RespSink};
+use super::sink::{Report, RespSink};
+use super::{EngineCounts, RespServer, RespThread, tasks};
 use crate::config::{Password, ServerMode};
+use crate::handoff::Cached;
+use crate::node::access::Access;
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
 use crate::process;
 use ringdove_client::error::Error;
 use ringdove_commands::session::sentinel::Condition;
 use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica,
-    NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
+    Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica, NodeInfo,
+    NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
 };
 use ringdove_core::acl::User;
 use ringdove_core::database::DATABASES;
@@ -18,37 +21,47 @@ use ringdove_core::notifications::Classes;
 use ringdove_core::pubsub::{Kind, Registry};
 use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
+use ringdove_engine::config::EngineConfig;
 use ringdove_engine::partition::primary::ReplyBytes;
-use ringdove_engine::sink::EngineSink;
-use std::cell::Ref;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Gives one connection's commands access to the engine and the RESP server.
 pub(super) struct RespHost<'a> {
     pub(super) front: &'a RespServer,
-    pub(super) sink: EngineSink<'a>,
-    pub(super) password: Option<Rc<Password>>,
+    pub(super) thread: &'a RespThread,
+    pub(super) access: Access<'a>,
+    pub(super) password: &'a mut Cached<Option<Password>>,
 }
 
 impl RespHost<'_> {
-    /// All connections except the current one, which is mutably borrowed while its commands run.
-    fn others<'a>(
-        &self,
-        sinks: &'a BTreeMap<u64, Rc<RespSink>>,
-    ) -> impl Iterator<Item = Ref<'a, Connection>> {
-        let own = self.sink.sink;
-        sinks.values().filter(move |other| other.number != own).map(|other| other.connection.borrow())
+    /// Visits all connections except the current one, which is mutably borrowed while its commands run.
+    fn each_other(&self, mut visit: impl FnMut(&Report)) {
+        // There may be many connections, and other threads should not wait for the engine meanwhile.
+        self.access.unlock();
+        let sinks: Vec<(u64, Arc<RespSink>)> =
+            self.front.sinks.lock().iter().map(|(&number, sink)| (number, sink.clone())).collect();
+        let clients = self.thread.clients.borrow();
+        for (number, sink) in sinks.iter().filter(|(number, _)| *number != self.access.sink()) {
+            match clients.get(number) {
+                Some(client) => visit(&Report::of(&client.connection.borrow())),
+                None => sink.report.lock().iter().for_each(&mut visit),
+            }
+        }
+    }
+
+    /// The sink of the current connection.
+    fn own_sink(&self) -> Option<Arc<RespSink>> {
+        self.thread.clients.borrow().get(&self.access.sink()).map(|client| client.sink.clone())
     }
 
     /// The cluster's settings. If the node is not in a cluster yet, returns the settings with which it would form one.
     fn cluster_settings(&self) -> ClusterSettings {
-        match self.sink.engine.table().incarnation.0 {
-            0 => self.front.config.borrow().cluster,
-            _ => self.sink.engine.settings(),
+        match self.access.table().incarnation.0 {
+            0 => self.front.config.lock().cluster,
+            _ => self.access.engine().settings(),
         }
     }
 }
@@ -66,7 +79,7 @@ impl RespHost<'_> {
         };
         let others = [&parameters[..at], &parameters[at + 1..]].concat();
         self.config_set(&others).map_err(|(index, refusal)| (index + usize::from(index >= at), refusal))?;
-        match self.sink.engine.set_notifications(classes) {
+        match self.access.with(|engine, _| engine.set_notifications(classes)) {
             true => Ok(()),
             false => Err((at, self.cannot_decide())),
         }
@@ -74,9 +87,9 @@ impl RespHost<'_> {
 
     /// The error for a cluster-wide setting that can't be changed at the moment.
     fn cannot_decide(&self) -> ConfigSetError {
-        let reason = match self.sink.engine.table().incarnation.0 {
+        let reason = match self.access.table().incarnation.0 {
             0 => "this node is not in a cluster yet: nothing was changed",
-            _ if self.sink.engine.table().level < Level(3) => {
+            _ if self.access.table().level < Level(3) => {
                 "not all members support this setting yet: nothing was changed (see `ringdove status`)"
             }
             _ => "no majority of the members answers: nothing was changed",
@@ -87,7 +100,7 @@ impl RespHost<'_> {
 
 impl NodeInfo for RespHost<'_> {
     fn now(&self) -> Now {
-        self.sink.now
+        self.access.now()
     }
 
     fn clock_us(&self) -> u64 {
@@ -95,33 +108,41 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn me(&self) -> NodeId {
-        self.sink.engine.me()
+        self.access.summary().me()
     }
 
     fn table(&self) -> &Table {
-        self.sink.engine.table()
+        self.access.table()
     }
 
     fn stats(&self) -> Stats {
-        let (counters, sinks) = (&self.front.counters, self.front.sinks.borrow());
-        let stats = self.sink.engine.stats();
-        let used = self.sink.engine.bytes_used();
-        let process = process::usage();
-        let config = self.sink.engine.config();
-        let databases = self.sink.engine.keys_of_databases();
-        let (cache, catalog) = (self.sink.engine.script_cache(), &self.sink.engine.table().catalog);
+        let (mut clients, mut clients_blocked) = (1, 0);
+        self.each_other(|report| {
+            clients += 1;
+            clients_blocked += u64::from(report.is_waiting);
+        });
+        // `each_other` has released the node lock, which the journal's statistics take themselves.
+        let (journal, process) = (data_directory::stats(&self.front.core), process::usage());
+        let (system, system_memory_bytes) = (process::system(), process::memory_max().unwrap_or(0));
+        let (engine, counters, threads) = (self.access.engine(), &self.front.counters, &self.front.stats);
+        let at_reset = *counters.at_reset.lock();
+        let stats = engine.stats();
+        let used = engine.bytes_used();
+        let config = engine.config();
+        let databases = engine.keys_of_databases();
+        let (cache, catalog) = (engine.script_cache(), &engine.table().catalog);
         Stats {
-            lua_bytes: self.sink.engine.script_memory(),
+            lua_bytes: engine.script_memory(),
             unshared_scripts: cache.unshared(catalog).count() as u64,
             unshared_script_bytes: cache.unshared(catalog).sum::<usize>() as u64,
-            scripts_evicted: cache.evicted() - counters.scripts_evicted_at_reset.get(),
-            is_loading: self.sink.engine.is_loading(),
-            journal: data_directory::stats(&self.front.core),
+            scripts_evicted: cache.evicted() - at_reset.scripts_evicted,
+            is_loading: engine.is_loading(),
+            journal,
             process_id: std::process::id(),
             tcp_port: self.front.local.port(),
-            uptime_s: (self.sink.now.mono_us - self.front.started_us) / 1_000_000,
-            clients: sinks.len() as u64,
-            clients_blocked: self.others(&sinks).filter(|connection| connection.is_waiting()).count() as u64,
+            uptime_s: (self.access.now().mono_us - self.front.started.mono_us) / 1_000_000,
+            clients,
+            clients_blocked,
             clients_max: u64::from(self.front.clients_max),
             memory_used_bytes: used,
             memory_peak_bytes: self.front.core.sample_memory(used),
@@ -132,39 +153,40 @@ impl NodeInfo for RespHost<'_> {
             connections_rejected: counters.rejected.get(),
             connections_slow: counters.slow_closed.get(),
             handshakes_failed: self.front.handshakes.failed_lately(),
-            commands: counters.commands.get(),
-            commands_per_s: self.front.telemetry.calls_per_s(self.sink.now.mono_us),
-            input_bytes: counters.input_bytes.get(),
-            output_bytes: counters.output_bytes.get(),
-            keys_expired: stats.expired - counters.expired_at_reset.get(),
-            fields_expired: stats.fields_expired - counters.fields_expired_at_reset.get(),
-            keys_evicted: stats.evicted - counters.evicted_at_reset.get(),
-            hits: stats.hits - counters.hits_at_reset.get(),
-            misses: stats.misses - counters.misses_at_reset.get(),
-            channels: self.sink.engine.registry().names(Kind::Channel).len() as u64,
-            patterns: self.sink.engine.registry().names(Kind::Pattern).len() as u64,
-            shard_channels: self.sink.engine.registry().names(Kind::Shard).len() as u64,
+            commands: threads.each().map(|thread| thread.commands.get()).sum(),
+            commands_per_s: self.thread.telemetry.calls_per_s(self.access.now().mono_us),
+            input_bytes: threads.each().map(|thread| thread.input_bytes.get()).sum(),
+            output_bytes: threads.each().map(|thread| thread.output_bytes.get()).sum(),
+            keys_expired: stats.expired - at_reset.expired,
+            fields_expired: stats.fields_expired - at_reset.fields_expired,
+            keys_evicted: stats.evicted - at_reset.evicted,
+            hits: stats.hits - at_reset.hits,
+            misses: stats.misses - at_reset.misses,
+            channels: engine.registry().names(Kind::Channel).len() as u64,
+            patterns: engine.registry().names(Kind::Pattern).len() as u64,
+            shard_channels: engine.registry().names(Kind::Shard).len() as u64,
             published: stats.published,
-            tracking: self.sink.engine.tracking_counts(),
+            tracking: engine.tracking_counts(),
             cpu_user_us: process.cpu_user_us,
             cpu_system_us: process.cpu_system_us,
             keys: databases.iter().sum(),
             databases,
-            expiring: self.sink.engine.expiring_of_databases(),
-            subexpiring: self.sink.engine.subexpiring_of_databases(),
-            saves: self.front.tasks.saves.get(),
-            system: process::system(),
-            system_memory_bytes: process::memory_max().unwrap_or(0),
+            expiring: engine.expiring_of_databases(),
+            subexpiring: engine.subexpiring_of_databases(),
+            saves: *self.front.saves.lock(),
+            system,
+            system_memory_bytes,
         }
     }
 
     fn password(&self) -> Option<&[u8]> {
-        self.password.as_ref().map(|password| password.expose())
+        self.password.get().as_ref().map(|password| password.expose())
     }
 
     fn config(&self, visit: &mut dyn FnMut(&str, &str)) {
-        let config = self.sink.engine.config();
-        let limits = self.front.config.borrow().limits;
+        let config = self.access.summary().config();
+        let (node, tuning) = (self.front.config.lock().clone(), self.front.tuning.lock().clone());
+        let limits = node.limits;
         let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" };
         visit("maxmemory", &config.bytes_max.to_string());
         visit("maxmemory-policy", config.eviction.as_str());
@@ -172,65 +194,62 @@ impl NodeInfo for RespHost<'_> {
         visit("proto-max-bulk-len", &limits.value_bytes_max.to_string());
         visit("port", &self.front.local.port().to_string());
         visit("bind", &self.front.local.ip().to_string());
+        visit("threads", &self.front.core.threads().ids().len().to_string());
         visit("databases", &DATABASES.to_string());
-        let node = self.front.config.borrow();
         visit("timeout", &node.idle_timeout.as_secs().to_string());
         visit("tcp-keepalive", &node.tcp_keepalive.as_secs().to_string());
         visit("sentinel-name", &node.sentinel.names.join(","));
         let socket = node.unix_socket.as_ref();
         visit("unixsocket", &socket.map(|socket| socket.path.to_string_lossy()).unwrap_or_default());
         visit("unixsocketperm", &format!("{:o}", socket.map_or(0, |socket| socket.mode.0)));
-        self.front.tuning.borrow().visit(visit);
+        tuning.visit(visit);
         visit("save", "");
         visit("appendonly", yes_or_no(config.keeps_journal));
-        if let Some(data) = &self.front.config.borrow().data {
-            visit("appendfsync", self.front.config.borrow().sync.as_str());
+        if let Some(data) = &node.data {
+            visit("appendfsync", node.sync.as_str());
             visit("dir", &data.to_string_lossy());
         }
         visit("cluster-enabled", yes_or_no(config.mode == ServerMode::Cluster));
         visit("announce-mode", config.mode.as_str());
-        visit("ringdove-redirect", yes_or_no(self.front.redirect.get()));
+        visit("ringdove-redirect", yes_or_no(self.front.redirect.load(Relaxed)));
         visit("split-transactions", yes_or_no(self.splits_transactions()));
         let settings = self.cluster_settings();
         visit("replicas", &settings.replicas.to_string());
         visit("min-copies", &settings.min_copies.to_string());
         visit("hold-level", yes_or_no(config.holds_level));
         visit(STREAM_BLOCK_LEN, &config.stream_block_len_max.to_string());
-        visit(EVENTS, &self.sink.engine.notifications().to_string());
+        visit(EVENTS, &self.access.engine().notifications().to_string());
     }
 
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
-        let sinks = self.front.sinks.borrow();
-        for connection in self.others(&sinks) {
-            visit(&connection.info());
-        }
+        self.each_other(|report| visit(&report.info));
     }
 
     fn links(&self, visit: &mut dyn FnMut(&LinkInfo)) {
-        for (node, peer) in self.sink.engine.peers().iter().filter(|(_, peer)| peer.linked) {
+        for (node, peer) in self.access.engine().peers().iter().filter(|(_, peer)| peer.linked) {
             visit(&LinkInfo { node, since_us: peer.linked_us, queued_bytes: peer.queued_bytes() });
         }
     }
 
     fn began_ms(&self, node: NodeId) -> Option<u64> {
         let began_us = match node == self.me() {
-            true => Some(self.front.started_us),
-            false => self.sink.engine.peers().get(node)?.began_by_us,
+            true => Some(self.front.started.mono_us),
+            false => self.access.engine().peers().get(node)?.began_by_us,
         };
-        let Now { mono_us, wall_ms } = self.sink.now;
+        let Now { mono_us, wall_ms } = self.access.now();
         Some(wall_ms.saturating_sub(mono_us.saturating_sub(began_us?) / 1_000))
     }
 
     fn answers_olric(&self, node: NodeId) -> bool {
-        node == self.me() || self.sink.engine.peers().builds.level(node) >= Level::OLRIC
+        node == self.me() || self.access.engine().peers().builds.level(node) >= Level::OLRIC
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.sink.engine.peers().leader
+        self.access.engine().peers().leader
     }
 
     fn local_replicas(&self, visit: &mut dyn FnMut(&LocalReplica<'_>)) {
-        for partition in self.sink.engine.partitions().iter() {
+        for partition in self.access.engine().partitions().iter() {
             let Some(replica) = &partition.replica else { continue };
             let maps: Vec<_> =
                 replica.shard.named_maps().map(|map| (map, replica.shard.len_of(map))).collect();
@@ -240,27 +259,27 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn mode(&self) -> ServerMode {
-        self.sink.engine.config().mode
+        self.access.summary().config().mode
     }
 
     fn redirects(&self) -> bool {
-        self.front.redirect.get()
+        self.front.redirect.load(Relaxed)
     }
 
     fn condition(&self) -> Condition {
-        self.front.condition(self.sink.engine)
+        self.front.condition(&self.access.engine())
     }
 
     fn master_names(&self) -> Vec<String> {
-        self.front.config.borrow().sentinel.names.clone()
+        self.front.config.lock().sentinel.names.clone()
     }
 
     fn is_sentinel_open(&self) -> bool {
-        self.front.config.borrow().sentinel.is_open
+        self.front.config.lock().sentinel.is_open
     }
 
     fn is_sentinel_password(&self, given: &[u8]) -> bool {
-        self.front.config.borrow().sentinel.password.as_ref().is_some_and(|password| password.matches(given))
+        self.front.config.lock().sentinel.password.as_ref().is_some_and(|password| password.matches(given))
     }
 
     fn keeps_data(&self) -> bool {
@@ -268,19 +287,19 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn has_temporary_password(&self) -> bool {
-        self.front.has_temporary_password.get()
+        self.front.has_temporary_password.load(Relaxed)
     }
 
     fn stored_parameters(&self) -> StoredParameters {
-        self.front.stored.borrow().clone()
+        self.front.stored.lock().clone()
     }
 
     fn debug_allowed(&self) -> bool {
-        self.front.config.borrow().enable_debug_command
+        self.front.config.lock().enable_debug_command
     }
 
     fn splits_transactions(&self) -> bool {
-        self.front.splits_transactions.get()
+        self.front.splits_transactions.load(Relaxed)
     }
 }
 
@@ -292,7 +311,7 @@ impl RespHost<'_> {
         failure: &'static str,
         work: impl Future<Output = Result<(), Error>> + 'static,
     ) {
-        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
+        let Some(sink) = self.own_sink() else { return };
         tokio::task::spawn_local(async move {
             let reply = match work.await {
                 Ok(()) => "+OK\r\n".to_owned(),
@@ -307,20 +326,21 @@ impl RespHost<'_> {
 impl Host for RespHost<'_> {
     #[inline(always)]
     fn backend(&mut self) -> &mut impl Backend {
-        &mut self.sink
+        &mut self.access
     }
 
     fn registry(&mut self) -> &mut Registry {
-        self.sink.engine.registry_mut()
+        self.access.registry()
     }
 
     fn redirect(&self, partition: PartitionId) -> Option<SocketAddr> {
-        if !self.front.redirect.get() {
+        if !self.front.redirect.load(Relaxed) {
             return None;
         }
-        let table = self.sink.engine.table();
+        let table = self.access.table();
         let primary = table.assignment(partition).filter(|assignment| assignment.epoch.0 > 0)?.primary;
-        (primary != self.sink.engine.me()).then(|| table.members.get(&primary).map(|member| member.resp))?
+        (primary != self.access.summary().me())
+            .then(|| table.members.get(&primary).map(|member| member.resp))?
     }
 
     fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
@@ -328,62 +348,69 @@ impl Host for RespHost<'_> {
         if let Some(at) = parameters.iter().position(is_of_events) {
             return self.config_set_events(parameters, at);
         }
-        let mut config = self.front.config.borrow().clone();
+        // The node lock, which the access keeps from here on, serializes changes of the configuration.
+        self.access.with(|_, _| ());
+        let mut config = self.front.config.lock().clone();
         let warnings = config.warnings();
         config.cluster = self.cluster_settings();
         let before = config.cluster;
-        let mut tuning = self.front.tuning.borrow().clone();
+        let mut tuning = self.front.tuning.lock().clone();
         parameters::change(&mut config, &mut tuning, parameters)?;
         for warning in config.warnings().iter().filter(|warning| !warnings.contains(warning)) {
             tracing::warn!("{warning}");
         }
-        if config.cluster != before && !self.sink.engine.set_replicas(config.cluster.copies()) {
+        if config.cluster != before
+            && !self.access.with(|engine, _| engine.set_replicas(config.cluster.copies()))
+        {
             let of_copies = |(name, _): &(&str, &str)| matches!(*name, "replicas" | "min-copies");
             let index = parameters.iter().position(of_copies).unwrap_or_default();
             return Err((index, self.cannot_decide()));
         }
-        self.sink.engine.configure(|engine| {
+        let change = |engine: &mut EngineConfig| {
             engine.bytes_max = config.memory_bytes_max;
             engine.eviction = config.eviction_policy();
             engine.mode = config.announce_mode;
             if let Some(len) = parameters::stream_block_len(parameters) {
                 engine.stream_block_len_max = len;
             }
-        });
-        if config.hold_level != self.sink.engine.config().holds_level {
-            self.sink.engine.hold_level(config.hold_level);
+        };
+        self.access.with(|engine, _| engine.configure(change));
+        if config.hold_level != self.access.summary().config().holds_level {
+            self.access.with(|engine, _| engine.hold_level(config.hold_level));
         }
-        self.front.redirect.set(config.resp_redirect);
-        self.front.splits_transactions.set(config.split_transactions);
+        self.front.redirect.store(config.resp_redirect, Relaxed);
+        self.front.splits_transactions.store(config.split_transactions, Relaxed);
         if parameters.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
-            self.front.password.replace(config.require_pass.clone().map(Rc::new));
-            self.password = self.front.password.borrow().clone();
-            self.front.has_temporary_password.set(self.password.is_some());
+            self.front.password.publish(config.require_pass.clone());
+            self.front.password.refresh(self.password);
+            self.front.has_temporary_password.store(config.require_pass.is_some(), Relaxed);
         }
-        self.front.config.replace(config);
-        self.front.tuning.replace(tuning);
+        *self.front.config.lock() = config;
+        *self.front.tuning.lock() = tuning;
         Ok(())
     }
 
     fn reset_stats(&mut self) {
         let counters = &self.front.counters;
-        for counter in [
-            &counters.accepted,
-            &counters.rejected,
-            &counters.slow_closed,
-            &counters.commands,
-            &counters.input_bytes,
-            &counters.output_bytes,
-        ] {
-            counter.set(0);
+        let of_threads = self
+            .front
+            .stats
+            .each()
+            .flat_map(|thread| [&thread.commands, &thread.input_bytes, &thread.output_bytes]);
+        for counter in of_threads.chain([&counters.accepted, &counters.rejected, &counters.slow_closed]) {
+            counter.reset();
         }
         self.front.handshakes.reset();
-        counters.hits_at_reset.set(self.sink.engine.stats().hits);
-        counters.misses_at_reset.set(self.sink.engine.stats().misses);
-        counters.expired_at_reset.set(self.sink.engine.stats().expired);
-        counters.fields_expired_at_reset.set(self.sink.engine.stats().fields_expired);
-        counters.evicted_at_reset.set(self.sink.engine.stats().evicted);
-        counters.scripts_evicted_at_reset.set(self.sink.engine.script_cache().evicted());
+        let engine = self.access.engine();
+        let stats = engine.stats();
+        *counters.at_reset.lock() = EngineCounts {
+            hits: stats.hits,
+            misses: stats.misses,
+            expired: stats.expired,
+            fields_expired: stats.fields_expired,
+            evicted: stats.evicted,
+            scripts_evicted: engine.script_cache().evicted(),
+        };
     }
 
     fn load_acl_file(&mut self) -> Result<Vec<Arc<User>>, String> {
@@ -400,14 +427,13 @@ impl Host for RespHost<'_> {
     }
 
     fn kill(&mut self, connection: ConnectionId) {
-        if let Some(sink) = self.front.sinks.borrow().get(&connection.0) {
-            sink.killed.set(true);
-            sink.wake.notify();
+        if let Some(sink) = self.front.sinks.lock().get(&connection.0) {
+            sink.kill();
         }
     }
 
     fn sleep(&mut self, request_id: OpId, us: u64) {
-        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
+        let Some(sink) = self.own_sink() else { return };
         tokio::task::spawn_local(async move {
             match us {
                 // Yield instead of sleeping, because a timer takes at least a millisecond.
@@ -419,21 +445,16 @@ impl Host for RespHost<'_> {
     }
 
     fn perform(&mut self, request_id: OpId, task: NodeTask) {
-        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
-        tokio::task::spawn_local(self.front.tasks.clone().perform(
-            self.front.core.clone(),
-            sink,
-            request_id,
-            task,
-        ));
+        let Some(client) = self.thread.clients.borrow().get(&self.access.sink()).cloned() else { return };
+        tokio::task::spawn_local(tasks::submit(self.thread.server.clone(), client, request_id, task));
     }
 
     fn note_sentinel_client(&mut self) {
-        self.front.has_sentinel_clients.set(true);
+        self.front.has_sentinel_clients.store(true, Relaxed);
     }
 
     fn await_agreement(&mut self, request_id: OpId) {
-        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
+        let Some(sink) = self.own_sink() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
             raft_tasks::wait_for_all_members(&core).await;
@@ -442,7 +463,7 @@ impl Host for RespHost<'_> {
     }
 
     fn swap(&mut self, request_id: OpId, databases: [u8; 2]) {
-        let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
+        let Some(sink) = self.own_sink() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
             let reply = raft_tasks::swap(&core, databases).await;

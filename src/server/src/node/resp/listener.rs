@@ -1,13 +1,16 @@
-//! Accepts the connections of Redis clients, over TCP, TLS or a Unix socket.
+//! Accepts the connections of Redis clients, over TCP, TLS or a Unix socket, and gives each of them to a thread.
 
 use super::unix_socket::UnixSocket;
-use super::{RespServer, add};
+use super::{RespServer, RespThread};
+use crate::node::threads::Seat;
 use crate::process;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{ErrorKind, Result};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 
@@ -16,23 +19,29 @@ const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::L
 
 impl RespServer {
     /// Accepts TCP connections while the node runs.
-    pub async fn accept(self: Rc<Self>, listener: TcpListener) {
+    pub async fn accept(self: Arc<Self>, listener: TcpListener) {
         loop {
             if let Some((stream, remote)) = self.accepted(listener.accept().await).await
                 && let Some(permit) = self.admit(&stream)
+                && let Ok(stream) = stream.into_std()
             {
-                tokio::task::spawn_local(permit.serve_tcp(stream, remote));
+                self.order(permit.seat.thread, move |thread| {
+                    tokio::task::spawn_local(thread.clone().serve_tcp(stream, remote, permit));
+                });
             }
         }
     }
 
     /// Accepts connections to the Unix socket while the node runs. They never use TLS.
-    pub async fn accept_unix(self: Rc<Self>, socket: UnixSocket) {
+    pub async fn accept_unix(self: Arc<Self>, socket: UnixSocket) {
         loop {
             if let Some((stream, _)) = self.accepted(socket.listener.accept().await).await
                 && let Some(permit) = self.admit(&stream)
+                && let Ok(stream) = stream.into_std()
             {
-                tokio::task::spawn_local(permit.serve_unix(stream));
+                self.order(permit.seat.thread, move |thread| {
+                    tokio::task::spawn_local(thread.clone().serve_unix(stream, permit));
+                });
             }
         }
     }
@@ -57,57 +66,66 @@ impl RespServer {
     }
 
     /// Counts a new connection, or tells its client that there are too many.
-    fn admit(self: &Rc<Self>, stream: &impl AsFd) -> Option<ConnectionPermit> {
-        add(&self.counters.accepted, 1);
+    fn admit(self: &Arc<Self>, stream: &impl AsFd) -> Option<ConnectionPermit> {
+        self.counters.accepted.add(1);
         let connections = &self.counters.connections;
-        if connections.get() >= self.clients_max as usize {
-            add(&self.counters.rejected, 1);
+        if connections.load(Relaxed) >= self.clients_max as usize {
+            self.counters.rejected.add(1);
             let _ = SockRef::from(stream).send(b"-ERR max number of clients reached\r\n");
             return None;
         }
-        connections.set(connections.get() + 1);
-        Some(ConnectionPermit(self.clone()))
+        connections.fetch_add(1, Relaxed);
+        Some(ConnectionPermit { server: self.clone(), seat: self.core.threads().seat() })
     }
 }
 
 /// A permit that counts one connection against the connection limit. Dropping it releases the permit.
-struct ConnectionPermit(Rc<RespServer>);
+struct ConnectionPermit {
+    server: Arc<RespServer>,
+    seat: Seat,
+}
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let connections = &self.0.counters.connections;
-        connections.set(connections.get() - 1);
+        self.server.counters.connections.fetch_sub(1, Relaxed);
     }
 }
 
-impl ConnectionPermit {
-    async fn serve_tcp(self, mut stream: TcpStream, remote: SocketAddr) {
+impl RespThread {
+    async fn serve_tcp(
+        self: Rc<Self>,
+        stream: std::net::TcpStream,
+        remote: SocketAddr,
+        _permit: ConnectionPermit,
+    ) {
+        let Ok(mut stream) = TcpStream::from_std(stream) else { return };
         // Disable Nagle's algorithm: replies are written whole, so waiting for more data would only delay them.
         let _best_effort = stream.set_nodelay(true);
-        let idle = self.0.config.borrow().tcp_keepalive;
+        let idle = self.server.config.lock().tcp_keepalive;
         if !idle.is_zero() {
             let interval = (idle / 3).max(Duration::from_secs(1));
             let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);
             let _best_effort = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
         }
-        let tls = self.0.tls.borrow().clone();
+        let tls = self.server.tls.lock().clone();
         match tls {
             None => {
                 let (read, write) = stream.split();
-                self.0.serve(read, write, remote).await;
+                self.serve(read, write, remote).await;
             }
             Some(acceptor) => {
-                let now_us = || self.0.core.now().mono_us;
-                if let Some(stream) = self.0.handshakes.accept(acceptor, stream, remote, now_us).await {
+                let now_us = || self.server.core.now().mono_us;
+                if let Some(stream) = self.server.handshakes.accept(acceptor, stream, remote, now_us).await {
                     let (read, write) = tokio::io::split(stream);
-                    self.0.serve(read, write, remote).await;
+                    self.serve(read, write, remote).await;
                 }
             }
         }
     }
 
-    async fn serve_unix(self, mut stream: UnixStream) {
+    async fn serve_unix(self: Rc<Self>, stream: std::os::unix::net::UnixStream, _permit: ConnectionPermit) {
+        let Ok(mut stream) = UnixStream::from_std(stream) else { return };
         let (read, write) = stream.split();
-        self.0.serve(read, write, UNIX_CLIENT).await;
+        self.serve(read, write, UNIX_CLIENT).await;
     }
 }

@@ -2,6 +2,7 @@
 
 use super::RespServer;
 use crate::admin_http::Metrics;
+use crate::node::threads::ThreadId;
 
 impl RespServer {
     /// Writes the counters of this listener. `CONFIG RESETSTAT` resets the command and error counters to zero, which
@@ -13,8 +14,8 @@ impl RespServer {
                 "TLS handshakes of Redis clients that failed.",
             )
             .sample(&[], self.handshakes.failed() as f64);
-        let commands = self.telemetry.commands();
-        let by_name = commands.by_name();
+        let commands = self.telemetry(ThreadId::LINKS).commands();
+        let by_name = &commands.by_name;
         let mut family = metrics.counter(
             "ringdove_resp_commands_total",
             "Commands that this node received from Redis clients, by command.",
@@ -31,7 +32,7 @@ impl RespServer {
         }
         let mut family =
             metrics.counter("ringdove_resp_errors_total", "Error replies to Redis clients, by code.");
-        for (code, &count) in commands.errors() {
+        for (code, &count) in &commands.errors {
             family = family.sample(&[("code", code)], count as f64);
         }
     }

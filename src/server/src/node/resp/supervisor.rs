@@ -1,8 +1,8 @@
 //! The background task of the RESP server. It applies the parameters that the cluster has stored, keeps clients of
 //! Sentinel on a working node, and closes idle connections.
 
-use super::host::RespHost;
-use super::{RespServer, RespSink};
+use super::sink::Client;
+use super::{RespServer, RespThread};
 use crate::config::ServerMode;
 use crate::node::{ReplySink, parameters};
 use ringdove_commands::session::StoredParameters;
@@ -10,8 +10,8 @@ use ringdove_commands::session::sentinel::{self, Condition};
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::table::Member;
 use ringdove_engine::node::Engine;
-use ringdove_engine::sink::EngineSink;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -34,31 +34,9 @@ struct Watch {
 }
 
 impl RespServer {
-    /// Records the node's initial parameters, and returns the task. Call this before any client connects.
-    pub fn supervise(self: Rc<Self>) -> impl Future<Output = ()> {
-        let pinned = parameters::pinned(&self.config.borrow());
-        self.stored.replace(self.with_host(|host| StoredParameters::begin(pinned, &self.telemetry, host)));
-        async move {
-            let (mut tables, mut watch) = (self.core.tables(), Watch::default());
-            let mut idle_check_at = Instant::now();
-            self.follow_stored_parameters();
-            loop {
-                if let Ok(Ok(())) = tokio::time::timeout(PERIOD, tables.changed()).await {
-                    self.follow_stored_parameters();
-                }
-                self.announce_master(&mut watch);
-                self.dismiss_if_unable(&mut watch);
-                if Instant::now() >= idle_check_at {
-                    idle_check_at = Instant::now() + IDLE_PERIOD;
-                    self.close_idle();
-                }
-            }
-        }
-    }
-
     /// Makes the node stop naming itself as the master.
     pub fn begin_stopping(&self) {
-        self.is_stopping.set(true);
+        self.is_stopping.store(true, Relaxed);
     }
 
     /// Whether the node can serve clients.
@@ -68,24 +46,51 @@ impl RespServer {
             Condition::Starting
         } else if !table.is_live(engine.me()) || !engine.sees_majority() {
             Condition::CutOff
-        } else if self.is_stopping.get() || engine.is_leaving() {
+        } else if self.is_stopping.load(Relaxed) || engine.is_leaving() {
             Condition::Stopping
         } else {
             Condition::Serving
         }
     }
+}
 
-    /// Runs `act` with a host that belongs to no connection.
-    pub(super) fn with_host<R>(&self, act: impl FnOnce(&mut RespHost<'_>) -> R) -> R {
-        let password = self.password.borrow().clone();
-        self.core.with(|engine, now| {
-            act(&mut RespHost { front: self, sink: EngineSink { engine, now, sink: 0 }, password })
-        })
+impl RespThread {
+    /// Records the node's initial parameters, and returns the task. Call this before any client connects.
+    pub(super) fn supervise(self: Rc<Self>) -> impl Future<Output = ()> {
+        let pinned = parameters::pinned(&self.server.config.lock());
+        let stored = self.with_host(0, |host| StoredParameters::begin(pinned, &self.telemetry, host));
+        *self.server.stored.lock() = stored;
+        async move {
+            let (mut tables, mut watch) = (self.server.core.tables(), Watch::default());
+            let mut idle_check_at = Instant::now();
+            self.follow_stored_parameters();
+            loop {
+                if let Ok(Ok(())) = tokio::time::timeout(PERIOD, tables.changed()).await {
+                    self.follow_stored_parameters();
+                }
+                self.announce_master(&mut watch);
+                self.dismiss_if_unable(&mut watch).await;
+                if Instant::now() >= idle_check_at {
+                    idle_check_at = Instant::now() + IDLE_PERIOD;
+                    let timeout = self.server.config.lock().idle_timeout;
+                    if !timeout.is_zero() {
+                        self.server.ask_threads(move |thread| thread.close_idle(timeout)).await;
+                    }
+                }
+            }
+        }
     }
 
     fn follow_stored_parameters(&self) {
-        let mut stored = self.stored.borrow_mut();
-        for (name, value, outcome) in self.with_host(|host| stored.follow(&self.telemetry, host)) {
+        let outcomes = self.with_host(0, |host| {
+            // Take the node lock first, so that other threads see the parameters and their record change together.
+            host.access.with(|_, _| ());
+            let mut stored = self.server.stored.lock().clone();
+            let outcomes = stored.follow(&self.telemetry, host);
+            *self.server.stored.lock() = stored;
+            outcomes
+        });
+        for (name, value, outcome) in outcomes {
             match outcome {
                 Ok(()) => {
                     tracing::info!(name, value, "a parameter follows the value that the cluster stores")
@@ -101,25 +106,26 @@ impl RespServer {
 
     /// Tells this node's subscribers when the node names another master than before.
     fn announce_master(&self, watch: &mut Watch) {
-        self.core.inspect(|engine, _| {
+        self.server.core.inspect(|engine, _| {
             let (table, mode) = (engine.table(), engine.config().mode);
-            let Some(new) = sentinel::master(table, engine.me(), mode, self.condition(engine)) else {
+            let Some(new) = sentinel::master(table, engine.me(), mode, self.server.condition(engine)) else {
                 return;
             };
             if watch.master.as_ref().is_some_and(|old| old.node == new.node) {
                 return;
             }
             let Some(old) = watch.master.replace(new.clone()) else { return };
-            let (config, sinks) = (self.config.borrow(), self.sinks.borrow());
-            let events =
-                config.sentinel.names.iter().flat_map(|name| sentinel::switch_events(name, &old, new, table));
+            let names = self.server.config.lock().sentinel.names.clone();
+            let sinks = self.server.sinks.lock();
+            let events = names.iter().flat_map(|name| sentinel::switch_events(name, &old, new, table));
             for (channel, payload) in events {
                 let (channel, payload) = (channel.as_bytes(), payload.as_bytes());
                 engine.registry().publish(
                     &Publication { sharded: false, channel, payload },
                     |sink, message| {
                         // An application that subscribes to `*` and doesn't use Sentinel expects only its own messages.
-                        let is_expected = message.kind == Kind::Channel || self.has_sentinel_clients.get();
+                        let is_expected =
+                            message.kind == Kind::Channel || self.server.has_sentinel_clients.load(Relaxed);
                         if let Some(sink) = sinks.get(&sink).filter(|_| is_expected) {
                             sink.deliver(message);
                         }
@@ -131,13 +137,13 @@ impl RespServer {
 
     /// Ends the connections of a node that cannot serve while another node might. Clients of Sentinel and of load
     /// balancers look for another node only when they lose their connection. Cluster clients move by themselves.
-    fn dismiss_if_unable(&self, watch: &mut Watch) {
-        let config = self.config.borrow();
-        let condition = self.core.inspect(|engine, _| {
-            let has_alternative = !config.seeds.is_empty() || engine.table().members.len() > 1;
-            let clients_stay =
-                engine.config().mode == ServerMode::Standalone || self.has_sentinel_clients.get();
-            (has_alternative && clients_stay).then(|| self.condition(engine))
+    async fn dismiss_if_unable(&self, watch: &mut Watch) {
+        let condition = self.server.core.inspect(|engine, _| {
+            let has_alternative =
+                !self.server.config.lock().seeds.is_empty() || engine.table().members.len() > 1;
+            let clients_stay = engine.config().mode == ServerMode::Standalone
+                || self.server.has_sentinel_clients.load(Relaxed);
+            (has_alternative && clients_stay).then(|| self.server.condition(engine))
         });
         let Some(condition @ (Condition::Starting | Condition::CutOff)) = condition else {
             (watch.dismisses_at, watch.has_logged) = (None, false);
@@ -149,33 +155,34 @@ impl RespServer {
         }
         watch.dismisses_at = Some(now + DISMISS_AFTER);
         // Commands that have begun still get their replies.
-        let ends_at = now + Duration::from_millis(config.limits.op_timeout_ms.into());
-        let is_settled = |sink: &&Rc<RespSink>| sink.opened_at.elapsed() >= DISMISS_AFTER / 2;
-        for sink in self.sinks.borrow().values().filter(is_settled) {
-            sink.end_by(ends_at);
-            if !std::mem::replace(&mut watch.has_logged, true) {
-                tracing::warn!(
-                    "this node is {condition}: it closes Redis connections, so that clients use another node"
-                );
-            }
+        let ends_at = now + Duration::from_millis(self.server.config.lock().limits.op_timeout_ms.into());
+        let dismiss = move |thread: &RespThread| {
+            let is_settled = |client: &&Rc<Client>| client.opened_at.elapsed() >= DISMISS_AFTER / 2;
+            let clients = thread.clients.borrow();
+            clients.values().filter(is_settled).for_each(|client| client.end_by(ends_at));
+            clients.values().any(|client| is_settled(&client))
+        };
+        if self.server.ask_threads(dismiss).await.contains(&true)
+            && !std::mem::replace(&mut watch.has_logged, true)
+        {
+            tracing::warn!(
+                "this node is {condition}: it closes Redis connections, so that clients use another node"
+            );
         }
     }
 
-    /// Closes the connections that have been idle for longer than the `timeout` parameter. As in Redis, subscribers and
+    /// Closes this thread's connections that have been idle for longer than the `timeout` parameter. As in Redis, subscribers and
     /// blocked clients are not idle.
-    fn close_idle(&self) {
-        let (timeout, now_us) = (self.config.borrow().idle_timeout, self.core.mono_us());
-        if timeout.is_zero() {
-            return;
-        }
-        for sink in self.sinks.borrow().values() {
-            let connection = sink.connection.borrow();
+    fn close_idle(&self, timeout: Duration) {
+        let now_us = self.server.core.mono_us();
+        for client in self.clients.borrow().values() {
+            let connection = client.connection.borrow();
             match connection.idle_since_us() {
-                None => sink.busy_at_us.set(now_us + IDLE_PERIOD.as_micros() as u64),
+                None => client.busy_at_us.set(now_us + IDLE_PERIOD.as_micros() as u64),
                 Some(since_us) => {
-                    let idle_us = now_us.saturating_sub(since_us.max(sink.busy_at_us.get()));
+                    let idle_us = now_us.saturating_sub(since_us.max(client.busy_at_us.get()));
                     if Duration::from_micros(idle_us) > timeout {
-                        sink.end_by(Instant::now());
+                        client.end_by(Instant::now());
                     }
                 }
             }

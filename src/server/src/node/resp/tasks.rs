@@ -1,40 +1,50 @@
 //! Performs the commands of Redis clients that need the disk or other members: SAVE and its relatives, SENTINEL, and
 //! INFO for the whole dataset.
 
-use super::RespSink;
+use super::RespServer;
+use super::sink::{Client, RespSink};
 use crate::node::surveys::{Durability, Surveys};
+use crate::node::threads::ThreadId;
 use crate::node::{NodeCore, ReplySink};
+use crate::quic::Mesh;
 use ringdove_commands::session::{NodeTask, OpId, SaveStats};
 use ringdove_engine::partition::primary::ReplyBytes;
-use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a task checks whether the earlier commands of its connection have replied.
 const ORDER_CHECK_PERIOD: Duration = Duration::from_millis(1);
 
-/// The state that the tasks of all connections share.
-#[derive(Default)]
+/// Passes `task` to the links thread once the earlier commands of the connection have replied.
+pub(super) async fn submit(server: Arc<RespServer>, client: Rc<Client>, op_id: OpId, task: NodeTask) {
+    while client.connection.borrow().waits_before(op_id) {
+        if server.core.sink(client.number).is_none() {
+            return;
+        }
+        tokio::time::sleep(ORDER_CHECK_PERIOD).await;
+    }
+    let sink = client.sink.clone();
+    server.order(ThreadId::LINKS, move |thread| {
+        let tasks = thread.tasks.clone().expect("the links thread performs the tasks");
+        tokio::task::spawn_local(tasks.perform(sink, op_id, task));
+    });
+}
+
+/// The state that the tasks of all connections share. It belongs to the links thread, because surveys need the mesh.
 pub(super) struct Tasks {
+    server: Arc<RespServer>,
     surveys: Surveys,
-    pub(super) saves: Cell<SaveStats>,
 }
 
 impl Tasks {
-    /// Performs `task` once the earlier commands of the connection have replied, and completes the operation.
-    pub(super) async fn perform(
-        self: Rc<Self>,
-        core: NodeCore,
-        sink: Rc<RespSink>,
-        op_id: OpId,
-        task: NodeTask,
-    ) {
-        while sink.connection.borrow().waits_before(op_id) {
-            if core.sink(sink.number).is_none() {
-                return;
-            }
-            tokio::time::sleep(ORDER_CHECK_PERIOD).await;
-        }
+    pub(super) fn new(server: Arc<RespServer>, mesh: Mesh) -> Rc<Tasks> {
+        Rc::new(Tasks { server, surveys: Surveys::new(mesh) })
+    }
+
+    /// Performs `task`, and completes the operation.
+    async fn perform(self: Rc<Self>, sink: Arc<RespSink>, op_id: OpId, task: NodeTask) {
+        let core = self.server.core.clone();
         let reply = match task {
             NodeTask::FinishInfo(info) => info.finish(&self.surveys.count_keys(&core).await),
             NodeTask::Probe { node, if_alive, otherwise } => match self.surveys.probe(&core, node).await {
@@ -67,12 +77,13 @@ impl Tasks {
         let began_s = core.inspect(|_, now| now.wall_ms / 1_000);
         let Durability { on_primaries, unconfirmed, .. } = self.surveys.sync_journals(core).await;
         let is_saved = on_primaries && unconfirmed.is_empty();
-        self.saves.update(|saves| SaveStats {
+        let mut saves = self.server.saves.lock();
+        *saves = SaveStats {
             last_s: if is_saved { saves.last_s.max(Some(began_s)) } else { saves.last_s },
             count: saves.count + u64::from(is_saved),
             has_failed: !is_saved,
-            ..saves
-        });
+            ..*saves
+        };
         match unconfirmed.join(", ") {
             _ if is_saved => Ok(()),
             names if names.is_empty() => {
@@ -86,15 +97,14 @@ impl Tasks {
     }
 
     fn save_in_background(self: Rc<Self>, core: NodeCore) -> &'static str {
-        if self.saves.get().is_running {
+        if std::mem::replace(&mut self.server.saves.lock().is_running, true) {
             return "-ERR Background save already in progress\r\n";
         }
-        self.saves.update(|saves| SaveStats { is_running: true, ..saves });
         tokio::task::spawn_local(async move {
             if let Err(reason) = self.save(&core).await {
                 tracing::warn!("BGSAVE has failed: {reason}");
             }
-            self.saves.update(|saves| SaveStats { is_running: false, ..saves });
+            self.server.saves.lock().is_running = false;
         });
         "+Background saving started\r\n"
     }

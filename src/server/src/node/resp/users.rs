@@ -7,7 +7,6 @@ use ringdove_commands::session::{NO_ACL_FILE, UsersState};
 use ringdove_core::acl::User;
 use ringdove_core::ids::Level;
 use ringdove_engine::node::Engine;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ const LEVEL_PERIOD: Duration = Duration::from_millis(100);
 impl RespServer {
     /// Wakes all connections whenever the users change, so that idle clients lose their access too. Stops the node if
     /// its cluster cannot store the users of its ACL file.
-    pub async fn watch_users(self: Rc<Self>) {
+    pub async fn watch_users(self: Arc<Self>) {
         let (mut tables, mut seen) = (self.core.tables(), None);
         loop {
             if let Some(level) = self.core.inspect(|engine, _| engine.level_without_users()) {
@@ -32,7 +31,7 @@ impl RespServer {
             };
             let current = self.core.inspect(users);
             if seen.replace(current) != Some(current) {
-                self.sinks.borrow().values().for_each(|sink| sink.wake.notify());
+                self.sinks.lock().values().for_each(|sink| sink.wake.notify());
             }
             tokio::select! {
                 _ = tables.changed() => {}
@@ -44,19 +43,19 @@ impl RespServer {
 
 impl RespHost<'_> {
     fn acl_file(&self) -> Result<AclFile, String> {
-        self.front.config.borrow().acl_file.clone().ok_or_else(|| NO_ACL_FILE.to_owned())
+        self.front.config.lock().acl_file.clone().ok_or_else(|| NO_ACL_FILE.to_owned())
     }
 
     pub(super) fn read_users(&mut self) -> Result<Vec<Arc<User>>, String> {
         let users =
             self.acl_file()?.read_again().map_err(|error| format!("{error}. No user was changed"))?.users();
-        self.sink.engine.set_acl_file(users.clone());
+        self.access.with(|engine, _| engine.set_acl_file(users.clone()));
         Ok(users)
     }
 
     pub(super) fn write_users(&mut self, users: &[Arc<User>]) -> Result<(), String> {
-        self.acl_file()?.write(users)?;
-        self.sink.engine.set_acl_file(users.to_vec());
-        Ok(())
+        let file = self.acl_file()?;
+        // The node lock keeps two threads from writing the file at once.
+        self.access.with(|engine, _| file.write(users).map(|()| engine.set_acl_file(users.to_vec())))
     }
 }

@@ -1,0 +1,127 @@
+//! Runs long work on threads of its own, so that the node keeps serving its other lanes and answering its peers.
+//!
+//! Each job gets a new thread, which ends with the job. Starting a thread takes far less time than the shortest job. A
+//! job holds a whole lane, so there are never more jobs than lanes.
+
+use super::NodeCore;
+use super::threads::STACK_BYTES;
+use parking_lot::{Condvar, Mutex};
+use ringdove_engine::lane::Job;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a stopping node checks whether its jobs have ended.
+const STOP_CHECK_PERIOD: Duration = Duration::from_millis(5);
+
+/// The jobs of a node.
+#[derive(Default)]
+pub(super) struct Jobs {
+    state: Mutex<State>,
+    /// Notified when a job has ended.
+    ended: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    running: usize,
+    /// The number of jobs that have ended.
+    ended: u64,
+    /// How long the next job sleeps before it begins.
+    stall: Duration,
+    is_stopping: bool,
+}
+
+/// Runs a job on a new thread. The caller must not hold the node lock.
+#[cold]
+pub(super) fn start(core: &NodeCore, job: Job) {
+    let stall = {
+        let mut state = core.0.jobs.state.lock();
+        state.running += 1;
+        std::mem::take(&mut state.stall)
+    };
+    // A thread that cannot be started drops its closure, which must not take the lane with it.
+    let job = Arc::new(Mutex::new(Some(job)));
+    let core = core.clone();
+    let work = move || {
+        let Some(job) = job.lock().take() else { return };
+        run(&core, job, stall);
+    };
+    let thread = std::thread::Builder::new().name("ringdove-job".to_owned()).stack_size(STACK_BYTES);
+    if let Err(error) = thread.spawn(work.clone()) {
+        tracing::warn!(%error, "cannot start a thread for a long command, so the command delays other work");
+        work();
+    }
+}
+
+fn run(core: &NodeCore, mut job: Job, stall: Duration) {
+    std::thread::sleep(stall);
+    let work = AssertUnwindSafe(|| {
+        job.run();
+        core.with(|engine, now| engine.finish_job(now, job));
+    });
+    if catch_unwind(work).is_err() {
+        core.end(
+            "a long command has failed with an internal error, and its lane is lost: restart the node"
+                .to_owned(),
+        );
+    }
+    let mut state = core.0.jobs.state.lock();
+    state.running -= 1;
+    state.ended += 1;
+    core.0.jobs.ended.notify_all();
+}
+
+impl NodeCore {
+    /// Makes the next job sleep before it begins, for `DEBUG STALL-JOB`.
+    pub(super) fn stall_next_job(&self, stall: Duration) {
+        self.0.jobs.state.lock().stall = stall;
+    }
+
+    /// Blocks the calling thread while a lane hangs. On the links thread, this makes the node as silent as a paused
+    /// process, so the other members take over its partitions.
+    #[cold]
+    pub(super) fn stay_silent_while_hung(&self) {
+        let jobs = &self.0.jobs;
+        let mut has_logged = false;
+        loop {
+            let ended = jobs.state.lock().ended;
+            let oldest = self.inspect(|engine, now| {
+                let lanes = engine.busy_lanes().into_iter().filter(|_| engine.has_hung_lane());
+                lanes.min_by_key(|lane| lane.since_us).map(|lane| (lane, now.mono_us - lane.since_us))
+            });
+            let mut state = jobs.state.lock();
+            let Some((lane, us)) = oldest.filter(|_| state.running > 0 && !state.is_stopping) else { break };
+            if !std::mem::replace(&mut has_logged, true) {
+                tracing::error!(
+                    partition = lane.partition.0,
+                    command = lane.command.unwrap_or("(replication)"),
+                    seconds = us / 1_000_000,
+                    "a command has run for longer than --lane-timeout: this node stops answering until the command \
+                     ends, so that the other members take over its partitions"
+                );
+            }
+            jobs.ended.wait_while(&mut state, |state| state.ended == ended);
+        }
+        if has_logged {
+            tracing::info!("the long command has ended, and this node answers again");
+        }
+    }
+
+    /// Waits until no job runs, or until `deadline`. From now on, a hung lane no longer silences the node, because the
+    /// node has to finish stopping.
+    pub(super) async fn finish_jobs(&self, deadline: Instant) {
+        let running = || {
+            let mut state = self.0.jobs.state.lock();
+            state.is_stopping = true;
+            state.running
+        };
+        if running() > 0 && Instant::now() < deadline {
+            tracing::info!(count = running(), "waiting for long commands to end");
+        }
+        while running() > 0 && Instant::now() < deadline {
+            tokio::time::sleep(STOP_CHECK_PERIOD).await;
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The node lock, which protects the engine and the journal, and the store in which the lanes wait for threads.
+//!
+//! **Invariant:** the node lock is only released by dropping a [`NodeGuard`]. The guard publishes what the engine has
+//! changed, returns the lanes, and wakes the tasks for which the engine now has work.
+//!
+//! A thread takes the node lock before the lock of a lane, and never waits for either while it is in a lane. All other
+//! locks of the driver are held briefly, and their holders wait for neither of these two.
+
+use super::{NodeCore, jobs};
+use crate::handoff::{Flagged, Slots};
+use crate::journal::Journal;
+use parking_lot::MutexGuard;
+use ringdove_core::time::Now;
+use ringdove_engine::lane::{Job, Lane, LaneId, LaneSet, LaneStore};
+use ringdove_engine::node::Engine;
+use std::cell::Cell;
+use std::sync::atomic::Ordering::{Relaxed, Release};
+
+/// Once this many bytes are pending, the journal is written immediately, so that compaction can keep up with large
+/// writes from many clients.
+pub(super) const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
+
+thread_local! {
+    /// Whether this thread holds a node lock. Only builds with debug assertions maintain it.
+    static HOLDS_NODE: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Flagged for Lane {
+    #[inline]
+    fn is_flagged(&self) -> bool {
+        self.needs_node()
+    }
+}
+
+impl LaneStore for Slots<Lane> {
+    fn take(&self, id: LaneId) -> Box<Lane> {
+        Slots::take(self, id.index()).expect("the engine only takes lanes that it has stored")
+    }
+
+    fn put(&self, id: LaneId, lane: Box<Lane>) {
+        Slots::put(self, id.index(), lane);
+    }
+
+    fn needing_node(&self) -> LaneSet {
+        LaneSet(self.flagged())
+    }
+}
+
+/// The state behind the node lock.
+pub(super) struct Locked {
+    pub(super) engine: Engine,
+    /// The journal, once it has been replayed.
+    pub(super) journal: Option<Journal>,
+}
+
+/// Why a thread takes the node lock. This determines what happens when the thread releases the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// To read the engine, or to use the journal alone.
+    Read,
+    /// To give the engine an input, whose changes are written to the journal immediately.
+    Input,
+    /// To run the commands of a client. The journal is written when the caller calls [`NodeCore::commit`] before it
+    /// sends any output. Until then, other connections can add their changes to the same write.
+    Commands,
+    /// To flush the engine, to work on the journal, or to free memory. The flusher and the journal's task are not woken,
+    /// because they would wake themselves.
+    Upkeep,
+}
+
+/// Exclusive access to the engine and the journal. Never keep it across an `await`.
+pub(super) struct NodeGuard<'a> {
+    pub(super) locked: MutexGuard<'a, Locked>,
+    /// The cluster's time when the lock was taken.
+    pub(super) now: Now,
+    purpose: Purpose,
+    /// This field is dropped after `locked`, so its work happens without the lock.
+    due: Due<'a>,
+}
+
+/// The work that begins when the node lock has been released.
+struct Due<'a> {
+    core: &'a NodeCore,
+    flush: bool,
+    chunks: bool,
+    scripts: bool,
+    saving: bool,
+    jobs: Vec<Job>,
+}
+
+impl NodeCore {
+    /// Takes the node lock.
+    #[inline]
+    pub(super) fn lock(&self, purpose: Purpose) -> NodeGuard<'_> {
+        debug_assert!(!HOLDS_NODE.replace(true), "this thread already holds the node lock");
+        let mut locked = self.0.locked.0.lock();
+        // The clock is read under the lock, so that the engine's time never goes back.
+        let reading = self.0.clock.now();
+        let now = match purpose {
+            Purpose::Read => locked.engine.cluster_now(reading),
+            _ => locked.engine.clocks(reading),
+        };
+        let due =
+            Due { core: self, flush: false, chunks: false, scripts: false, saving: false, jobs: Vec::new() };
+        NodeGuard { locked, now, purpose, due }
+    }
+}
+
+impl NodeGuard<'_> {
+    /// Writes the engine's changes to the journal, if there is one. Must be called before any output is sent.
+    #[inline]
+    pub(super) fn write_journal(&mut self) {
+        if let Locked { engine, journal: Some(journal) } = &mut *self.locked {
+            journal.write(engine, self.now);
+            self.due.saving |= engine.has_unsaved() || journal.is_behind();
+        }
+    }
+
+    /// Publishes the engine's summary if that has changed.
+    #[inline]
+    pub(super) fn publish_summary(&mut self) {
+        if let Some(summary) = self.locked.engine.take_summary() {
+            self.due.core.0.summary.publish(summary);
+        }
+    }
+
+    /// Writes the journal if that is due, and finds out which tasks have work.
+    #[inline]
+    fn conclude(&mut self) {
+        if self.locked.journal.is_some() {
+            self.conclude_journal();
+        }
+        let (engine, due) = (&mut self.locked.engine, &mut self.due);
+        // Reads, and writes that no other replica needs, leave nothing to flush.
+        due.flush = self.purpose != Purpose::Upkeep && engine.wants_flush();
+        due.chunks = engine.has_chunk_due(self.now);
+        due.scripts = engine.has_script_due();
+        while let Some(job) = engine.take_job() {
+            due.jobs.push(job);
+        }
+    }
+
+    fn conclude_journal(&mut self) {
+        let is_full = || self.locked.engine.unwritten_bytes() >= UNWRITTEN_BYTES_MAX;
+        if self.purpose == Purpose::Input || (self.purpose == Purpose::Commands && is_full()) {
+            self.write_journal();
+        }
+        let Locked { engine, journal: Some(journal) } = &*self.locked else { return };
+        // This must be stored before the lanes return, because their items may have moved to the engine's buffer.
+        let is_settled = engine.unwritten_bytes() == 0 && journal.required_sync(false).is_none();
+        let flag = &self.due.core.0.is_journal_settled.0;
+        if flag.load(Relaxed) != is_settled {
+            flag.store(is_settled, Release);
+        }
+    }
+}
+
+impl Drop for NodeGuard<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            // The panic only ends one task. Leave the rest to the next holder, because a second panic would abort.
+            self.due.core.0.is_journal_settled.0.store(false, Release);
+            self.due.flush = true;
+        } else if self.purpose != Purpose::Read {
+            self.conclude();
+        }
+        self.publish_summary();
+        self.locked.engine.release_lanes();
+        if cfg!(debug_assertions) {
+            HOLDS_NODE.set(false);
+        }
+    }
+}
+
+impl Drop for Due<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        let shared = &self.core.0;
+        for (is_due, wake) in [
+            (self.flush, &shared.flush.0),
+            (self.chunks, &shared.chunks),
+            (self.scripts, &shared.scripts),
+            (self.saving, &shared.saving),
+        ] {
+            if is_due {
+                wake.notify();
+            }
+        }
+        while let Some(job) = self.jobs.pop() {
+            jobs::start(self.core, job);
+        }
+    }
+}

@@ -1,0 +1,487 @@
+//! The task of one Redis connection, which drives the I/O-free [`Connection`] state machine. Whenever the task wakes, it
+//! reads the available input, runs all complete commands, and sends the pending output in one write.
+
+use super::sink::{Client, Report, RespSink};
+use super::{CLOSE_TIMEOUT, RespThread};
+use crate::node::requests::{Requests, Share, UNREAD_BYTES_MAX};
+use bytes::BufMut;
+use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
+use ringdove_core::pubsub::Registry;
+use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::Instant;
+
+/// Minimum buffer space for one read.
+const READ_BYTES_MIN: usize = 16 << 10;
+/// Maximum buffer space that is reserved for bytes that have not arrived yet.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// Maximum bytes received at a time, and maximum bytes of a large value sent at a time. Other clients run between the
+/// chunks of a large value. Copying and hashing a chunk and faulting in its memory takes about 15 µs.
+const TURN_BYTES: usize = 32 << 10;
+/// Period of the checks on a client that doesn't read its replies.
+const STALL: Duration = Duration::from_secs(1);
+/// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
+/// bytes](UNREAD_BYTES_MAX) are pending on the node, one period is enough.
+const STALLS_MAX: u32 = 60;
+/// A client that has read nothing for this many [`STALL`] periods, and has more to send than the node may hold, is
+/// waiting for the node while the node waits for it.
+const DEADLOCK_STALLS: u32 = 3;
+/// Maximum time that output is held back to be batched with later replies. Timer resolution may add a millisecond.
+const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
+
+impl RespThread {
+    /// Serves a client until its connection ends.
+    pub(super) async fn serve(
+        &self,
+        read: impl AsyncRead + Unpin,
+        write: impl AsyncWrite + Unpin,
+        remote: SocketAddr,
+    ) {
+        let limits = ConnectionLimits {
+            decoder: DecoderLimits {
+                bulk_bytes_max: self.server.config.lock().limits.value_bytes_max as usize,
+                ..DecoderLimits::default()
+            },
+            ..ConnectionLimits::default()
+        };
+        let now = self.server.core.now();
+        let sink = Arc::new(RespSink::default());
+        let number = self.server.core.open_sink(sink.clone());
+        let password = self.server.password.latest();
+        let password = password.get().as_ref().map(|password| password.expose());
+        let connection =
+            Connection::new(ConnectionId(number), remote, self.server.local, now, password, limits);
+        let client = Rc::new(Client {
+            number,
+            sink: sink.clone(),
+            ends_at: Cell::new(self.ends_at.get()),
+            opened_at: Instant::now(),
+            busy_at_us: Cell::new(0),
+            has_changed: Cell::new(false),
+            connection: RefCell::new(connection.with_telemetry(self.telemetry.clone())),
+        });
+        self.report(&client, &client.connection.borrow());
+        self.clients.borrow_mut().insert(number, client.clone());
+        self.server.sinks.lock().insert(number, sink);
+        let served = self.run_connection(read, write, &client).await;
+        // The client may have disconnected while it still had commands waiting for the connection's next time slice.
+        // Run them anyway.
+        while client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
+            self.yield_and_resume(&client).await;
+        }
+        self.cancel_waiting(&client);
+        self.clients.borrow_mut().remove(&number);
+        self.server.sinks.lock().remove(&number);
+        self.server.sink_closed.notify();
+        self.server.core.close_sink(number);
+        if client.sink.messages.has_overflowed() {
+            self.note_slow(client.connection.borrow().output_len());
+        }
+        if let Err(error) = served {
+            tracing::debug!(%remote, %error, "RESP connection ended");
+        }
+        if client.connection.borrow().protocol_error() == Some(ProtocolError::Http)
+            && let Some(closed) = self.server.counters.http.note(self.server.core.now().mono_us)
+        {
+            tracing::warn!(closed, last_from = %remote, "closed RESP connections that spoke HTTP: this may be a cross-protocol attack from a web page");
+        }
+    }
+
+    async fn run_connection(
+        &self,
+        read: impl AsyncRead + Unpin,
+        mut write: impl AsyncWrite + Unpin,
+        client: &Client,
+    ) -> std::io::Result<()> {
+        let mut read = Requests::new(read, &self.server.read_ahead);
+        // Since when output has been held back.
+        let mut held_since: Option<Instant> = None;
+        // Set when the client has ended its input: replies are still delivered, until this time.
+        let mut ends_at: Option<Instant> = None;
+        loop {
+            if client.sink.is_killed() {
+                client.connection.borrow_mut().release_output();
+            } else if client.connection.borrow().output_may_wait()
+                && held_since.get_or_insert_with(Instant::now).elapsed() < OUTPUT_HELD_MAX
+            {
+                self.yield_and_resume(client).await;
+                continue;
+            }
+            // Write the output that is due before reading more input.
+            while client.connection.borrow().output_is_due() {
+                self.deliver(&mut read, &mut write, client).await?;
+                held_since = None;
+                if client.connection.borrow().turn_is_over() {
+                    break;
+                }
+                // Usually there is nothing to do: no command was waiting for output space, and nothing has arrived.
+                if client.connection.borrow().has_input() || client.has_pending() {
+                    self.advance(client);
+                }
+            }
+            if client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
+                self.yield_and_resume(client).await;
+                continue;
+            }
+            let ends = ends_at.or(client.ends_at.get());
+            let (wants_input, runs_long, receives_large, holds_output) = {
+                let connection = client.connection.borrow();
+                let is_over = |at| !connection.is_waiting() || Instant::now() >= at;
+                if connection.is_closed() || client.sink.is_killed() || ends.is_some_and(is_over) {
+                    break;
+                }
+                let wants_input = connection.wants_input() && ends.is_none();
+                let runs_long = !wants_input && connection.runs_long();
+                (wants_input, runs_long, connection.receives_large(), connection.output_len() > 0)
+            };
+            if holds_output {
+                match held_since {
+                    None => held_since = Some(Instant::now()),
+                    // Check the elapsed time here too, because the timer isn't checked while input keeps arriving.
+                    Some(since) if since.elapsed() >= OUTPUT_HELD_MAX => {
+                        client.connection.borrow_mut().release_output();
+                        continue;
+                    }
+                    Some(_) => {}
+                }
+            } else {
+                held_since = None;
+            }
+            let mut woken = pin!(client.sink.wake.notified());
+            let event = poll_fn(|context| {
+                // Check for input first. Replies can't starve, because they are also processed after every read.
+                if wants_input && let Poll::Ready(count) = self.poll_input(&mut read, client, context) {
+                    return Poll::Ready(Some(count));
+                }
+                if client.connection.borrow().is_held() && read.read_ahead(context) {
+                    // The client has given up, and may retry on a new connection. Its paused commands must not run too.
+                    client.sink.kill();
+                    return Poll::Ready(None);
+                }
+                if runs_long && read.read_ahead(context) {
+                    // The client has disconnected. Cancel its long-running commands; its other commands still run.
+                    self.cancel_waiting(client);
+                }
+                let event = woken.as_mut().poll(context).map(|()| None);
+                if event.is_pending() {
+                    client.connection.borrow_mut().begin_turn();
+                }
+                event
+            });
+            let event = match held_since.map(|since| since + OUTPUT_HELD_MAX).or(ends) {
+                Some(until) => tokio::time::timeout_at(until, event).await,
+                None => Ok(event.await),
+            };
+            let Ok(count) = event else {
+                client.connection.borrow_mut().release_output();
+                continue;
+            };
+            if client.sink.is_killed() && client.connection.borrow().is_held() {
+                break;
+            }
+            match count.transpose()? {
+                Some(0) => ends_at = Some(Instant::now() + CLOSE_TIMEOUT),
+                Some(count) => self.stats().input_bytes.add_alone(count as u64),
+                None => {}
+            }
+            self.advance(client);
+            if receives_large {
+                tokio::task::yield_now().await;
+                client.connection.borrow_mut().begin_turn();
+            }
+        }
+        write.shutdown().await
+    }
+
+    /// Lets other clients run, then continues with the commands that have been read.
+    async fn yield_and_resume(&self, client: &Client) {
+        tokio::task::yield_now().await;
+        client.connection.borrow_mut().begin_turn();
+        self.advance(client);
+    }
+
+    /// Cancels commands that would otherwise keep waiting, such as a wait for a lock. Called when the client has
+    /// disconnected or its connection is about to be closed.
+    fn cancel_waiting(&self, client: &Client) {
+        let connection = &mut *client.connection.borrow_mut();
+        if connection.is_waiting() {
+            self.with_host(client.number, |host| connection.give_up(host));
+        }
+    }
+
+    /// Reads the available input.
+    fn poll_input(
+        &self,
+        read: &mut (impl AsyncRead + Unpin),
+        client: &Client,
+        context: &mut Context<'_>,
+    ) -> Poll<std::io::Result<usize>> {
+        let mut connection = client.connection.borrow_mut();
+        let needed = connection.input_needed();
+        let room = connection.input_bytes_max().min(TURN_BYTES);
+        let is_long = connection.receives_large();
+        let input = connection.input();
+        if !is_long {
+            self.spare_input.lend(input);
+            // Limit the reservation by the amount already received, so that a client can't make the node allocate
+            // memory just by announcing a large length.
+            let trusted = input.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+            input.reserve(needed.clamp(READ_BYTES_MIN, trusted));
+        }
+        let count = pin!(read.read_buf(&mut input.limit(room))).poll(context);
+        if !is_long {
+            self.spare_input.take_back(input);
+        }
+        count
+    }
+
+    /// Writes the output and updates the counters.
+    async fn deliver(
+        &self,
+        read: &mut Requests<'_, impl AsyncRead + Unpin>,
+        write: &mut (impl AsyncWrite + Unpin),
+        client: &Client,
+    ) -> std::io::Result<()> {
+        if self.server.core.keeps_data() {
+            self.server.core.commit(client.has_changed.take()).await.map_err(std::io::Error::other)?;
+        }
+        let whole = client.connection.borrow().output_len();
+        self.stats().output_bytes.add_alone(whole as u64);
+        self.write(read, write, client, whole).await?;
+        let mut connection = client.connection.borrow_mut();
+        connection.output_written();
+        if self.has_other_threads()
+            && let Some(Report { info, .. }) = &mut *client.sink.report.lock()
+        {
+            info.sent_bytes += whole as u64;
+            info.output_bytes = info.output_bytes.saturating_sub(whole);
+        }
+        if read.is_discarding() {
+            connection.refuse_rest(&self.server.read_ahead.refusal());
+        }
+        self.spare_output.take_back(connection.output());
+        Ok(())
+    }
+
+    /// Writes all of the output. Fails if the client reads none of it for too long, or if unread output takes too
+    /// much memory. The client may continue to send meanwhile.
+    async fn write(
+        &self,
+        read: &mut Requests<'_, impl AsyncRead + Unpin>,
+        write: &mut (impl AsyncWrite + Unpin),
+        client: &Client,
+        whole: usize,
+    ) -> std::io::Result<()> {
+        let mut written = 0;
+        let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { TURN_BYTES };
+        let mut turn_ends = turn_bytes;
+        let mut stalls = 0;
+        // Usually the socket accepts everything at once.
+        let mut unread = None;
+        let mut queued_messages = Share::new(&self.server.counters.queued_messages_bytes, 0);
+        loop {
+            let mut step = pin!(poll_fn(|context| {
+                let connection = client.connection.borrow();
+                let piece = connection.output_chunk(written);
+                let piece = &piece[..piece.len().min(turn_bytes)];
+                let delivered = poll_deliver(Pin::new(&mut *write), piece, context);
+                if delivered.is_pending() && connection.session().is_authenticated() {
+                    read.read_ahead(context);
+                }
+                delivered
+            }));
+            let done = match unread {
+                None => match poll_fn(|context| Poll::Ready(step.as_mut().poll(context))).await {
+                    Poll::Ready(done) => Ok(done),
+                    Poll::Pending => {
+                        unread = Some(Share::new(&self.server.counters.unread_bytes, whole - written));
+                        continue;
+                    }
+                },
+                Some(_) => tokio::time::timeout(STALL, step).await,
+            };
+            match done {
+                Ok(Ok(None)) => return Ok(()),
+                Ok(Ok(Some(0))) => return Err(ErrorKind::WriteZero.into()),
+                Ok(Ok(Some(count))) => {
+                    written += count;
+                    stalls = 0;
+                    if let Some(unread) = &mut unread {
+                        unread.set(whole - written);
+                        queued_messages.set(client.sink.messages.bytes());
+                    }
+                    if written >= turn_ends && written < whole {
+                        turn_ends = written + turn_bytes;
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Ok(Err(error)) => return Err(error),
+                Err(_) => {
+                    if client.sink.is_killed() {
+                        return Err(ErrorKind::ConnectionAborted.into());
+                    }
+                    stalls += 1;
+                    if stalls >= DEADLOCK_STALLS
+                        && poll_fn(|context| Poll::Ready(read.overflows(context))).await
+                    {
+                        stalls = 0;
+                        self.refuse_pipeline(client);
+                    }
+                    if let Some(unread) = &mut unread {
+                        unread.set(whole - written);
+                        queued_messages.set(client.sink.messages.bytes());
+                    }
+                    let is_too_much = self.server.counters.unread_bytes.load(Relaxed) > UNREAD_BYTES_MAX
+                        || (client.sink.messages.bytes() > 0
+                            && self.server.counters.queued_messages_bytes.load(Relaxed) > UNREAD_BYTES_MAX);
+                    if stalls >= STALLS_MAX || is_too_much {
+                        self.note_slow(whole - written);
+                        return Err(ErrorKind::TimedOut.into());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Counts a client whose pipeline exceeds the limit, and logs it at most once a minute.
+    fn refuse_pipeline(&self, client: &Client) {
+        self.server.counters.slow_closed.add(1);
+        if let Some(closed) = self.server.counters.overflowing.note(self.server.core.now().mono_us) {
+            let last_from = client.connection.borrow().info().remote;
+            tracing::warn!(closed, %last_from, "closed Redis connections: {}", self.server.read_ahead.refusal());
+        }
+    }
+
+    /// Counts a client that is closed because it doesn't read its replies, and logs it at most once a minute.
+    fn note_slow(&self, left_bytes: usize) {
+        let counters = &self.server.counters;
+        counters.slow_closed.add(1);
+        if let Some(closed) = counters.slow.note(self.server.core.now().mono_us) {
+            let unread_bytes = counters.unread_bytes.load(Relaxed);
+            tracing::warn!(
+                closed,
+                left_bytes,
+                unread_bytes,
+                "closed Redis clients that don't read their replies"
+            );
+        }
+    }
+
+    /// Processes the replies and messages that have arrived, and runs the commands that have been read.
+    fn advance(&self, client: &Client) {
+        let connection = &mut *client.connection.borrow_mut();
+        let before = connection.commands();
+        self.spare_output.lend(connection.output());
+        if client.sink.take_wake() {
+            connection.wake();
+        }
+        self.with_host(client.number, |host| {
+            if !client.sink.replies.is_empty() {
+                // A reply may reveal a change that was made outside this call, so the journal must be written before
+                // the reply is sent.
+                client.has_changed.set(true);
+                let mut replies = self.replies.borrow_mut();
+                client.sink.replies.take_all(&mut replies);
+                for (request_id, reply) in replies.drain(..) {
+                    connection.complete_as(OpId(request_id), reply.outcome(), &reply, host);
+                }
+            }
+            if client.sink.messages.bytes() > 0 {
+                connection.follow_users(host);
+                take_messages(connection, client, host.registry());
+            }
+            connection.process(host);
+            connection.put_pushes(host);
+            if client.sink.messages.bytes() > 0 {
+                // Try again, because pub/sub messages may have been waiting for the replies to the commands that just
+                // ran.
+                take_messages(connection, client, host.registry());
+            }
+            if host.access.finish() {
+                client.has_changed.set(true);
+            }
+        });
+        self.spare_output.take_back(connection.output());
+        if !connection.receives_large() {
+            self.spare_input.take_back(connection.input());
+        }
+        self.stats().commands.add_alone(connection.commands() - before);
+        self.telemetry.flush();
+        self.report(client, connection);
+    }
+
+    #[inline]
+    fn has_other_threads(&self) -> bool {
+        self.server.orders.len() > 1
+    }
+
+    /// Updates what other threads know about a connection.
+    #[inline]
+    fn report(&self, client: &Client, connection: &Connection) {
+        if self.has_other_threads() {
+            *client.sink.report.lock() = Some(Report::of(connection));
+        }
+    }
+}
+
+/// Moves queued messages into the output while it has space. Drops messages of subscriptions that have ended.
+#[cold]
+fn take_messages(connection: &mut Connection, client: &Client, registry: &Registry) {
+    while connection.takes_messages()
+        && let Some(message) = client.sink.messages.next()
+    {
+        if registry.is_subscribed_to(client.number, &message) {
+            connection.put_message(&message);
+        }
+    }
+}
+
+/// Writes part of `rest`, and returns the number of bytes written. If `rest` is empty, flushes the TLS buffers and
+/// returns `None`.
+fn poll_deliver(
+    write: Pin<&mut impl AsyncWrite>,
+    rest: &[u8],
+    context: &mut Context<'_>,
+) -> Poll<std::io::Result<Option<usize>>> {
+    if rest.is_empty() {
+        return write.poll_flush(context).map_ok(|()| None);
+    }
+    write.poll_write(context, rest).map_ok(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use tokio::io::{BufWriter, duplex};
+
+    /// Without a flush, the end of a large reply would stay in the TLS buffer if the socket was full at that moment.
+    #[test]
+    fn delivery_flushes_the_write_buffer() {
+        let reply = [b'v'; 5_000];
+        let (ours, mut theirs) = duplex(1 << 16);
+        let mut write = BufWriter::with_capacity(1 << 16, ours);
+        let mut rest = &reply[..];
+        let mut taken = vec![0; reply.len()];
+        let deliver = async {
+            while let Some(count) =
+                poll_fn(|context| poll_deliver(Pin::new(&mut write), rest, context)).await?
+            {
+                rest = &rest[count..];
+            }
+            theirs.read_exact(&mut taken).await
+        };
+        assert_eq!(deliver.now_or_never().expect("all is there").expect("a pipe"), reply.len());
+        assert_eq!(taken, reply);
+    }
+}

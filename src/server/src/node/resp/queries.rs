@@ -1,0 +1,54 @@
+//! Answers the queries that concern this node's connections, such as a CLIENT KILL that was sent to another node.
+
+use super::sink::Client;
+use super::{RespServer, RespThread};
+use ringdove_core::clients::{KillFilter, Query, Question};
+use ringdove_engine::sink::EngineSink;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+impl RespServer {
+    /// Applies each query to the connections that it selects, and gives the engine their number.
+    pub async fn answer_queries(self: Arc<Self>, mut queries: mpsc::UnboundedReceiver<Arc<Query>>) {
+        while let Some(query) = queries.recv().await {
+            let asked = query.clone();
+            let counts = self.ask_threads(move |thread| thread.apply(&asked)).await;
+            if let Some(count) = counts.into_iter().sum() {
+                self.core.with(|engine, now| engine.answer_query(now, &query, count));
+            }
+        }
+    }
+}
+
+impl RespThread {
+    /// Applies a query to this thread's connections, and returns how many of them the query counts. Returns `None` if a
+    /// connection answers the query itself.
+    fn apply(&self, query: &Arc<Query>) -> Option<u64> {
+        let clients = self.clients.borrow();
+        let ids = match query.question {
+            Question::Kill(KillFilter { id: Some(id), .. })
+            | Question::Unblock { connection: id, .. }
+            | Question::Redirect(id) => id.0..=id.0,
+            _ => 0..=u64::MAX,
+        };
+        let counts: Vec<Option<bool>> =
+            clients.range(ids).map(|(_, client)| self.apply_to(client, query)).collect();
+        counts.into_iter().map(|counts| counts.map(u64::from)).sum()
+    }
+
+    fn apply_to(&self, client: &Client, query: &Arc<Query>) -> Option<bool> {
+        let (core, connection) = (&self.server.core, &mut *client.connection.borrow_mut());
+        match &query.question {
+            Question::Kill(filter) if connection.info().is_killed_by(filter, core.now()) => {
+                Some(client.sink.kill())
+            }
+            Question::Unblock { .. } => {
+                let sink = client.number;
+                let was_blocked =
+                    core.with(|engine, now| connection.unblock(query, &mut EngineSink { engine, now, sink }));
+                (!was_blocked).then_some(false)
+            }
+            question => Some(matches!(question, Question::Redirect(_))),
+        }
+    }
+}

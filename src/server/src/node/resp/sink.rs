@@ -1,0 +1,112 @@
+//! The state of one Redis connection: the part that stays on the connection's thread, and the part that other threads
+//! use.
+
+use crate::handoff::Wake;
+use crate::node::ReplySink;
+use crate::node::messages::Messages;
+use crate::node::reply_queue::Replies;
+use parking_lot::Mutex;
+use ringdove_commands::session::{ClientInfo, Connection};
+use ringdove_core::pubsub::Delivery;
+use ringdove_engine::partition::primary::ReplyBytes;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::time::Instant;
+
+/// The part of a connection that any thread may use.
+#[derive(Default)]
+pub(super) struct RespSink {
+    pub(super) replies: Replies,
+    pub(super) messages: Messages,
+    pub(super) wake: Wake,
+    is_killed: AtomicBool,
+    /// Whether the engine has asked for a call of [`Connection::wake`].
+    has_pushes: AtomicBool,
+    /// The connection as of its last turn. Other threads read this copy, so they never wait for the connection. A node
+    /// with one thread leaves it empty.
+    pub(super) report: Mutex<Option<Report>>,
+}
+
+/// What CLIENT LIST and INFO show of a connection.
+pub(super) struct Report {
+    pub(super) info: ClientInfo,
+    pub(super) is_waiting: bool,
+}
+
+impl Report {
+    pub(super) fn of(connection: &Connection) -> Report {
+        Report { info: connection.info(), is_waiting: connection.is_waiting() }
+    }
+}
+
+impl RespSink {
+    /// Closes the connection. Returns false if it had been killed before.
+    pub(super) fn kill(&self) -> bool {
+        let was_killed = self.is_killed.swap(true, Relaxed);
+        self.wake.notify();
+        !was_killed
+    }
+
+    #[inline]
+    pub(super) fn is_killed(&self) -> bool {
+        self.is_killed.load(Relaxed)
+    }
+
+    /// Whether the engine has woken the connection since the last call.
+    #[inline]
+    pub(super) fn take_wake(&self) -> bool {
+        self.has_pushes.load(Relaxed) && self.has_pushes.swap(false, Relaxed)
+    }
+}
+
+impl ReplySink for RespSink {
+    fn complete(&self, number: u64, reply: ReplyBytes) {
+        self.replies.push(number, reply);
+        self.wake.notify();
+    }
+
+    fn deliver(&self, message: Arc<Delivery>) {
+        if !self.messages.push(message) {
+            self.is_killed.store(true, Relaxed);
+        }
+        self.wake.notify();
+    }
+
+    fn wake(&self) {
+        self.has_pushes.store(true, Relaxed);
+        self.wake.notify();
+    }
+}
+
+/// The part of a connection that only the tasks of its own thread use.
+pub(super) struct Client {
+    pub(super) number: u64,
+    pub(super) sink: Arc<RespSink>,
+    /// If set, no more commands are read, and the connection ends by this time.
+    pub(super) ends_at: Cell<Option<Instant>>,
+    pub(super) opened_at: Instant,
+    /// Until when the connection may have been waiting for a reply, on the monotonic clock.
+    pub(super) busy_at_us: Cell<u64>,
+    /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
+    pub(super) has_changed: Cell<bool>,
+    /// The connection's state machine. It is never borrowed across an `await`.
+    pub(super) connection: RefCell<Connection>,
+}
+
+impl Client {
+    /// Stops reading commands. The connection ends when those already read have their replies, or at `deadline`.
+    pub(super) fn end_by(&self, deadline: Instant) {
+        self.ends_at.set(Some(self.ends_at.get().map_or(deadline, |earlier| earlier.min(deadline))));
+        self.sink.wake.notify();
+    }
+
+    /// Whether replies or messages have arrived that the connection hasn't processed yet.
+    pub(super) fn has_pending(&self) -> bool {
+        !self.sink.replies.is_empty()
+            || self.sink.messages.bytes() > 0
+            || self.sink.has_pushes.load(Relaxed)
+            || self.connection.borrow().has_pushes()
+    }
+}
