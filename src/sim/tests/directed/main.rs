@@ -16,6 +16,7 @@ mod expiry;
 mod flow_control;
 mod forwarding;
 mod join;
+mod lanes;
 mod large_values;
 mod lease;
 mod leave;

@@ -1,0 +1,299 @@
+//! Tests of nodes with several lanes: long work in jobs, threads that enter lanes directly, and the shared memory limit.
+
+use crate::disks::node_spec;
+use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, op_of, reply, submit, submit_call, submit_in_lane, whole};
+use ringdove_store::EvictionPolicy;
+
+const PARTITIONS: u16 = 16;
+const LANES: usize = 4;
+const MEMBERS: usize = 2_000;
+const UNION: [&[u8]; 4] = [b"SUNIONSTORE", b"{t}all", b"{t}a", b"{t}b"];
+
+struct Stage {
+    cluster: Cluster,
+    number: u64,
+}
+
+fn partition_of(key: &str) -> PartitionId {
+    Slot::of(key.as_bytes()).partition(PARTITIONS)
+}
+
+/// One key of each partition.
+fn keys() -> Vec<String> {
+    let key_of =
+        |id| (0..).map(|n| format!("k{n}")).find(|key| partition_of(key) == PartitionId(id)).unwrap();
+    (0..PARTITIONS).map(key_of).collect()
+}
+
+fn is_in_busy_lane(key: &str) -> bool {
+    partition_of(key).index() % LANES == partition_of("t").index() % LANES
+}
+
+impl Stage {
+    fn new(seed: u64, nodes: u16, config: EngineConfig) -> Stage {
+        let settings =
+            ClusterSettings { partitions: PARTITIONS, replicas: 2, min_copies: 1, survival: Survival::Auto };
+        let config = EngineConfig { lanes: LANES, short_steps_max: 50_000, ..config };
+        let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+        (cluster.sync_us, cluster.shares_lanes) = (Some(SECOND_US), true);
+        (0..nodes).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.run(3 * SECOND_US);
+        Stage { cluster, number: 0 }
+    }
+
+    /// A cluster with two sets whose union is long work.
+    fn with_sets(seed: u64, nodes: u16, mutation: Mutation) -> Stage {
+        let mut stage = Stage::new(seed, nodes, EngineConfig { mutation, ..EngineConfig::default() });
+        for (key, first) in [("{t}a", 0), ("{t}b", MEMBERS / 2)] {
+            for start in (first..first + MEMBERS / 2).step_by(20) {
+                let members: Vec<String> = (start..start + 20).map(|n| format!("member{n}")).collect();
+                let args: Vec<&str> =
+                    ["SADD", key].into_iter().chain(members.iter().map(String::as_str)).collect();
+                assert_eq!(stage.call(stage.primary("t"), &args), ":20");
+            }
+        }
+        stage
+    }
+
+    fn primary(&self, key: &str) -> NodeId {
+        self.cluster.agreed().unwrap().partitions[partition_of(key).index()].primary
+    }
+
+    fn backup(&self, key: &str) -> NodeId {
+        let assignment = &self.cluster.agreed().unwrap().partitions[partition_of(key).index()];
+        *assignment.isr.iter().find(|&&node| node != assignment.primary).unwrap()
+    }
+
+    fn call(&mut self, node: NodeId, args: &[&str]) -> String {
+        self.number += 1;
+        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
+        String::from_utf8(call(&mut self.cluster, node, self.number, &args)).unwrap().trim_end().to_owned()
+    }
+
+    /// Sends the union through `node`, and returns the request's number once the primary's lane is busy.
+    fn start_union(&mut self, node: NodeId, job_us: u64) -> u64 {
+        self.number += 1;
+        self.cluster.job_us = Some(job_us);
+        assert_eq!(submit(&mut self.cluster, node, self.number, &UNION), None);
+        let primary = self.primary("t");
+        assert!(self.cluster.run_until(SECOND_US, |cluster| cluster.engine(primary).partitions().has_busy()));
+        self.number
+    }
+
+    fn wait(&mut self, number: u64, us: u64) -> String {
+        self.cluster.run_until(us, |cluster| cluster.replies.iter().any(|(_, id, _)| id.number == number));
+        String::from_utf8(reply(&mut self.cluster, number).expect("a reply")).unwrap().trim_end().to_owned()
+    }
+
+    /// Runs a command directly in its lane, without any other input to the engine.
+    fn in_lane(&mut self, node: NodeId, args: &[&[u8]]) -> Option<Vec<u8>> {
+        let now = self.cluster.engine(node).cluster_now(self.cluster.now_at(node));
+        let (engine, mut out) = (&mut self.cluster.nodes.get_mut(&node).unwrap().engine, Vec::new());
+        let op = op_of(engine, args, None);
+        submit_in_lane(engine, now, RequestId { sink: 1, number: u64::MAX }, &op, &mut out)?
+            .outcome()
+            .map(|_| out)
+    }
+}
+
+#[test]
+fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_backup() {
+    for seed in 0..3 {
+        let mut stage = Stage::with_sets(seed, 3, Mutation::default());
+        let (primary, backup) = (stage.primary("t"), stage.backup("t"));
+        let sender = stage.cluster.live()[seed as usize];
+        let number = stage.start_union(sender, 20 * SECOND_US);
+        assert_eq!(stage.wait(number, 45 * SECOND_US), format!(":{MEMBERS}"));
+        assert_eq!((stage.primary("t"), stage.backup("t")), (primary, backup));
+        assert_eq!(stage.cluster.engine(backup).stats().jobs, 1);
+        stage.cluster.job_us = None;
+        stage.cluster.crash(primary);
+        stage.cluster.run(6 * SECOND_US);
+        assert_eq!(stage.call(backup, &["SCARD", "{t}all"]), format!(":{MEMBERS}"));
+    }
+}
+
+#[test]
+fn other_lanes_serve_and_fail_over_while_a_command_runs() {
+    for seed in 0..6 {
+        let mut stage = Stage::with_sets(seed, 3, Mutation::default());
+        let busy = stage.primary("t");
+        let mut others: Vec<NodeId> = stage.cluster.live().into_iter().filter(|&node| node != busy).collect();
+        others.rotate_left(seed as usize % 2);
+        let (sender, victim) = (others[0], others[1]);
+        keys().iter().for_each(|key| assert_eq!(stage.call(sender, &["SET", key, "1"]), "+OK"));
+        let number = stage.start_union(sender, 20 * SECOND_US);
+        stage.cluster.job_us = None;
+        stage.cluster.crash(victim);
+        stage.cluster.run(6 * SECOND_US);
+        let began_us = stage.cluster.now().mono_us;
+        for key in keys().iter().filter(|key| !is_in_busy_lane(key)) {
+            assert_eq!(stage.call(sender, &["INCR", key]), ":2");
+            assert_eq!(stage.call(busy, &["INCR", key]), ":3");
+        }
+        assert!(stage.cluster.now().mono_us < began_us + SECOND_US);
+        assert_eq!(stage.cluster.engine(busy).busy_lanes().len(), 1);
+        assert_eq!(stage.wait(number, 20 * SECOND_US), format!(":{MEMBERS}"), "seed {seed}");
+        assert!(stage.cluster.agreed().unwrap().is_live(busy));
+        assert!(stage.cluster.run_until(90 * SECOND_US, whole));
+        for key in keys().iter().filter(|key| is_in_busy_lane(key)) {
+            assert_eq!(stage.call(sender, &["INCR", key]), ":2");
+        }
+    }
+}
+
+#[test]
+fn writes_to_a_busy_backup_continue_as_soon_as_its_job_ends() {
+    let mut stage = Stage::with_sets(1, 2, Mutation::default());
+    let busy = stage.primary("t");
+    let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) != busy).unwrap();
+    stage.start_union(busy, 100_000);
+    stage.cluster.job_us = Some(1);
+    let began_us = stage.cluster.now().mono_us;
+    assert_eq!(stage.call(stage.primary(&key), &["SET", &key, "1"]), "+OK");
+    let took_us = stage.cluster.now().mono_us - began_us;
+    assert!((80_000..150_000).contains(&took_us), "{took_us} µs");
+}
+
+#[test]
+fn a_lane_hangs_only_if_another_member_could_take_over() {
+    for nodes in [1, 3] {
+        let mut stage = Stage::with_sets(1, nodes, Mutation::default());
+        let busy = stage.primary("t");
+        stage.start_union(busy, 100 * SECOND_US);
+        stage.cluster.run(49 * SECOND_US);
+        assert!(!stage.cluster.engine(busy).has_hung_lane());
+        stage.cluster.run(2 * SECOND_US);
+        assert_eq!(stage.cluster.engine(busy).has_hung_lane(), nodes > 1);
+    }
+}
+
+#[test]
+fn the_busy_node_of_a_pair_takes_over_when_its_job_ends() {
+    for seed in 0..4 {
+        let mut stage = Stage::with_sets(seed, 2, Mutation::default());
+        let busy = stage.primary("t");
+        keys().iter().for_each(|key| assert_eq!(stage.call(busy, &["SET", key, "1"]), "+OK"));
+        stage.start_union(busy, 10 * SECOND_US);
+        stage.cluster.job_us = None;
+        stage.cluster.crash(stage.backup("t"));
+        stage.cluster.run(20 * SECOND_US);
+        keys().iter().for_each(|key| assert_eq!(stage.call(busy, &["INCR", key]), ":2"));
+    }
+}
+
+#[test]
+fn script_kill_reaches_a_script_that_runs_in_jobs() {
+    let mut stage = Stage::with_sets(1, 1, Mutation::default());
+    let node = stage.primary("t");
+    stage.cluster.job_us = Some(100_000);
+    let script = "while true do redis.call('SUNIONSTORE', '{t}all', '{t}a', '{t}b') end";
+    let request = |number| RequestId { sink: 1, number };
+    assert_eq!(submit_call(&mut stage.cluster, node, request(9_000), &["EVAL", script, "1", "{t}a"]), None);
+    stage.cluster.run(SECOND_US);
+    assert!(stage.cluster.run_until(SECOND_US, |cluster| cluster.engine(node).partitions().has_busy()));
+    let killed = stage.cluster.input(node, |engine, now| {
+        let mut out = Vec::new();
+        engine.kill_scripts(now, request(9_001), &mut out);
+        out
+    });
+    assert_eq!(killed, b"+OK\r\n");
+    assert!(stage.wait(9_000, SECOND_US).contains("killed"));
+    assert_eq!(stage.call(node, &["EXISTS", "{t}all"]), ":0");
+}
+
+/// Whether a thread of a primary that was paused and replaced reads a stale value in its lane.
+fn reads_stale_value_after_pause(mutation: Mutation) -> bool {
+    let mut stage = Stage::new(1, 3, EngineConfig { mutation, ..EngineConfig::default() });
+    let (primary, backup) = (stage.primary("t"), stage.backup("t"));
+    assert_eq!(stage.call(primary, &["SET", "t", "old"]), "+OK");
+    assert_eq!(stage.in_lane(primary, &[b"GET", b"t"]).unwrap(), b"$3\r\nold\r\n");
+    stage.cluster.pause(primary, 30 * SECOND_US);
+    stage.cluster.run(8 * SECOND_US);
+    assert_eq!(stage.call(backup, &["SET", "t", "new"]), "+OK");
+    stage.in_lane(primary, &[b"GET", b"t"]).is_some()
+}
+
+#[test]
+fn a_thread_checks_the_leases_with_its_own_clock() {
+    assert!(!reads_stale_value_after_pause(Mutation::default()));
+}
+
+/// Whether a write that has run in its lane is missing from the items that the driver writes before the reply.
+fn misses_journal_item(mutation: Mutation) -> bool {
+    let mut stage = Stage::new(1, 1, EngineConfig { mutation, ..EngineConfig::default() });
+    let node = stage.primary("t");
+    assert_eq!(stage.in_lane(node, &[b"SET", b"t", b"1"]).unwrap(), b"+OK\r\n");
+    stage.cluster.nodes.get_mut(&node).unwrap().engine.unwritten().is_none()
+}
+
+#[test]
+fn the_journal_gets_the_writes_of_other_threads() {
+    assert!(!misses_journal_item(Mutation::default()));
+}
+
+/// Whether a write runs in its lane although an earlier operation of its partition is parked.
+fn overtakes_parked_operation(mutation: Mutation) -> bool {
+    let mut stage = Stage::with_sets(1, 2, mutation);
+    let busy = stage.primary("t");
+    let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) != busy).unwrap();
+    // The lane rests after the first union, because it has refused records. The second union is parked meanwhile.
+    stage.start_union(busy, 100_000);
+    let other = stage.primary(&key);
+    submit(&mut stage.cluster, other, 9_000, &[b"SET", key.as_bytes(), b"1"]);
+    submit(&mut stage.cluster, busy, 9_001, &UNION);
+    while stage.cluster.engine(busy).partitions().has_busy() {
+        stage.cluster.step(u64::MAX);
+    }
+    assert_eq!(stage.cluster.engine(busy).waiting(), 1);
+    let before = stage.cluster.engine(busy).stats().operations;
+    stage.in_lane(busy, &[b"DEL", b"{t}a"]);
+    stage.cluster.engine(busy).stats().operations > before
+}
+
+#[test]
+fn a_thread_does_not_overtake_parked_operations() {
+    assert!(!overtakes_parked_operation(Mutation::default()));
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mistakes_of_threads_are_noticed() {
+    use ringdove_core::mutants::Mutant;
+    assert!(reads_stale_value_after_pause(Mutation::of(Mutant::LaneKeepsOldTime)));
+    assert!(misses_journal_item(Mutation::of(Mutant::LaneKeepsJournal)));
+    assert!(overtakes_parked_operation(Mutation::of(Mutant::LaneOvertakesParked)));
+}
+
+#[test]
+fn lanes_share_one_memory_limit_without_any_tick() {
+    const LIMIT: u64 = 4 << 20;
+    for eviction in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
+        let mut stage =
+            Stage::new(1, 1, EngineConfig { bytes_max: LIMIT, eviction, ..EngineConfig::default() });
+        let (node, value, mut refused) = (stage.primary("t"), [b'v'; 1_000], 0);
+        for number in 0..8_000 {
+            // The second half goes to one lane, which must be able to evict the entries of the others.
+            let key = if number < 3_000 { format!("cold{number}") } else { format!("{{t}}{number}") };
+            let args: [&[u8]; 3] = [b"SET", key.as_bytes(), &value];
+            let reply =
+                stage.in_lane(node, &args).or_else(|| submit(&mut stage.cluster, node, number, &args));
+            refused += usize::from(reply.unwrap() != b"+OK\r\n");
+            assert!(stage.cluster.engine(node).bytes_used() <= LIMIT + LIMIT / 64);
+        }
+        let engine = stage.cluster.engine(node);
+        assert!(engine.bytes_used() >= LIMIT - LIMIT / 16);
+        assert_eq!(refused > 0, eviction == EvictionPolicy::NoEviction);
+        let own_bytes =
+            engine.partitions()[partition_of("t").index()].replica.as_ref().unwrap().shard.bytes();
+        assert_eq!(own_bytes > LIMIT / 2, eviction == EvictionPolicy::AllKeysLru, "{own_bytes}");
+    }
+}
