@@ -373,11 +373,13 @@ pub enum Message<'a> {
         /// The partition.
         partition: PartitionId,
     },
-    /// Long work is delaying the sender's replies for these partitions. The receiver should keep waiting for the
-    /// operations that it has forwarded.
+    /// Long work has delayed the sender's replies for these partitions. The receiver should wait that much longer for
+    /// the operations that it has forwarded.
     Delayed {
         /// The partitions, in ascending order.
         partitions: Vec<PartitionId>,
+        /// The delay since the last such message.
+        by_ms: u32,
     },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.

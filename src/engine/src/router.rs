@@ -144,20 +144,20 @@ impl Router {
         expired
     }
 
-    /// Waits until `until_us` for the answers of `from` that concern these partitions, which are sorted. No answer is
+    /// Waits `by_us` longer for the answers of `from` that concern these partitions, which are sorted. No answer is
     /// awaited for more than `extension_us_max` beyond its deadline. Returns the nodes for which some of the operations
     /// were relayed.
     pub fn extend(
         &mut self,
         from: NodeId,
         partitions: &[PartitionId],
-        until_us: u64,
+        by_us: u64,
         extension_us_max: u64,
     ) -> BTreeSet<NodeId> {
         let mut origins = BTreeSet::new();
         for forwarded in self.forwarded.values_mut().filter(|forwarded| forwarded.to == from) {
             if partitions.binary_search(&forwarded.op.encoded().partition()).is_ok() {
-                forwarded.extension_us = until_us.saturating_sub(forwarded.deadline_us).min(extension_us_max);
+                forwarded.extension_us = (forwarded.extension_us + by_us).min(extension_us_max);
                 if let ReplyTo::Node(origin, _) = forwarded.reply_to {
                     origins.insert(origin);
                 }

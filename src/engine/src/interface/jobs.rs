@@ -254,10 +254,13 @@ impl Engine {
             if delayed_us < *announced_us + delay_us_min {
                 continue;
             }
-            *announced_us = delayed_us;
+            let by_us = delayed_us - std::mem::replace(announced_us, delayed_us);
             let in_lane =
                 view.table.partition_ids().filter(|&partition| self.lanes.lane_id(partition) == Some(id));
-            let message = Message::Delayed { partitions: in_lane.collect() };
+            let message = Message::Delayed {
+                partitions: in_lane.collect(),
+                by_ms: (by_us / 1_000).try_into().unwrap_or(u32::MAX),
+            };
             view.table.live_members().for_each(|member| self.node.peers.send_control(member.node, &message));
         }
     }

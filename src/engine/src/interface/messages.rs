@@ -62,7 +62,7 @@ impl Engine {
                 }
             }
             Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
-            Message::Delayed { partitions } => self.node.handle_delay(from, partitions),
+            Message::Delayed { partitions, by_ms } => self.node.handle_delay(from, partitions, by_ms),
             Message::Wake { id } => self.node.wake(from, id),
             Message::Claim { partition, id } if self.lanes.is_busy(partition) => {
                 self.node.relay_claim(from, id);

@@ -55,7 +55,7 @@ impl Message<'_> {
             Message::Offers { offers, .. } => {
                 offers.len() <= MEMBER_COUNT_MAX && offers.iter().all(|offer| offer.bytes <= LOAD_MAX)
             }
-            Message::Delayed { partitions } => {
+            Message::Delayed { partitions, .. } => {
                 partitions.len() <= usize::from(PARTITION_COUNT_MAX) && partitions.is_sorted()
             }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,

@@ -145,13 +145,11 @@ impl Node {
     }
 
     /// Handles the report of `from` that long work delays its answers for these partitions. A relay passes the report on.
-    pub(crate) fn handle_delay(&mut self, from: NodeId, partitions: Vec<PartitionId>) {
-        let config = &self.view.config;
+    pub(crate) fn handle_delay(&mut self, from: NodeId, partitions: Vec<PartitionId>, by_ms: u32) {
         // The primary and then its followers may each need the time of one job.
-        let (until_us, extension_us_max) =
-            (self.view.next_deadline_us(), config.job_us_max.saturating_mul(2));
-        let origins = self.router.extend(from, &partitions, until_us, extension_us_max);
-        let message = Message::Delayed { partitions };
+        let extension_us_max = self.view.config.job_us_max.saturating_mul(2);
+        let origins = self.router.extend(from, &partitions, u64::from(by_ms) * 1_000, extension_us_max);
+        let message = Message::Delayed { partitions, by_ms };
         origins.into_iter().for_each(|origin| self.peers.send_control(origin, &message));
     }
 
