@@ -23,7 +23,7 @@ use std::ops::Range;
 const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
 
 /// The steps for adding a member and its score to a reply.
-const MEMBER_STEPS: u64 = 2 * READ_STEPS;
+const MEMBER_STEPS: u64 = 4 * READ_STEPS;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[

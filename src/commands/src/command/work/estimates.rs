@@ -7,6 +7,7 @@ use crate::command::keys::scan::ScanArgs;
 use ringdove_core::glob::wildcard_len;
 use ringdove_core::limits::KEY_BYTES_MAX;
 use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind;
 
 /// The steps for visiting a key in a scan of the partition.
 const SCANNED_KEY_STEPS: u64 = 256;
@@ -14,6 +15,11 @@ const SCANNED_KEY_STEPS: u64 = 256;
 const COMBINE_STEPS: u64 = 2 * WRITE_STEPS;
 /// The steps for one byte of a serialized value, which may hold a compressed element in every few bytes.
 const PAYLOAD_BYTE_STEPS: u64 = 64;
+
+/// LREM usually removes few items, even if it may remove all. If it may remove at least this many, and the search takes at
+/// most [`COUNTING_STEPS_MAX`], its estimate counts the matching items.
+const COUNTED_MATCHES_MIN: u64 = 8_192;
+const COUNTING_STEPS_MAX: u64 = 4_000_000;
 
 /// Returns or processes the whole value at the first key.
 pub const READ_ALL: Work = Work::Custom(|e| e.first().all(READ_STEPS));
@@ -75,7 +81,13 @@ pub const SEARCH: Work = Work::Custom(|e| {
 /// Like [`SEARCH`], and removes as many items as the argument after the key says. A count of 0 means all.
 pub const SEARCH_AND_REMOVE: Work = Work::Custom(|e| {
     let (list, count) = (e.first(), parse_integer(e.args[2]).filter(|&count| count != 0));
-    sum([list.all(SKIP_STEPS), list.part(count.map_or(u64::MAX, i64::unsigned_abs), WRITE_STEPS / 2)])
+    let mut removed = count.map_or(u64::MAX, i64::unsigned_abs).min(list.len);
+    if removed >= COUNTED_MATCHES_MIN && list.all(SKIP_STEPS) <= COUNTING_STEPS_MAX {
+        let items = e.value(e.args[1]).and_then(|value| value.collection(EntryKind::List));
+        let matches = items.map_or(0, |items| items.iter().filter(|item| item.value == e.args[3]).count());
+        removed = removed.min(matches as u64);
+    }
+    sum([list.all(SKIP_STEPS), list.part(removed, WRITE_STEPS / 2)])
 });
 
 /// HSCAN and similar commands.

@@ -145,6 +145,9 @@ fn long_work_is_told_from_short_work() {
     };
     assert_eq!((wrong(LONG, true), wrong(SHORT, false)), (vec![], vec![]));
 
+    let steps = |form: &str| with_args(form, |args| node.steps(args));
+    assert!(steps("LREM list 0 1") < 2 * steps("LREM list 1 1"), "few items match");
+
     let repeated = |form: &str, count: usize| transaction(&vec![form; count].join(";"));
     assert!(!is_long(&node, &repeated("LRANGE list 0 999", 2)));
     assert!(is_long(&node, &repeated("LRANGE list 0 999", 4)));
