@@ -42,6 +42,7 @@ mod large_collections;
 mod leaving;
 mod levels;
 mod long_scripts;
+mod long_work;
 mod manual;
 mod memory_of_results;
 mod model;

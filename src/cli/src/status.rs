@@ -83,7 +83,8 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| memory(status, &mut text))
         .and_then(|()| databases(status, &mut text))
         .and_then(|()| data_folder(status, &mut text))
-        .and_then(|()| migrations(status, &mut text));
+        .and_then(|()| migrations(status, &mut text))
+        .and_then(|()| load(status, &mut text));
     text
 }
 
@@ -335,6 +336,39 @@ fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
 }
 
+/// Writes where the load of the answering node is. A node of an earlier release reports no threads.
+fn load(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    if status.threads.is_empty() {
+        return Ok(());
+    }
+    let own = name(status, &status.node);
+    writeln!(text, "\nthreads of {own}, in percent of one core:")?;
+    for thread in &status.threads {
+        write!(text, "  {:<7} {:>3.0} %", visible(&thread.name).to_string(), thread.cpu_percent)?;
+        match thread.clients {
+            None => writeln!(text)?,
+            Some(1) => writeln!(text, "  1 client")?,
+            Some(clients) => writeln!(text, "  {clients} clients")?,
+        }
+    }
+    for long in &status.long_commands {
+        let (command, seconds) = (visible(&long.command), long.duration_ms as f64 / 1_000.0);
+        writeln!(text, "long command: {command} has been running in p{} for {seconds:.1} s", long.partition)?;
+    }
+    let none = if status.hot_partitions.is_empty() { " none" } else { "" };
+    writeln!(text, "hottest partitions of {own}:{none}")?;
+    for hot in &status.hot_partitions {
+        write!(
+            text,
+            "  p{:<6} {:>7.0} ops/s  slots {}-{}",
+            hot.partition, hot.ops_per_s, hot.first_slot, hot.last_slot
+        )?;
+        hot.databases.iter().try_for_each(|number| write!(text, ", database {number}"))?;
+        writeln!(text)?;
+    }
+    Ok(())
+}
+
 fn name<'a>(status: &'a ClusterStatus, node: &'a str) -> &'a str {
     status.member(node).map_or(node, |member| &member.name)
 }
@@ -347,7 +381,8 @@ fn replica_count(count: u32) -> String {
 mod tests {
     use super::*;
     use ringdove_server::admin_http::{
-        CopyingStatus, DataDirectoryView, MigrationStatus, ReplayView, SettingsStatus, Standing,
+        CopyingStatus, DataDirectoryView, HotPartitionView, LongCommandView, MigrationStatus, ReplayView,
+        SettingsStatus, Standing, ThreadView,
     };
 
     fn sample() -> ClusterStatus {
@@ -392,6 +427,22 @@ mod tests {
                 percent: 41.7,
                 bytes_per_s: 2 << 20,
             }],
+            threads: vec![
+                ThreadView { name: "0".to_owned(), cpu_percent: 41.2, cpu_us: 1, clients: Some(3) },
+                ThreadView { name: "jobs".to_owned(), cpu_percent: 180.0, cpu_us: 1, clients: None },
+            ],
+            long_commands: vec![LongCommandView {
+                command: "sort".to_owned(),
+                partition: 9,
+                duration_ms: 2_400,
+            }],
+            hot_partitions: vec![HotPartitionView {
+                partition: 48,
+                first_slot: 3_072,
+                last_slot: 3_135,
+                databases: vec![3],
+                ops_per_s: 21_000.4,
+            }],
             copying: CopyingStatus { bytes_left: 10 << 20, bytes_per_s: 2 << 20, eta_s: Some(5) },
             ..ClusterStatus::default()
         };
@@ -415,6 +466,9 @@ mod tests {
             "replication: 7 partitions have fewer than 2 replicas in sync\n",
             "dead: these partitions have no complete replica and are offline: 77 ",
             "migrations: 1 in progress, 2 MiB/s\n",
+            "threads of dove-1, in percent of one core:\n  0        41 %  3 clients\n  jobs    180 %\n",
+            "long command: sort has been running in p9 for 2.4 s\n",
+            "hottest partitions of dove-1:\n  p48       21000 ops/s  slots 3072-3135, database 3\n",
             "copying: 10 MiB left at 2 MiB/s, done in 5 s\n",
             "p5      dove-1 → dove-2   42 %  2 MiB/s\n",
         ] {

@@ -1,6 +1,8 @@
 //! Limits and resource usage of this process, from the operating system.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use std::path::{Path, PathBuf};
 
 /// Maximum number of files that this process may have open, sockets included; `None` if there is no limit.
 pub fn files_max() -> Option<u64> {
@@ -88,8 +90,43 @@ pub fn system() -> String {
 
 /// The system's monotonic clock in microseconds. Service managers such as systemd expect timestamps from this clock.
 pub fn monotonic_us() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    clock_us(ClockId::Monotonic)
+}
+
+fn clock_us(clock: ClockId) -> u64 {
+    let now = clock_gettime(clock);
     now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
+}
+
+/// The processor time of this process in microseconds.
+pub(crate) fn cpu_us() -> u64 {
+    clock_us(ClockId::ProcessCPUTime)
+}
+
+/// The processor time of the calling thread in microseconds.
+pub(crate) fn thread_cpu_us() -> u64 {
+    clock_us(ClockId::ThreadCPUTime)
+}
+
+/// The file from which other threads can read the processor time of the calling thread. `None` without `/proc`.
+pub(crate) fn thread_stat_path() -> Option<PathBuf> {
+    Some(Path::new("/proc").join(std::fs::read_link("/proc/thread-self").ok()?).join("stat"))
+}
+
+/// The processor time in a thread's file, in microseconds. Returns 0 if the thread has ended.
+pub(crate) fn thread_cpu_us_at(stat_path: &Path) -> u64 {
+    let (user_us, system_us) = cpu_times_us(stat_path);
+    user_us + system_us
+}
+
+/// The times in user mode and in the kernel from a `stat` file of `/proc`, rounded down to clock ticks.
+fn cpu_times_us(stat_path: &Path) -> (u64, u64) {
+    let tick_us = 1_000_000 / rustix::param::clock_ticks_per_second().max(1);
+    let stat = std::fs::read_to_string(stat_path).unwrap_or_default();
+    // The process name may contain spaces, so split only the text after its closing parenthesis.
+    let fields: Vec<&str> = stat.rsplit_once(") ").map_or(Vec::new(), |(_, rest)| rest.split(' ').collect());
+    let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
+    (ticks(11) * tick_us, ticks(12) * tick_us)
 }
 
 /// Memory and processor time of this process.
@@ -106,20 +143,12 @@ pub struct Usage {
 /// Reads the usage from `/proc/self`. Returns zeros on systems without it.
 pub fn usage() -> Usage {
     let page_bytes = rustix::param::page_size() as u64;
-    let tick_us = 1_000_000 / rustix::param::clock_ticks_per_second().max(1);
     let resident_pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
         .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok())
         .unwrap_or(0);
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The process name may contain spaces, so split only the text after its closing parenthesis.
-    let fields: Vec<&str> = stat.rsplit_once(") ").map_or(Vec::new(), |(_, rest)| rest.split(' ').collect());
-    let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
-    Usage {
-        resident_bytes: resident_pages * page_bytes,
-        cpu_user_us: ticks(11) * tick_us,
-        cpu_system_us: ticks(12) * tick_us,
-    }
+    let (cpu_user_us, cpu_system_us) = cpu_times_us(Path::new("/proc/self/stat"));
+    Usage { resident_bytes: resident_pages * page_bytes, cpu_user_us, cpu_system_us }
 }
 
 #[cfg(test)]

@@ -72,6 +72,8 @@ pub struct Primary {
     pub handover: Option<Box<Handover>>,
     /// The script that is paused.
     script: Option<Box<Script>>,
+    /// The number of operations executed since this node became the primary.
+    operations: u64,
     /// True if the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
     /// recovered without the local replica.
     replaceable: bool,
@@ -347,7 +349,7 @@ impl Primary {
     /// the leases are valid. Returns false if the read has to take the normal path. In that case the only side effect
     /// is that a random number was consumed.
     #[inline(always)]
-    fn read_at_once(&self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
+    fn read_at_once(&mut self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
         let Context { lane, replica, .. } = cx;
         let &[_, key] = op.args else { return false };
         if op.map != MapId(0) || op.no_touch || !self.pending.is_empty() || !self.leased(lane) {
@@ -357,6 +359,7 @@ impl Primary {
         let Some(value) = replica.shard.plain_string(&mut lane.memory.arena, &key, now, entropy) else {
             return false;
         };
+        self.operations += 1;
         lane.stats.operations += 1;
         lane.stats.hits += 1;
         let mut reply = ReplyWriter::new(out, op.proto);
@@ -371,7 +374,7 @@ impl Primary {
     /// have changed.
     #[inline(never)]
     fn read_collection_at_once(
-        &self,
+        &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
         read: &CollectionRead,
@@ -396,6 +399,7 @@ impl Primary {
         };
         let is_answered = op.spec.is_short_read(&collection, op.args, steps_max)
             && (read.reply)(&collection, op.args, &mut ReplyWriter::new(out, op.proto)).is_ok();
+        self.operations += u64::from(is_answered);
         lane.stats.operations += u64::from(is_answered);
         lane.stats.hits += u64::from(is_answered);
         is_answered
@@ -483,6 +487,7 @@ impl Primary {
                 return Ok(Executed::Done);
             }
         }
+        self.operations += 1;
         cx.lane.stats.operations += 1;
         let is_metered = op.spec.flags.has_any(Flags::METERED.and(Flags::TRANSACTION));
         let arena_bytes_max = if is_metered { cx.lane.arena_bytes_max() } else { u64::MAX };
@@ -590,6 +595,11 @@ impl Primary {
             self.log.join_last(logged);
         }
         self.account_for(cx, logged, by)
+    }
+
+    /// The number of operations executed since this node became the primary.
+    pub fn operations(&self) -> u64 {
+        self.operations
     }
 
     /// The number of replicas that take part in every write, including this one.

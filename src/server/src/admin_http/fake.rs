@@ -85,6 +85,28 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         ignored_settings: None,
         members,
         data_folder: None,
+        threads: [("0", 41.0, Some(5)), ("1", 96.5, Some(7)), ("jobs", 99.0, None), ("other", 2.0, None)]
+            .map(|(name, cpu_percent, clients)| ThreadView {
+                name: name.to_owned(),
+                cpu_percent,
+                cpu_us: (4_000 + tick) * (cpu_percent * 1e4) as u64,
+                clients,
+            })
+            .into(),
+        long_commands: vec![LongCommandView {
+            command: "zunionstore".to_owned(),
+            partition: 12,
+            duration_ms: 2_500 + tick % 20 * 1_000,
+        }],
+        hot_partitions: [(48, vec![3], 21_000.0), (131, vec![], 4_200.0), (7, vec![], 310.0)]
+            .map(|(partition, databases, ops_per_s)| HotPartitionView {
+                partition,
+                first_slot: partition * 64,
+                last_slot: partition * 64 + 63,
+                databases,
+                ops_per_s,
+            })
+            .into(),
         databases: vec![
             DatabaseView { keys: 1_200_000, bytes: 90 << 20, ..DatabaseView::default() },
             DatabaseView {

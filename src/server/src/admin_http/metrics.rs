@@ -113,6 +113,7 @@ impl Family<'_> {
 
 /// Writes the node and cluster metrics that can be derived from `status`. The node's driver adds further metrics.
 pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
+    describe_load(status, metrics);
     if let Some(own) = status.members.iter().find(|member| member.node == status.node) {
         metrics
             .gauge("ringdove_info", "The node and the version of its program.")
@@ -233,6 +234,41 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     );
 }
 
+/// Writes the metrics of the node's threads, long commands and hottest partitions.
+fn describe_load(status: &ClusterStatus, metrics: &mut Metrics) {
+    let mut family = metrics.counter(
+        "ringdove_thread_cpu_seconds_total",
+        "Processor time, by thread. The threads that serve clients have numbers, jobs stands for all threads that run \
+         long commands, and other for the rest of the process.",
+    );
+    for thread in &status.threads {
+        family = family.sample(&[("thread", &thread.name)], thread.cpu_us as f64 / 1e6);
+    }
+    metrics
+        .gauge("ringdove_long_commands", "Long commands that are running, each of which occupies one lane.")
+        .sample(&[], status.long_commands.len() as f64);
+    let mut oldest_ms = BTreeMap::<&str, u64>::new();
+    for long in &status.long_commands {
+        let ms = oldest_ms.entry(&long.command).or_default();
+        *ms = long.duration_ms.max(*ms);
+    }
+    let mut family = metrics.gauge(
+        "ringdove_long_command_seconds",
+        "How long the oldest running long command has run, by command.",
+    );
+    for (command, ms) in oldest_ms {
+        family = family.sample(&[("command", command)], ms as f64 / 1e3);
+    }
+    let mut family = metrics.gauge(
+        "ringdove_hot_partition_operations_per_second",
+        "Operations in the last second, for the five partitions for which this node has executed the most.",
+    );
+    for hot in &status.hot_partitions {
+        let (partition, slots) = (hot.partition.to_string(), format!("{}-{}", hot.first_slot, hot.last_slot));
+        family = family.sample(&[("partition", &partition), ("slots", &slots)], hot.ops_per_s);
+    }
+}
+
 fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics) {
     let replay = &directory.replay;
     let mut single = |name, help, value: f64| {
@@ -310,6 +346,24 @@ fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_commands_of_one_name_share_a_sample() {
+        let mut status = crate::admin_http::fake::cluster(3, 0);
+        status.long_commands.push(status.long_commands[0].clone());
+        status.long_commands[1].duration_ms = 100;
+        let mut metrics = Metrics::default();
+        describe_load(&status, &mut metrics);
+        let text = metrics.into_text();
+        for lines in [
+            "\nringdove_thread_cpu_seconds_total{thread=\"0\"} 1640\n",
+            "\nringdove_long_commands 2\n",
+            "gauge\nringdove_long_command_seconds{command=\"zunionstore\"} 2.5\n#",
+            "\nringdove_hot_partition_operations_per_second{partition=\"48\",slots=\"3072-3135\"} 21000\n",
+        ] {
+            assert!(text.contains(lines), "{lines} is missing in: {text}");
+        }
+    }
 
     #[test]
     fn labels_are_escaped() {

@@ -12,8 +12,9 @@ mod fake;
 
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
-    AsideView, ClusterStatus, CopyingStatus, DataDirectoryView, DatabaseView, Health, MemberView,
-    MigrationStatus, PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing,
+    AsideView, ClusterStatus, CopyingStatus, DataDirectoryView, DatabaseView, Health, HotPartitionView,
+    LongCommandView, MemberView, MigrationStatus, PartitionView, PartitionsStatus, Readiness, ReplayView,
+    SettingsStatus, Standing, ThreadView,
 };
 
 use axum::Router;

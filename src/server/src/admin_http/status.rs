@@ -46,6 +46,15 @@ pub struct ClusterStatus {
     /// The data directory of the answering node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_folder: Option<DataDirectoryView>,
+    /// The threads of the answering node.
+    #[serde(default)]
+    pub threads: Vec<ThreadView>,
+    /// The long commands that are running on the answering node, oldest first.
+    #[serde(default)]
+    pub long_commands: Vec<LongCommandView>,
+    /// The partitions for which the answering node has executed the most operations in the last second, hottest first.
+    #[serde(default)]
+    pub hot_partitions: Vec<HotPartitionView>,
     /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
     /// Total progress of the replicas being built.
@@ -260,6 +269,50 @@ pub struct DatabaseView {
     pub bytes_max: Option<u64>,
     /// Whether `bytes` has reached 80% of `bytes_max`.
     pub is_outgrowing: bool,
+}
+
+/// The processor time of a thread, or of a group of threads.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ThreadView {
+    /// The number of a thread that serves clients, `jobs` for all threads that run long commands, or `other` for the
+    /// rest of the process.
+    pub name: String,
+    /// The processor time in the last second, as a percentage of one core.
+    pub cpu_percent: f64,
+    /// The processor time since the node's start, in microseconds.
+    pub cpu_us: u64,
+    /// The number of connections that the thread serves; `None` for a group of threads.
+    pub clients: Option<u32>,
+}
+
+/// A command that runs on a thread of its own. Commands for the partitions of the same lane wait until it ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LongCommandView {
+    /// The command's name in lower case. `script` stands for a script or a function, and `replication` for a large
+    /// write that the node applies as a replica.
+    pub command: String,
+    /// The partition on which the command works.
+    pub partition: u16,
+    /// How long the command has been running, in milliseconds.
+    pub duration_ms: u64,
+}
+
+/// A partition that receives many operations.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HotPartitionView {
+    /// The partition.
+    pub partition: u16,
+    /// The first hash slot of the partition.
+    pub first_slot: u16,
+    /// The last hash slot of the partition.
+    pub last_slot: u16,
+    /// The databases that have keys, and keep all of them in this partition.
+    pub databases: Vec<u8>,
+    /// Operations per second. A transaction or a script counts as one operation.
+    pub ops_per_s: f64,
 }
 
 /// Statistics of a node's data directory.

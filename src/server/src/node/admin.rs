@@ -1,6 +1,8 @@
 //! Answers the requests of the admin HTTP server (`admin_http`) with status, readiness and metrics read from the
 //! engine.
 
+mod load;
+
 use super::certificates::Certificates;
 use super::resp::RespServer;
 use super::{NodeCore, data_directory};
@@ -10,6 +12,7 @@ use crate::admin_http::{
 };
 use crate::process;
 use crate::quic::Mesh;
+use load::Load;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_core::time::Now;
@@ -50,26 +53,34 @@ pub async fn answer(
     started_with: ClusterSettings,
     mut requests: mpsc::Receiver<AdminRequest>,
 ) {
-    let mut rates = Rates::default();
+    core.0.cpu.measure_all(core.threads());
+    let (mut rates, mut load) = (Rates::default(), Load::default());
     let mut was_ready = Incarnation(0);
-    let status_now = |rates: &Rates| {
-        let status = core.inspect(|engine, _| cluster(engine, started_with, rates));
-        ClusterStatus { data_folder: data_directory::view(&core), ..status }
+    let status_now = |rates: &Rates, load: &Load| {
+        let status = core.inspect(|engine, now| ClusterStatus {
+            long_commands: load::long_commands(engine, now),
+            hot_partitions: load.hot_partitions(engine),
+            ..cluster(engine, started_with, rates)
+        });
+        ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = timer.tick() => core.inspect(|engine, now| {
-                rates.sample(engine, now);
-                readiness(engine, &mut was_ready);
-            }),
+            _ = timer.tick() => {
+                load.sample(&core);
+                core.inspect(|engine, now| {
+                    rates.sample(engine, now);
+                    readiness(engine, &mut was_ready);
+                });
+            }
             request = requests.recv() => {
                 let Some(request) = request else { return };
                 // No answer is needed if the request has timed out.
                 match request {
                     AdminRequest::Cluster(reply) => {
-                        let _ = reply.send(status_now(&rates));
+                        let _ = reply.send(status_now(&rates, &load));
                     }
                     AdminRequest::Partitions(reply) => {
                         let _ = reply.send(core.inspect(|engine, _| partitions(engine)));
@@ -81,7 +92,7 @@ pub async fn answer(
                         });
                     }
                     AdminRequest::Metrics(reply) => {
-                        let status = status_now(&rates);
+                        let status = status_now(&rates, &load);
                         let mut metrics = Metrics::default();
                         describe(&status, &mut metrics);
                         own_metrics(&status, &mut metrics);
@@ -266,6 +277,9 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         members,
         databases: databases(engine),
         data_folder: None,
+        threads: Vec::new(),
+        long_commands: Vec::new(),
+        hot_partitions: Vec::new(),
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
@@ -363,6 +377,7 @@ fn counters(engine: &Engine) -> BTreeMap<String, u64> {
     [
         ("operations", stats.operations),
         ("forwarded", stats.forwarded),
+        ("jobs", stats.jobs),
         ("parked", stats.parked),
         ("expired_patience", stats.expired_patience),
         ("in_doubt", stats.in_doubt),

@@ -46,6 +46,7 @@ pub(super) fn start(core: &NodeCore, job: Job) {
     let core = core.clone();
     let work = move || {
         let Some(job) = job.lock().take() else { return };
+        let _meter = core.0.cpu.measure(super::cpu::Account::Jobs);
         run(&core, job, stall);
     };
     let thread = std::thread::Builder::new().name("ringdove-job".to_owned()).stack_size(STACK_BYTES);

@@ -30,6 +30,7 @@ pub mod admin;
 mod advertise;
 pub mod certificates;
 pub mod clients;
+mod cpu;
 mod data_directory;
 mod handshakes;
 mod jobs;
@@ -111,6 +112,7 @@ struct Shared {
     clock: Clock,
     threads: Threads,
     jobs: jobs::Jobs,
+    cpu: cpu::CpuTimes,
     flush: Padded<Wake>,
     /// Notified when a snapshot chunk is due to be sent.
     chunks: Wake,
@@ -176,6 +178,7 @@ impl NodeCore {
             clock,
             threads,
             jobs: jobs::Jobs::default(),
+            cpu: cpu::CpuTimes::default(),
             flush: Padded::default(),
             chunks: Wake::default(),
             scripts: Wake::default(),

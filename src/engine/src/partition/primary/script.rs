@@ -169,6 +169,7 @@ impl Primary {
                 out_of_memory = Some(self.capacity_error(cx.lane, op));
             }
         }
+        self.operations += 1;
         cx.lane.stats.operations += 1;
         let (run, started, table) =
             (ScriptRun::new(out_of_memory), cx.lane.view.now, cx.lane.view.table.clone());
@@ -276,6 +277,7 @@ impl Primary {
             Slice::Long => {
                 self.roll_back(cx, script.undo_log);
                 // The operation is counted when it starts again.
+                self.operations = self.operations.saturating_sub(1);
                 cx.lane.stats.operations = cx.lane.stats.operations.saturating_sub(1);
                 Executed::Long
             }

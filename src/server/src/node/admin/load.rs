@@ -1,0 +1,116 @@
+//! Shows where the load of this node is: in which threads, in which long commands, and in which partitions.
+
+use crate::admin_http::{HotPartitionView, LongCommandView, ThreadView};
+use crate::node::NodeCore;
+use crate::node::cpu::Account;
+use ringdove_commands::command::{Flags, lookup};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::PartitionId;
+use ringdove_core::time::Now;
+use ringdove_engine::node::Engine;
+use ringdove_engine::partition::Role;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The number of partitions that are listed. This also bounds the samples of the metric.
+const HOT_PARTITIONS_MAX: usize = 5;
+
+/// The load between the last two samples.
+#[derive(Default)]
+pub(super) struct Load {
+    at_us: u64,
+    /// The processor time of each account at the last sample, and the percentage of a core since the sample before.
+    cpu: BTreeMap<Account, (u64, f64)>,
+    /// The operations of each partition at the last sample, by partition id.
+    operations: Vec<u64>,
+    /// The partitions with the most operations per second, in descending order.
+    hottest: Vec<(PartitionId, f64)>,
+}
+
+impl Load {
+    /// Takes a sample.
+    pub(super) fn sample(&mut self, core: &NodeCore) {
+        let totals_us = core.0.cpu.read();
+        core.inspect(|engine, now| {
+            let elapsed_s = (now.mono_us.saturating_sub(self.at_us) as f64 / 1e6).max(0.001);
+            self.at_us = now.mono_us;
+            for (account, total_us) in totals_us {
+                let (before_us, percent) = self.cpu.entry(account).or_insert((total_us, 0.0));
+                *percent = (total_us - std::mem::replace(before_us, total_us)) as f64 / 1e4 / elapsed_s;
+            }
+            self.sample_partitions(engine, elapsed_s);
+        });
+    }
+
+    /// The partitions of a busy lane are left out. Their operations count in the first sample after the job.
+    fn sample_partitions(&mut self, engine: &Engine, elapsed_s: f64) {
+        self.operations.resize(engine.partitions().len(), 0);
+        let mut counts = Vec::new();
+        for partition in engine.partitions().iter() {
+            let total = if let Role::Primary(primary) = &partition.role { primary.operations() } else { 0 };
+            let count =
+                total.saturating_sub(std::mem::replace(&mut self.operations[partition.id.index()], total));
+            if count > 0 {
+                counts.push((Reverse(count), partition.id));
+            }
+        }
+        counts.sort_unstable();
+        let hottest = counts.into_iter().take(HOT_PARTITIONS_MAX);
+        self.hottest = hottest.map(|(Reverse(count), id)| (id, count as f64 / elapsed_s)).collect();
+    }
+
+    /// The threads of the node, with their current totals.
+    pub(super) fn threads(&self, core: &NodeCore) -> Vec<ThreadView> {
+        let view = |(account, total_us): (Account, u64)| {
+            let percent = self.cpu.get(&account).map_or(0.0, |&(_, percent)| percent);
+            let (name, clients, percent) = match account {
+                // The clock ticks of `/proc` are coarse, so a thread may seem to exceed one core.
+                Account::Thread(id) => {
+                    (id.0.to_string(), Some(core.threads().connections(id) as u32), percent.min(100.0))
+                }
+                Account::Jobs => ("jobs".to_owned(), None, percent),
+                Account::Other => ("other".to_owned(), None, percent),
+            };
+            ThreadView { name, cpu_percent: (percent * 10.0).round() / 10.0, cpu_us: total_us, clients }
+        };
+        core.0.cpu.read().into_iter().map(view).collect()
+    }
+
+    /// The partitions that have executed the most operations.
+    pub(super) fn hot_partitions(&self, engine: &Engine) -> Vec<HotPartitionView> {
+        let (places, partitions) = (&engine.table().places, engine.table().settings.partitions);
+        let view = |&(id, ops_per_s): &(PartitionId, f64)| {
+            let is_here = |number: &u8| {
+                let spread = Spread { map: places.map_of((*number).into()), partitions };
+                spread.together().is_some_and(|slot| slot.partition(partitions) == id)
+            };
+            let databases = engine.own_databases().iter().map(|load| load.number).filter(is_here).collect();
+            let (first, last) = id.slots(partitions);
+            HotPartitionView { partition: id.0, first_slot: first.0, last_slot: last.0, databases, ops_per_s }
+        };
+        // The node may have entered a cluster with fewer partitions since the last sample.
+        self.hottest.iter().filter(|(id, _)| id.0 < partitions).map(view).collect()
+    }
+}
+
+/// The jobs that are running, oldest first.
+pub(super) fn long_commands(engine: &Engine, now: Now) -> Vec<LongCommandView> {
+    let mut lanes = engine.busy_lanes();
+    lanes.sort_by_key(|lane| lane.since_us);
+    let views = lanes.into_iter().map(|lane| LongCommandView {
+        command: lane.command.map_or("replication", client_name).to_owned(),
+        partition: lane.partition.0,
+        duration_ms: now.mono_us.saturating_sub(lane.since_us) / 1_000,
+    });
+    views.collect()
+}
+
+/// The name under which clients know an operation. Scripts and transactions travel inside commands of their own.
+fn client_name(name: &'static str) -> &'static str {
+    let container = name.split_once('|').and_then(|(container, _)| lookup(container.as_bytes()));
+    match container.and_then(|container| container.subcommands.iter().find(|spec| spec.name == name)) {
+        Some(spec) if spec.flags.has(Flags::SCRIPT) => "script",
+        Some(spec) if spec.flags.has(Flags::TRANSACTION) => "exec",
+        _ => name,
+    }
+}
