@@ -76,6 +76,28 @@ fn only_long_work_runs_in_jobs() {
 }
 
 #[test]
+fn a_long_read_of_several_slots_runs_on_another_thread() {
+    let cluster = Cluster::start(1);
+    let (node, mut resp) = (&cluster.nodes[0], cluster.connect(0));
+    for (key, first) in (0..40).map(|n| (["a", "b"][n % 2], n / 2 * 1_000 + n % 2 * 500)) {
+        let members = (first..first + 1_000).map(|n| format!("member{n}"));
+        let add: Vec<String> = ["SADD", key].into_iter().map(String::from).chain(members).collect();
+        assert_eq!(resp.call(&add).unwrap(), Reply::Integer(1_000));
+    }
+    // The sets are too small for jobs of their lanes, so all time of the row belongs to the union.
+    let jobs_s = || metric(node, "ringdove_thread_cpu_seconds_total{thread=\"jobs\"}").unwrap();
+    assert_eq!(jobs_s(), 0.0);
+    resp.send(
+        &[encode(&["SUNION", "a", "b"]), encode(&["DEL", "a"]), encode(&["SINTERCARD", "2", "a", "b"])]
+            .concat(),
+    )
+    .unwrap();
+    assert_eq!(len(&resp.reply().unwrap()), 20_500);
+    assert_eq!((resp.reply().unwrap(), resp.reply().unwrap()), (Reply::Integer(1), Reply::Integer(0)));
+    assert!(jobs(node) == 0 && jobs_s() > 0.0);
+}
+
+#[test]
 fn a_node_reports_its_threads_long_commands_and_hottest_partitions() {
     let node = process::start(&["--threads", "2", "--op-timeout", "120s"]);
     node.serve();

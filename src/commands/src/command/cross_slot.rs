@@ -9,13 +9,13 @@ use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::command::work::estimates;
+use super::work::{Stored, estimates};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::key_spec::Movable;
 use ringdove_core::number::parse_integer;
-use ringdove_core::resp::Proto;
+use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{self, Effect, Limits, RecordLog};
@@ -33,6 +33,10 @@ const BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
 /// The maximum size of a small value, as decimal text. Larger values are copied one at a time, so that only one of them
 /// is in flight.
 const SMALL_BYTES_MAX: &str = if cfg!(test) { "4096" } else { "1048576" };
+/// Values of more bytes than this in total are long work to decode.
+const SHORT_BYTES_MAX: usize = 128 << 10;
+/// A command on the copies that takes more steps than this is long work.
+const SHORT_STEPS_MAX: u64 = 10_000_000;
 /// The maximum number of requests for small values that are in flight at the same time.
 const IN_FLIGHT_MAX: usize = 64;
 
@@ -66,6 +70,8 @@ pub(super) struct Copies {
     /// The number of bytes that may still be copied. The next field holds the same number as text.
     bytes_left: usize,
     bytes_left_text: String,
+    /// The records of the values that have not been added to `shard` yet.
+    encoded: Vec<Vec<u8>>,
     shard: Shard,
     arena: Arena,
     hlc: Hlc,
@@ -88,6 +94,7 @@ impl Copies {
             large_keys: Vec::new(),
             bytes_left: BYTES_MAX,
             bytes_left_text: BYTES_MAX.to_string(),
+            encoded: Vec::new(),
             shard: Shard::new(),
             arena: Arena::new(),
             hlc: Hlc::default(),
@@ -135,24 +142,45 @@ impl Copies {
             return if reply == b"_\r\n" { Ok(()) } else { Err(CommandError::UnexpectedReply) };
         };
         let Ok(length) = usize::try_from(length) else { return Ok(()) };
-        let mut records = rest.get(..length).ok_or(CommandError::UnexpectedReply)?;
+        let records = rest.get(..length).ok_or(CommandError::UnexpectedReply)?;
         self.bytes_left = self
             .bytes_left
             .checked_sub(length)
             .ok_or(CommandError::CopiesTooLong { bytes_max: BYTES_MAX })?;
         self.bytes_left_text = self.bytes_left.to_string();
-        while !records.is_empty() {
-            let effect = record::decode(&mut records).map_err(|_| CommandError::UnexpectedReply)?;
-            if !matches!(effect, Effect::Put { .. } | Effect::Change { .. }) {
-                return Err(CommandError::UnexpectedReply);
+        self.encoded.push(records.to_vec());
+        Ok(())
+    }
+
+    /// Adds the values that have arrived to `shard`. After an error, the invalid value remains in `encoded`.
+    fn decode(&mut self) -> Result<(), CommandError> {
+        while let Some(mut records) = self.encoded.last().map(Vec::as_slice) {
+            while !records.is_empty() {
+                let effect = record::decode(&mut records).map_err(|_| CommandError::UnexpectedReply)?;
+                if !matches!(effect, Effect::Put { .. } | Effect::Change { .. }) {
+                    return Err(CommandError::UnexpectedReply);
+                }
+                self.shard.apply(&mut self.arena, &effect, Now::default());
             }
-            self.shard.apply(&mut self.arena, &effect, Now::default());
+            self.encoded.pop();
         }
         Ok(())
     }
 
+    /// Whether [`Copies::run`] is long work. All values must have arrived.
+    pub fn is_long(&mut self, spec: &'static CommandSpec, args: &[&[u8]]) -> bool {
+        if BYTES_MAX - self.bytes_left > SHORT_BYTES_MAX {
+            return true;
+        }
+        self.decode().is_ok()
+            && spec.steps(args, self.map, Stored { shard: &self.shard, arena: &self.arena }) > SHORT_STEPS_MAX
+    }
+
     /// Runs the command on the copies, and appends its reply to `out`.
     pub fn run(&mut self, spec: &'static CommandSpec, args: &[&[u8]], proto: Proto, out: &mut Vec<u8>) {
+        if let Err(error) = self.decode() {
+            return ReplyWriter::new(out, proto).error(&error.to_string());
+        }
         let Copies { map, shard, arena, hlc, log, .. } = self;
         let context = KeyspaceContext {
             // At time 0, no value counts as expired. The primaries have already left out the expired values.
@@ -265,7 +293,9 @@ mod tests {
         assert_eq!(copies().take(0, b"$-1\r\n"), Ok(()));
         assert_eq!(copies().take(0, b"_\r\n"), Ok(()));
         for reply in [&b"+OK\r\n"[..], b"$3\r\nabc\r\n", b"$99\r\nabc\r\n", b"*0\r\n", b"$", b""] {
-            assert_eq!(copies().take(0, reply), Err(CommandError::UnexpectedReply), "{reply:?}");
+            let mut copies = copies();
+            let decoded = copies.take(0, reply).and_then(|()| copies.decode());
+            assert_eq!(decoded, Err(CommandError::UnexpectedReply), "{reply:?}");
         }
     }
 }

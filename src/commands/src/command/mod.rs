@@ -67,7 +67,7 @@ pub use blocking::{Awaited, Sources, Supply, awaited, is_pop, timeout_of, wait_m
 pub use error::CommandError;
 pub(crate) use error::REPLY_BYTES_MAX;
 pub use execution::{Execution, Request, execute};
-pub use gather::{Gather, InlineGather, PartRequest, Step};
+pub use gather::{Gather, InlineGather, LongWork, PartRequest, Step};
 pub(crate) use number::database;
 pub use permissions::{AclFileError, format_acl_file, parse_acl_file};
 pub use plan::{Plan, has_many_slots, plan};

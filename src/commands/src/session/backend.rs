@@ -3,6 +3,7 @@
 use super::catalog::CatalogCommand;
 use super::host::{Op, OpId, Submitted};
 use super::script_cache::ScriptLocation;
+use crate::command::LongWork;
 use crate::op::Lookup;
 use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
@@ -77,6 +78,11 @@ pub trait Backend {
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Runs long work, if possible on another thread. Its reply arrives as for [`Backend::submit`].
+    fn run_long(&mut self, _op_id: OpId, work: LongWork, out: &mut Vec<u8>) -> Submitted {
+        out.extend_from_slice(&work());
+        Submitted::Done
+    }
     /// Reads or changes the cluster's scripts and functions. The reply arrives as for [`Backend::submit`].
     fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted;
     /// Checks the script of an EVAL, and puts it into the node's own cache. Returns the script's hash.

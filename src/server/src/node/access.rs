@@ -15,7 +15,7 @@
 use super::NodeCore;
 use super::lock::{NodeGuard, Purpose, UNWRITTEN_BYTES_MAX};
 use crate::handoff::{Cached, Entered, Slots};
-use ringdove_commands::command::Flags;
+use ringdove_commands::command::{Flags, LongWork};
 use ringdove_commands::op::{Lookup, Op, Submitted};
 use ringdove_commands::session::{
     Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation, UsersState,
@@ -324,6 +324,11 @@ impl Backend for Access<'_> {
 
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
         self.with_sink(|sink| sink.publish(op_id, publication, out))
+    }
+
+    fn run_long(&mut self, op_id: OpId, work: LongWork, _: &mut Vec<u8>) -> Submitted {
+        self.locks.get_mut().core.compute(RequestId { sink: self.sink, number: op_id.0 }, work);
+        Submitted::Pending(0)
     }
 
     fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {

@@ -30,6 +30,7 @@ pub mod admin;
 mod advertise;
 pub mod certificates;
 pub mod clients;
+mod computations;
 mod cpu;
 mod data_directory;
 mod handshakes;

@@ -11,7 +11,7 @@ use super::keys::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{PartitionId, Slot};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -37,6 +37,9 @@ pub struct PartRequest<'g> {
     /// The command's name and arguments.
     pub args: SmallVec<[&'g [u8]; 8]>,
 }
+
+/// The last step of a command, which takes long but needs nothing from the node. It returns the command's reply.
+pub type LongWork = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
 /// What to do after a part's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,6 +389,25 @@ impl Gather {
                 }
             }
         }
+    }
+
+    /// If [`Gather::write_reply`] would be long work, returns that work, which replaces the call of `write_reply`. All
+    /// parts must have replied.
+    pub fn take_long_work(&mut self) -> Option<LongWork> {
+        let (Parts::Copies(copies), None) = (&mut self.parts, &self.error) else { return None };
+        let (spec, proto) = (self.spec, self.proto);
+        let args: Vec<&[u8]> = self.args.iter().map(|arg| &self.text[arg.clone()]).collect();
+        if !copies.is_long(spec, &args) {
+            return None;
+        }
+        let mut copies = std::mem::replace(&mut **copies, Copies::new(spec, &args, MapId(0)));
+        let (text, ranges) = (self.text.clone(), self.args.clone());
+        Some(Box::new(move || {
+            let (args, mut reply): (Vec<&[u8]>, _) =
+                (ranges.into_iter().map(|arg| &text[arg]).collect(), Vec::new());
+            copies.run(spec, &args, proto, &mut reply);
+            reply
+        }))
     }
 
     /// Appends the whole reply to `out`.

@@ -34,6 +34,8 @@ pub(in crate::session) struct Scatter {
     outcome: OpOutcome,
     /// Whether a part succeeded, or may have run.
     may_have_run: bool,
+    /// Whether all parts have replied, and the backend is computing the reply to the whole command.
+    is_computing: bool,
 }
 
 impl Scatter {
@@ -50,6 +52,7 @@ impl Scatter {
             writes: spec.is_write(),
             outcome: OpOutcome::Answered,
             may_have_run: false,
+            is_computing: false,
         }
     }
 
@@ -112,6 +115,10 @@ impl Scatter {
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Option<OpOutcome> {
+        if self.is_computing {
+            out.extend_from_slice(reply);
+            return Some(outcome);
+        }
         match self.note((part.0 - self.first.0) as u32, outcome, reply, backend) {
             Step::Wait => None,
             Step::Submit | Step::Done => self.advance(backend, out),
@@ -153,6 +160,11 @@ impl Scatter {
         }
         if !self.gather.is_done() {
             return None;
+        }
+        if let Some(work) = self.gather.take_long_work() {
+            // The first part has replied, so its ID is free again.
+            self.is_computing = true;
+            return backend.run_long(self.first, work, out).outcome();
         }
         self.gather.write_reply(out);
         // An OOM error or an error of the engine tells the client that nothing was written. If another part may have
