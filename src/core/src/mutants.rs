@@ -149,7 +149,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 34] = [
+    pub const ALL: [Mutant; 36] = [
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -180,6 +180,8 @@ impl Mutant {
         Mutant::TrimIncludesHeader,
         Mutant::AnswerFirst,
         Mutant::AnnounceTableEarly,
+        Mutant::ReturnWithOldTable,
+        Mutant::AcknowledgeForBusyLane,
         Mutant::ScriptOnOldTable,
         Mutant::ExecSkipsChecks,
         Mutant::UndoForgetsElement,

@@ -12,6 +12,7 @@ use crate::workload::tracked_engine::TrackedEngine;
 use crate::workload::violation;
 use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits};
 use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::table::Member;
 use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -172,12 +173,17 @@ impl UsersWorkload {
 }
 
 /// Whether a node can serve keys, and is not about to fetch a partition table that a member has announced. In a cluster
-/// that needs no majority, a node that is cut off cannot know whether it has missed a table.
+/// that needs no majority, a node that is cut off cannot know whether it has missed a table. Neither can the nodes of a
+/// majority of the members that is cut off from the majority of the voters, which has marked them as down.
 fn serves(cluster: &Cluster, node: NodeId) -> bool {
     let engine = cluster.engine(node);
     let table = engine.table();
     let has_later_table = |other: NodeId| cluster.engine(other).table().version > table.version;
+    let is_down = |member: &&Member| cluster.agreed().is_some_and(|agreed| !agreed.is_live(member.node));
+    let is_excluded_majority =
+        2 * table.live_members().filter(is_down).count() > table.live_members().count();
     cluster.runs(node)
+        && !is_excluded_majority
         && (table.requires_majority() || !cluster.live().into_iter().any(has_later_table))
         && engine.is_ready()
         && engine.sees_majority()

@@ -25,6 +25,8 @@ pub(super) struct Model {
     trimmed: StreamId,
     /// Whether the consumer group is known to exist.
     pub has_group: bool,
+    /// Whether a partition was recovered from a replica that may have entries whose XADD was never acknowledged.
+    pub has_recovered: bool,
 }
 
 impl Model {
@@ -44,7 +46,7 @@ impl Model {
         if entry.0 <= highest {
             return Err((GROW, format!("{} was added after {highest}", entry.0)));
         }
-        self.learn(entry)
+        self.insert(entry)
     }
 
     /// Checks the last ID of the stream, which was requested when `highest` was the highest known ID.
@@ -56,7 +58,17 @@ impl Model {
         }
     }
 
-    fn learn(&mut self, (id, number): Entry) -> Checked {
+    /// Records an entry that a read has returned. After a recovery, an entry that no client has seen or added
+    /// successfully may appear between earlier ones.
+    fn learn(&mut self, entry: Entry) -> Checked {
+        let is_in_gap = self.gaps.range(..entry.0).next_back().is_some_and(|(_, to)| entry.0 < *to);
+        match self.has_recovered && is_in_gap && !self.known.contains_key(&entry.0) {
+            true => Ok(()),
+            false => self.insert(entry),
+        }
+    }
+
+    fn insert(&mut self, (id, number): Entry) -> Checked {
         if self.known.insert(id, number).is_some_and(|other| other != number) {
             return Err((GROW, format!("two entries have the ID {id}")));
         }
@@ -83,7 +95,7 @@ impl Model {
                 return Err((MISSED, format!("{skipped} lies between {position} and {id}")));
             }
             self.learn((id, number))?;
-            self.gaps.insert(position, id);
+            self.gaps.entry(position).and_modify(|to| *to = id.max(*to)).or_insert(id);
             position = id;
         }
         Ok(position)
