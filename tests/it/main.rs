@@ -4,7 +4,8 @@
 //! at a time (see [`harness::cluster`]), so that they do not disturb each other's timing.
 //!
 //! A test is skipped, with a message, if it needs a program that is not installed. With
-//! `RINGDOVE_REQUIRE_CLIENTS=1`, the test fails instead.
+//! `RINGDOVE_REQUIRE_CLIENTS=1`, the test fails instead. With `RINGDOVE_TEST_THREADS=4`, all nodes run with
+//! `--threads 4`, unless a test asks for another number.
 
 mod harness;
 
@@ -62,6 +63,7 @@ mod service_manager;
 mod set_aside;
 mod slow_disk;
 mod standalone;
+mod threads;
 mod tidy;
 mod typed_scripts;
 mod typed_streams;

@@ -100,6 +100,10 @@ impl Nodes {
                     None => timed.env_remove(name),
                 };
             }
+            if program.is_some() {
+                // A released program does not know this setting.
+                timed.env_remove("RINGDOVE_THREADS");
+            }
             *command = timed;
             command.envs(environment.iter().cloned());
             network.enter(place, command);

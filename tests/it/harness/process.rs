@@ -32,9 +32,14 @@ fn program() -> PathBuf {
 }
 
 /// Returns a command for the program under test, with `RINGDOVE_*` and `RUST_LOG` removed from its
-/// environment.
+/// environment. Nodes get the number of threads in `RINGDOVE_TEST_THREADS`, which is 4 by default in the chaos tests.
 pub fn ringdove() -> Command {
-    without_settings(Command::new(program()))
+    let mut command = without_settings(Command::new(program()));
+    let default = (env!("CARGO_CRATE_NAME") == "chaos").then(|| "4".into());
+    if let Some(threads) = std::env::var_os("RINGDOVE_TEST_THREADS").or(default) {
+        command.env("RINGDOVE_THREADS", threads);
+    }
+    command
 }
 
 /// Removes `RINGDOVE_*` and `RUST_LOG` from the environment of a command.

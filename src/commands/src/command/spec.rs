@@ -289,6 +289,7 @@ pub enum SessionOp {
     ConfigSet,
     DMap(DMapOp),
     DebugSleep,
+    DebugStallJob,
     Discard,
     Echo,
     Exec,

@@ -190,7 +190,12 @@ pub(super) fn answer(
         Op::ClusterSlots => cluster::slots(host, reply),
         Op::AcceptLoss => drop(calls::accept_loss(args, host.backend(), reply)?),
         Op::Leave => drop(calls::leave(host.backend(), reply)?),
-        Op::DebugSleep => return sleep(args[2], host),
+        Op::DebugSleep => return debug_delay_us(args[2], host).map(Answer::Sleep),
+        Op::DebugStallJob => {
+            let us = debug_delay_us(args[2], host)?;
+            host.stall_next_job(us);
+            reply.ok();
+        }
         Op::DMap(op) => return Ok(Answer::Translate(op)),
         Op::OlricMembers => olric::members(host, reply),
         Op::OlricRoutingTable => olric::routing_table(host, reply)?,
@@ -254,7 +259,8 @@ fn wait(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result
     Ok(())
 }
 
-fn sleep(seconds: &[u8], host: &impl Host) -> Result<Answer, CommandError> {
+/// Parses the argument of DEBUG SLEEP or DEBUG STALL-JOB, if the node allows those commands.
+fn debug_delay_us(seconds: &[u8], host: &impl Host) -> Result<u64, CommandError> {
     if !host.debug_allowed() {
         return Err(CommandError::err(
             "DEBUG command not allowed. To run it, set the enable-debug-command option to \"yes\" and restart the \
@@ -264,5 +270,5 @@ fn sleep(seconds: &[u8], host: &impl Host) -> Result<Answer, CommandError> {
     let seconds = std::str::from_utf8(seconds).ok().and_then(|text| text.parse::<f64>().ok());
     let seconds =
         seconds.filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds)).ok_or(CommandError::NotFloat)?;
-    Ok(Answer::Sleep((seconds * 1e6) as u64))
+    Ok((seconds * 1e6) as u64)
 }

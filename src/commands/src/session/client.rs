@@ -235,7 +235,7 @@ pub(super) fn reset(session: &mut Session, backend: &mut impl Backend) {
 /// "none".
 pub(super) fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
     let seconds_since = |us: u64| now.mono_us.saturating_sub(us) / 1_000_000;
-    let Counts { channels, patterns, shards } = info.subscriptions;
+    let (Counts { channels, patterns, shards }, thread) = (info.subscriptions, info.thread);
     // The flags are in the same order as in Redis.
     let flags = [
         ('O', info.is_monitor),
@@ -260,8 +260,8 @@ pub(super) fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
         "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} \
          ssub={shards} multi={} watch={watched} \
          qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem=0 omem-shared=0 omem-unshared=0 tot-mem={} events=r cmd={} \
-         user={user} redir={redirect} resp={resp} lib-name={} lib-ver={} io-thread=0 tot-net-in={received_bytes} \
-         tot-net-out={sent_bytes} tot-cmds={commands} read-events=0 avg-pipeline-len-sum=0 avg-pipeline-len-cnt=0",
+         user={user} redir={redirect} resp={resp} lib-name={} lib-ver={} io-thread={thread} \
+         tot-net-in={received_bytes} tot-net-out={sent_bytes} tot-cmds={commands} read-events=0 avg-pipeline-len-sum=0 avg-pipeline-len-cnt=0",
         info.id.0,
         info.remote,
         info.local,

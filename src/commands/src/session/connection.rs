@@ -148,8 +148,9 @@ impl Connection {
         }
     }
 
-    /// Makes the connection count its commands in `telemetry`.
-    pub fn with_telemetry(mut self, telemetry: Rc<Telemetry>) -> Connection {
+    /// Assigns the connection to a thread, in whose `telemetry` it counts its commands.
+    pub fn on_thread(mut self, thread: usize, telemetry: Rc<Telemetry>) -> Connection {
+        self.pipeline.session.info.thread = thread;
         self.pipeline.telemetry = telemetry;
         self
     }

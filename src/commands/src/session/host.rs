@@ -204,6 +204,8 @@ pub trait Host: NodeInfo {
     fn perform(&mut self, op_id: OpId, _task: NodeTask) {
         self.sleep(op_id, 0);
     }
+    /// Makes the node's next job wait for `us` microseconds before it begins.
+    fn stall_next_job(&mut self, _us: u64) {}
     /// Records that a client uses this node as a sentinel.
     fn note_sentinel_client(&mut self) {}
     /// Exchanges the keys of two databases. Completes the operation `op_id` with `+OK` once that is done, or with an
@@ -249,6 +251,8 @@ pub struct LinkInfo {
 pub struct ClientInfo {
     /// The ID of the connection.
     pub id: ConnectionId,
+    /// The number of the thread that serves the connection.
+    pub thread: usize,
     /// The client's address.
     pub remote: SocketAddr,
     /// The node's address that the client connected to.

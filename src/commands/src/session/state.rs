@@ -70,6 +70,7 @@ impl Session {
         let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
         let info = ClientInfo {
             id,
+            thread: 0,
             remote: canonical(remote),
             local: canonical(local),
             user: DEFAULT_USER.to_owned(),

@@ -137,7 +137,7 @@ pub struct NodeConfig {
     /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
     /// be rolled back.
     pub hold_level: bool,
-    /// Whether `DEBUG SLEEP` is allowed.
+    /// Whether the `DEBUG` commands are allowed.
     pub enable_debug_command: bool,
     /// Memory limit for entries, in bytes; 0 means no limit.
     pub memory_bytes_max: u64,

@@ -327,7 +327,7 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         split_transactions: Switch,
-        /// Allow DEBUG SLEEP, which stalls the node on purpose
+        /// Allow DEBUG SLEEP and DEBUG STALL-JOB, which delay commands on purpose
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         enable_debug_command: Switch,

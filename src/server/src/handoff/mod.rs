@@ -1,7 +1,7 @@
 //! The structures through which the threads of a node hand work and state to each other.
 //!
-//! The submodules take their locks and atomics from `sync`. The tests in `models.rs` compile the same files with loom's
-//! types instead, and explore all interleavings of their threads.
+//! The submodules take their locks and atomics from `sync`. The tests in `tests/handoff` compile the same files with
+//! loom's types instead, and explore all interleavings of their threads.
 
 mod published;
 mod slots;

@@ -16,7 +16,7 @@ use super::NodeCore;
 use super::lock::{NodeGuard, Purpose, UNWRITTEN_BYTES_MAX};
 use crate::handoff::{Cached, Entered, Slots};
 use ringdove_commands::command::{Flags, LongWork};
-use ringdove_commands::op::{Lookup, Op, Submitted};
+use ringdove_commands::op::{Lookup, Op, ReplyBytes, Submitted};
 use ringdove_commands::session::{
     Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation, UsersState,
 };
@@ -31,7 +31,7 @@ use ringdove_core::script::{RunningScript, ScriptHash};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_engine::lane::{self, Lane, LaneId, LaneSet};
-use ringdove_engine::node::{Engine, Summary};
+use ringdove_engine::node::{Engine, Output, Summary};
 use ringdove_engine::sink::EngineSink;
 use smallvec::SmallVec;
 use std::cell::{Ref, RefCell};
@@ -323,7 +323,18 @@ impl Backend for Access<'_> {
     }
 
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.with_sink(|sink| sink.publish(op_id, publication, out))
+        let reply_at = out.len();
+        let submitted = self.with_sink(|sink| sink.publish(op_id, publication, out));
+        if self.lanes.is_none() || !matches!(submitted, Submitted::Done) || &out[reply_at..] == b":0\r\n" {
+            return submitted;
+        }
+        // The flusher delivers the message, and may run on another thread. The reply must follow the message, or else a
+        // subscriber that was counted could unsubscribe before the message arrives.
+        let (request_id, reply) =
+            (RequestId { sink: self.sink, number: op_id.0 }, ReplyBytes::from_slice(&out[reply_at..]));
+        out.truncate(reply_at);
+        self.locks.get_mut().node().locked.deferred.push(Output::Complete(request_id, reply));
+        Submitted::Pending(publication.payload.len())
     }
 
     fn run_long(&mut self, op_id: OpId, work: LongWork, _: &mut Vec<u8>) -> Submitted {

@@ -12,7 +12,7 @@ use crate::journal::Journal;
 use parking_lot::MutexGuard;
 use ringdove_core::time::Now;
 use ringdove_engine::lane::{Job, Lane, LaneId, LaneSet, LaneStore};
-use ringdove_engine::node::Engine;
+use ringdove_engine::node::{Engine, Output};
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 
@@ -51,6 +51,8 @@ pub(super) struct Locked {
     pub(super) engine: Engine,
     /// The journal, once it has been replayed.
     pub(super) journal: Option<Journal>,
+    /// Outputs of the driver, which the flusher carries out after the engine's.
+    pub(super) deferred: Vec<Output>,
 }
 
 /// Why a thread takes the node lock. This determines what happens when the thread releases the lock.
@@ -110,7 +112,7 @@ impl NodeGuard<'_> {
     /// Writes the engine's changes to the journal, if there is one. Must be called before any output is sent.
     #[inline]
     pub(super) fn write_journal(&mut self) {
-        if let Locked { engine, journal: Some(journal) } = &mut *self.locked {
+        if let Locked { engine, journal: Some(journal), .. } = &mut *self.locked {
             journal.write(engine, self.now);
             self.due.saving |= engine.has_unsaved() || journal.is_behind();
         }
@@ -130,9 +132,9 @@ impl NodeGuard<'_> {
         if self.locked.journal.is_some() {
             self.conclude_journal();
         }
-        let (engine, due) = (&mut self.locked.engine, &mut self.due);
+        let (Locked { engine, deferred, .. }, due) = (&mut *self.locked, &mut self.due);
         // Reads, and writes that no other replica needs, leave nothing to flush.
-        due.flush = self.purpose != Purpose::Upkeep && engine.wants_flush();
+        due.flush = self.purpose != Purpose::Upkeep && (engine.wants_flush() || !deferred.is_empty());
         due.chunks = engine.has_chunk_due(self.now);
         due.scripts = engine.has_script_due();
         while let Some(job) = engine.take_job() {
@@ -145,7 +147,7 @@ impl NodeGuard<'_> {
         if self.purpose == Purpose::Input || (self.purpose == Purpose::Commands && is_full()) {
             self.write_journal();
         }
-        let Locked { engine, journal: Some(journal) } = &*self.locked else { return };
+        let Locked { engine, journal: Some(journal), .. } = &*self.locked else { return };
         // This must be stored before the lanes return, because their items may have moved to the engine's buffer.
         let is_settled = engine.unwritten_bytes() == 0 && journal.required_sync(false).is_none();
         let flag = &self.due.core.0.is_journal_settled.0;

@@ -197,7 +197,7 @@ impl NodeCore {
             replay_progress: Mutex::default(),
             saving: Wake::default(),
             is_journal_settled: Padded::default(),
-            locked: Padded(Mutex::new(Locked { engine, journal: None })),
+            locked: Padded(Mutex::new(Locked { engine, journal: None, deferred: Vec::new() })),
         };
         (NodeCore(Arc::new(shared)), Orders { log, queries: asked })
     }
@@ -353,6 +353,7 @@ impl NodeCore {
             guard.locked.engine.flush(guard.now);
             guard.write_journal();
             outputs.extend(std::iter::from_fn(|| guard.locked.engine.poll()));
+            outputs.append(&mut guard.locked.deferred);
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(true))
         };
         if let Some(required_sync) = required_sync

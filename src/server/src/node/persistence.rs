@@ -269,7 +269,7 @@ impl NodeCore {
         act: impl FnOnce(&mut Journal, &mut Engine, Now) -> R,
     ) -> R {
         let mut guard = self.lock(Purpose::Upkeep);
-        let Locked { engine, journal: Some(journal) } = &mut *guard.locked else { return R::default() };
+        let Locked { engine, journal: Some(journal), .. } = &mut *guard.locked else { return R::default() };
         act(journal, engine, guard.now)
     }
 

@@ -43,6 +43,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_subcommands(CONFIG),
     CommandSpec::session(S, "debug", -2, ADMIN, Op::Help, "1.0.0", "A container for debugging commands").with_subcommands(&[
         CommandSpec::session(S, "debug|sleep", 3, ADMIN, Op::DebugSleep, "1.0.0", "Delay this connection for the given number of seconds"),
+        CommandSpec::session(S, "debug|stall-job", 3, ADMIN, Op::DebugStallJob, "1.0.0", "Make the next long command on this node take the given number of seconds longer"),
         help("debug|help", "1.0.0"),
     ]),
     CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),

@@ -68,7 +68,7 @@ impl RespThread {
             opened_at: Instant::now(),
             busy_at_us: Cell::new(0),
             has_changed: Cell::new(false),
-            connection: RefCell::new(connection.with_telemetry(self.telemetry.clone())),
+            connection: RefCell::new(connection.on_thread(self.id.0, self.telemetry.clone())),
         });
         self.report(&client, &client.connection.borrow());
         self.clients.borrow_mut().insert(number, client.clone());

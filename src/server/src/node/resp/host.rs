@@ -449,6 +449,10 @@ impl Host for RespHost<'_> {
         tokio::task::spawn_local(tasks::submit(self.thread.server.clone(), client, request_id, task));
     }
 
+    fn stall_next_job(&mut self, us: u64) {
+        self.front.core.stall_next_job(Duration::from_micros(us));
+    }
+
     fn note_sentinel_client(&mut self) {
         self.front.has_sentinel_clients.store(true, Relaxed);
     }
