@@ -113,7 +113,6 @@ impl Family<'_> {
 
 /// Writes the node and cluster metrics that can be derived from `status`. The node's driver adds further metrics.
 pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
-    describe_load(status, metrics);
     if let Some(own) = status.members.iter().find(|member| member.node == status.node) {
         metrics
             .gauge("ringdove_info", "The node and the version of its program.")
@@ -232,6 +231,7 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         "Partitions with fewer in-sync replicas than the target number.",
         status.under_replicated_partitions.into(),
     );
+    describe_load(status, metrics);
 }
 
 /// Writes the metrics of the node's threads, long commands and hottest partitions.
