@@ -12,6 +12,7 @@ use crate::harness::wait::eventually;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::Standing;
+use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -326,4 +327,13 @@ fn a_graceful_stop_waits_for_a_long_command() {
     union.cluster.nodes[0].stop(HEAL_DEADLINE);
     assert_eq!(hear(&mut waiting), format!(":{}", union.members));
     assert_eq!(union.size(1, "union"), union.members);
+}
+
+#[test]
+fn a_long_command_delays_a_stop_only_until_the_drain_timeout() {
+    let mut union = LongUnion::prepare("4", &["--drain-timeout", "2s"]);
+    let _waiting = union.begin(0, 600);
+    union.cluster.nodes[0].signal(Signal::TERM);
+    union.cluster.nodes[0].wait(HEAL_DEADLINE / 2);
+    assert_eq!(union.size(1, "set"), union.members);
 }

@@ -7,6 +7,7 @@ use super::NodeCore;
 use super::threads::STACK_BYTES;
 use parking_lot::{Condvar, Mutex};
 use ringdove_engine::lane::Job;
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,21 +26,36 @@ pub(super) struct Jobs {
 
 #[derive(Default)]
 struct State {
-    running: usize,
-    /// The number of jobs that have ended.
-    ended: u64,
+    /// The number of jobs that have begun.
+    begun: u64,
+    /// The sequence numbers of the jobs that are running.
+    running: BTreeSet<u64>,
     /// How long the next job sleeps before it begins.
     stall: Duration,
-    is_stopping: bool,
+    /// The number of jobs that had begun when the node began to stop.
+    begun_before_stop: Option<u64>,
+}
+
+impl State {
+    fn ended(&self) -> u64 {
+        self.begun - self.running.len() as u64
+    }
+
+    /// Whether one of the first `count` jobs is still running.
+    fn runs_one_of_first(&self, count: u64) -> bool {
+        self.running.first().is_some_and(|&oldest| oldest < count)
+    }
 }
 
 /// Runs a job on a new thread. The caller must not hold the node lock.
 #[cold]
 pub(super) fn start(core: &NodeCore, job: Job) {
-    let stall = {
+    let (number, stall) = {
         let mut state = core.0.jobs.state.lock();
-        state.running += 1;
-        std::mem::take(&mut state.stall)
+        let number = state.begun;
+        state.begun += 1;
+        state.running.insert(number);
+        (number, std::mem::take(&mut state.stall))
     };
     // A thread that cannot be started drops its closure, which must not take the lane with it.
     let job = Arc::new(Mutex::new(Some(job)));
@@ -48,6 +64,8 @@ pub(super) fn start(core: &NodeCore, job: Job) {
         let Some(job) = job.lock().take() else { return };
         let _meter = core.0.cpu.measure(super::cpu::Account::Jobs);
         run(&core, job, stall);
+        core.0.jobs.state.lock().running.remove(&number);
+        core.0.jobs.ended.notify_all();
     };
     let thread = std::thread::Builder::new().name("ringdove-job".to_owned()).stack_size(STACK_BYTES);
     if let Err(error) = thread.spawn(work.clone()) {
@@ -68,10 +86,6 @@ fn run(core: &NodeCore, mut job: Job, stall: Duration) {
                 .to_owned(),
         );
     }
-    let mut state = core.0.jobs.state.lock();
-    state.running -= 1;
-    state.ended += 1;
-    core.0.jobs.ended.notify_all();
 }
 
 impl NodeCore {
@@ -87,13 +101,17 @@ impl NodeCore {
         let jobs = &self.0.jobs;
         let mut has_logged = false;
         loop {
-            let ended = jobs.state.lock().ended;
+            let ended = jobs.state.lock().ended();
             let oldest = self.inspect(|engine, now| {
                 let lanes = engine.busy_lanes().into_iter().filter(|_| engine.has_hung_lane());
                 lanes.min_by_key(|lane| lane.since_us).map(|lane| (lane, now.mono_us - lane.since_us))
             });
             let mut state = jobs.state.lock();
-            let Some((lane, us)) = oldest.filter(|_| state.running > 0 && !state.is_stopping) else { break };
+            let Some((lane, us)) =
+                oldest.filter(|_| !state.running.is_empty() && state.begun_before_stop.is_none())
+            else {
+                break;
+            };
             if !std::mem::replace(&mut has_logged, true) {
                 tracing::error!(
                     partition = lane.partition.0,
@@ -103,25 +121,34 @@ impl NodeCore {
                      ends, so that the other members take over its partitions"
                 );
             }
-            jobs.ended.wait_while(&mut state, |state| state.ended == ended);
+            jobs.ended.wait_while(&mut state, |state| state.ended() == ended);
         }
         if has_logged {
             tracing::info!("the long command has ended, and this node answers again");
         }
     }
 
-    /// Waits until no job runs, or until `deadline`. From now on, a hung lane no longer silences the node, because the
-    /// node has to finish stopping.
+    /// Notes that the node stops. A hung lane then no longer silences the node, because the node has to finish stopping.
+    pub(super) fn stop_watching_jobs(&self) {
+        let state = &mut *self.0.jobs.state.lock();
+        state.begun_before_stop.get_or_insert(state.begun);
+    }
+
+    /// Whether a job is still running that began before the node began to stop.
+    pub(super) fn has_job_from_before_stop(&self) -> bool {
+        let state = self.0.jobs.state.lock();
+        state.begun_before_stop.is_some_and(|count| state.runs_one_of_first(count))
+    }
+
+    /// Waits until the jobs that are running now have ended, or until `deadline`. Later jobs are not awaited, because
+    /// clients may keep starting them.
     pub(super) async fn finish_jobs(&self, deadline: Instant) {
-        let running = || {
-            let mut state = self.0.jobs.state.lock();
-            state.is_stopping = true;
-            state.running
-        };
-        if running() > 0 && Instant::now() < deadline {
-            tracing::info!(count = running(), "waiting for long commands to end");
+        let count = self.0.jobs.state.lock().begun;
+        let must_wait = || self.0.jobs.state.lock().runs_one_of_first(count) && Instant::now() < deadline;
+        if must_wait() {
+            tracing::info!("waiting for long commands to end");
         }
-        while running() > 0 && Instant::now() < deadline {
+        while must_wait() {
             tokio::time::sleep(STOP_CHECK_PERIOD).await;
         }
     }

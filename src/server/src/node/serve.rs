@@ -333,8 +333,7 @@ impl RunningNode {
     pub async fn drain(&self, mut progress: impl FnMut(usize)) -> bool {
         let deadline = *self.stops_by.get_or_init(|| deadline_after(self.drain_timeout));
         self.front.begin_stopping();
-        // The partitions of a busy lane cannot be handed over.
-        self.core.finish_jobs(deadline).await;
+        self.core.stop_watching_jobs();
         if self.core.keeps_data() {
             // The node will return with its data, so its replicas don't need to move.
             self.hand_over_primaries(deadline).await;
@@ -375,7 +374,8 @@ impl RunningNode {
         let (mut left_before, mut progress) = (usize::MAX, Instant::now());
         loop {
             let left = self.core.with(|engine, now| engine.prepare_stop(now));
-            if left != left_before {
+            // The partitions of a busy lane can only be handed over when its job has ended.
+            if left != left_before || self.core.has_job_from_before_stop() {
                 (left_before, progress) = (left, Instant::now());
             }
             if left == 0 || Instant::now() >= deadline.min(progress + STALL_TIMEOUT) {
@@ -391,8 +391,8 @@ impl RunningNode {
     /// data directory.
     pub async fn stop(self) -> bool {
         self.front.begin_stopping();
+        self.core.stop_watching_jobs();
         if let Some(&deadline) = self.stops_by.get() {
-            // Long commands may have begun during the handover.
             self.core.finish_jobs(deadline).await;
         }
         for task in self.accepting {
