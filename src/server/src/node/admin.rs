@@ -59,7 +59,7 @@ pub async fn answer(
     let status_now = |rates: &Rates, load: &Load| {
         let status = core.inspect(|engine, now| ClusterStatus {
             long_commands: load::long_commands(engine, now),
-            hot_partitions: load.hot_partitions(engine),
+            hot_partitions: load.hot_partitions(),
             ..cluster(engine, started_with, rates)
         });
         ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }

@@ -4,11 +4,11 @@ use crate::admin_http::{HotPartitionView, LongCommandView, ThreadView};
 use crate::node::NodeCore;
 use crate::node::cpu::Account;
 use ringdove_commands::command::{Flags, lookup};
-use ringdove_core::database::Spread;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::database::{DATABASES, Spread};
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_engine::node::Engine;
-use ringdove_engine::partition::Role;
+use ringdove_engine::partition::{Partition, Role};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(super) struct Load {
     /// The operations of each partition at the last sample, by partition id.
     operations: Vec<u64>,
     /// The partitions with the most operations per second, in descending order.
-    hottest: Vec<(PartitionId, f64)>,
+    hottest: Vec<HotPartitionView>,
 }
 
 impl Load {
@@ -51,12 +51,12 @@ impl Load {
             let count =
                 total.saturating_sub(std::mem::replace(&mut self.operations[partition.id.index()], total));
             if count > 0 {
-                counts.push((Reverse(count), partition.id));
+                counts.push((count, partition));
             }
         }
-        counts.sort_unstable();
-        let hottest = counts.into_iter().take(HOT_PARTITIONS_MAX);
-        self.hottest = hottest.map(|(Reverse(count), id)| (id, count as f64 / elapsed_s)).collect();
+        counts.sort_unstable_by_key(|&(count, partition)| (Reverse(count), partition.id));
+        let view = |(count, partition)| hot_partition(engine.table(), partition, count as f64 / elapsed_s);
+        self.hottest = counts.into_iter().take(HOT_PARTITIONS_MAX).map(view).collect();
     }
 
     /// The threads of the node, with their current totals.
@@ -77,19 +77,26 @@ impl Load {
     }
 
     /// The partitions that have executed the most operations.
-    pub(super) fn hot_partitions(&self, engine: &Engine) -> Vec<HotPartitionView> {
-        let (places, partitions) = (&engine.table().places, engine.table().settings.partitions);
-        let view = |&(id, ops_per_s): &(PartitionId, f64)| {
-            let is_here = |number: &u8| {
-                let spread = Spread { map: places.map_of((*number).into()), partitions };
-                spread.together().is_some_and(|slot| slot.partition(partitions) == id)
-            };
-            let databases = engine.own_databases().iter().map(|load| load.number).filter(is_here).collect();
-            let (first, last) = id.slots(partitions);
-            HotPartitionView { partition: id.0, first_slot: first.0, last_slot: last.0, databases, ops_per_s }
-        };
-        // The node may have entered a cluster with fewer partitions since the last sample.
-        self.hottest.iter().filter(|(id, _)| id.0 < partitions).map(view).collect()
+    pub(super) fn hot_partitions(&self) -> Vec<HotPartitionView> {
+        self.hottest.clone()
+    }
+}
+
+fn hot_partition(table: &Table, partition: &Partition, ops_per_s: f64) -> HotPartitionView {
+    let partitions = table.settings.partitions;
+    let is_here = |number: &u8| {
+        let map = table.places.map_of((*number).into());
+        Spread { map, partitions }.together().is_some()
+            && partition.replica.as_ref().is_some_and(|replica| replica.shard.len_of(map) > 0)
+    };
+    let databases = (0..DATABASES as u8).filter(is_here).collect();
+    let (first, last) = partition.id.slots(partitions);
+    HotPartitionView {
+        partition: partition.id.0,
+        first_slot: first.0,
+        last_slot: last.0,
+        databases,
+        ops_per_s,
     }
 }
 
