@@ -102,6 +102,17 @@ pub struct RunningNode {
     /// When the drain timeout ends, once the node has begun to stop.
     stops_by: OnceCell<Instant>,
     _threads: RunningThreads,
+    _attachment: Attachment,
+}
+
+/// Detaches the mesh from the node when it is dropped. The two refer to each other, so a node that ends without
+/// [`RunningNode::stop`] would otherwise keep its memory, its UDP socket and its data directory.
+struct Attachment(Mesh);
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.0.detach();
+    }
 }
 
 /// Binds the node's sockets and starts its tasks. Must be called inside a tokio `LocalRuntime`.
@@ -203,6 +214,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     let (core, orders) = NodeCore::new(engine, clock, threads, is_embedded || thread_count > 1);
     let (clients, client_connections) = mpsc::unbounded_channel();
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));
+    let attachment = Attachment(mesh.clone());
 
     let mut tasks = vec![
         tokio::task::spawn_local(core.clone().run_flusher(mesh.clone())),
@@ -259,6 +271,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         tasks,
         stops_by: OnceCell::new(),
         _threads: running_threads,
+        _attachment: attachment,
     })
 }
 

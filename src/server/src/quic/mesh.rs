@@ -436,10 +436,15 @@ impl Mesh {
             }
         };
         let _too_slow = tokio::time::timeout(Duration::from_millis(500), flush).await;
-        self.0.handler.borrow_mut().take();
+        self.detach();
         self.0.endpoint.close(quinn::VarInt::from_u32(CloseCode::Shutdown as u32), reason.as_bytes());
         let idle = self.0.endpoint.wait_idle();
         let _too_slow = tokio::time::timeout(Duration::from_millis(500), idle).await;
+    }
+
+    /// Drops the handler, which receives no more events. The peers are not told.
+    pub fn detach(&self) {
+        let _handler = self.0.handler.take();
     }
 }
 
