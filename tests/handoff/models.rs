@@ -38,6 +38,11 @@ mod sync {
         pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
             self.0.try_lock().ok()
         }
+
+        /// Loom has no time, so the wait ends at once.
+        pub(super) fn try_lock_for(&self, _: std::time::Duration) -> Option<MutexGuard<'_, T>> {
+            self.try_lock()
+        }
     }
 }
 

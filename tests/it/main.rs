@@ -26,6 +26,7 @@ mod deploy;
 mod differential;
 mod differential_scripts;
 mod differential_streams;
+mod embedded;
 mod examples;
 mod expiring_fields;
 mod failover;

@@ -1,14 +1,14 @@
 //! Runs a cluster node inside a Rust program.
 //!
-//! The node runs on its own thread. Its handles send calls to that thread over a channel, so they can be used from any
-//! async runtime.
+//! The node has threads of its own, so its handles can be used from any async runtime. A short command on keys whose
+//! primary is this node runs on the caller's thread. The handles send all other calls to the node over a channel.
 
 use crate::config::{NodeConfig, ThreadCount};
-use crate::node::reply_queue::ReplyQueue;
+use crate::node::direct::{Direct, EmbeddedSink, Ran};
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
 use ringdove_client::error::Error;
-use ringdove_client::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Value};
+use ringdove_client::map::{Answer, Caller, Key, Libraries, Map, MapOptions, Raw, ReplyBuffer, Value};
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::session::{self, Backend, Calls, ClientRequest};
@@ -16,9 +16,10 @@ use ringdove_core::clients::PauseMode;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Delivery, Kind};
-use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, MemberStatus};
 use ringdove_engine::partition::primary::ReplyBytes;
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -28,6 +29,12 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Capacity of the queue of calls from handles to the node's thread.
 const CALLS_MAX: usize = 4_096;
+/// A thread yields to its other tasks after this many calls, even if its runtime has no cooperative budget.
+const CALLS_PER_YIELD: u32 = 4_096;
+
+thread_local! {
+    static CALLS_SINCE_YIELD: Cell<u32> = const { Cell::new(0) };
+}
 
 /// Builds a [`Node`]. Settings that aren't changed have the defaults of `ringdove node`.
 #[derive(Clone, Debug, Default)]
@@ -124,8 +131,10 @@ impl NodeBuilder {
             .name("ringdove".to_owned())
             .spawn(move || run(config, started, requests, stopping))
             .map_err(|error| NodeError::Thread(error.to_string()))?;
-        let addresses = start.await.map_err(|_| NodeError::Thread("exited during startup".to_owned()))??;
-        Ok(Node { addresses, caller: LocalCaller { calls }, stop, thread })
+        let (addresses, direct) =
+            start.await.map_err(|_| NodeError::Thread("exited during startup".to_owned()))??;
+        let closer = Closer(direct.clone());
+        Ok(Node { addresses, caller: LocalCaller { calls, direct }, closer, stop, thread })
     }
 }
 
@@ -149,8 +158,19 @@ pub enum NodeError {
 pub struct Node {
     addresses: Addresses,
     caller: LocalCaller,
+    closer: Closer,
     stop: oneshot::Sender<oneshot::Sender<bool>>,
     thread: JoinHandle<()>,
+}
+
+/// Makes all later calls fail when it is dropped.
+#[derive(Debug)]
+struct Closer(Arc<Direct>);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        self.0.close();
+    }
 }
 
 impl Node {
@@ -263,6 +283,8 @@ impl Node {
     /// Returns false if a node without a data directory could not hand over all partitions in time, or if the last
     /// writes could not be saved to the data directory.
     pub async fn shutdown(self) -> bool {
+        // The handles keep working during the handover.
+        let _closer = self.closer;
         let (done, drained) = oneshot::channel();
         if self.stop.send(done).is_err() {
             return false;
@@ -277,14 +299,33 @@ impl Node {
 #[derive(Clone, Debug)]
 pub struct LocalCaller {
     calls: mpsc::Sender<Call>,
+    direct: Arc<Direct>,
 }
 
 #[derive(Debug)]
 enum Call {
-    Command { map: MapId, args: Vec<Vec<u8>>, reply: oneshot::Sender<ReplyBytes> },
-    OpenMap { name: String, defaults: MapDefaults, reply: oneshot::Sender<Result<MapId, Error>> },
-    Members { reply: oneshot::Sender<usize> },
-    Subscribe { listener: Listener, reply: oneshot::Sender<Result<(), Error>> },
+    Command {
+        map: MapId,
+        args: Vec<Vec<u8>>,
+        reply: oneshot::Sender<ReplyBytes>,
+    },
+    /// Returns the reply of a direct call once the journal has everything that the reply may reveal.
+    Commit {
+        bytes: ReplyBytes,
+        reply: oneshot::Sender<ReplyBytes>,
+    },
+    OpenMap {
+        name: String,
+        defaults: MapDefaults,
+        reply: oneshot::Sender<Result<MapId, Error>>,
+    },
+    Members {
+        reply: oneshot::Sender<usize>,
+    },
+    Subscribe {
+        listener: Listener,
+        reply: oneshot::Sender<Result<(), Error>>,
+    },
 }
 
 /// The commands that wait for the end of CLIENT PAUSE, in the order of their arrival.
@@ -347,13 +388,40 @@ impl ReplySink for FeedSink {
 }
 
 impl LocalCaller {
+    async fn send(&self, call: Call) -> Result<(), Error> {
+        if self.direct.is_closed() {
+            return Err(Error::ShutDown);
+        }
+        self.calls.send(call).await.map_err(|_| Error::ShutDown)
+    }
+
+    /// Completes a call for which the caller's thread did not get a final reply.
+    async fn finish(&self, ran: Ran, bytes: Vec<u8>, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
+        let (reply, mut answer) = oneshot::channel();
+        match ran {
+            Ran::Pending(pending) => answer = pending,
+            Ran::Done(outcome) | Ran::Uncommitted(outcome) => {
+                self.send(Call::Commit { bytes: ReplyBytes::of(outcome, bytes), reply }).await?;
+            }
+            Ran::Declined => {
+                let args = args.iter().map(|arg| arg.to_vec()).collect();
+                self.send(Call::Command { map, args, reply }).await?;
+            }
+        }
+        let answer = answer.await.map_err(|_| Error::InDoubt)?;
+        match Error::of_outcome(answer.outcome()) {
+            Some(error) => Err(error),
+            None => Answer::parse(&answer),
+        }
+    }
+
     async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
         if name.is_empty() || name.len() > 255 {
             return Err(Error::MapRefused("a name has 1 to 255 bytes".to_owned()));
         }
         let (reply, opened) = oneshot::channel();
         let call = Call::OpenMap { name: name.to_owned(), defaults, reply };
-        self.calls.send(call).await.map_err(|_| Error::ShutDown)?;
+        self.send(call).await?;
         opened.await.map_err(|_| Error::ShutDown)?
     }
 
@@ -366,7 +434,7 @@ impl LocalCaller {
         let (subscription, feed, ended) = subscription();
         let (reply, subscribed) = oneshot::channel();
         let call = Call::Subscribe { listener: Listener { kind, names, feed, ended }, reply };
-        self.calls.send(call).await.map_err(|_| Error::ShutDown)?;
+        self.send(call).await?;
         subscribed.await.map_err(|_| Error::ShutDown)??;
         Ok(subscription)
     }
@@ -374,27 +442,49 @@ impl LocalCaller {
 
 impl Caller for LocalCaller {
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
-        let (reply, answer) = oneshot::channel();
-        let args = args.iter().map(|arg| arg.to_vec()).collect();
-        self.calls.send(Call::Command { map, args, reply }).await.map_err(|_| Error::ShutDown)?;
-        let answer = answer.await.map_err(|_| Error::InDoubt)?;
-        if let Some(error) = Error::of_outcome(answer.outcome()) {
-            return Err(error);
+        self.answer(map, args).await?.into_reply()
+    }
+
+    #[inline]
+    async fn answer(&self, map: MapId, args: &[&[u8]]) -> Result<Answer, Error> {
+        // A direct call never waits, so a loop of calls would otherwise starve the other tasks of this thread.
+        tokio::task::coop::consume_budget().await;
+        let calls = (CALLS_SINCE_YIELD.get() + 1) % CALLS_PER_YIELD;
+        CALLS_SINCE_YIELD.set(calls);
+        if calls == 0 {
+            tokio::task::yield_now().await;
         }
-        match Reply::parse(&answer, &ReplyLimits::default()) {
-            Ok(Some((reply, _))) => match reply.error() {
-                Some(text) => Err(Error::of_reply(text)),
-                None => Ok(reply),
-            },
-            _ => Err(Error::UnexpectedReply("not RESP".to_owned())),
-        }
+        let rest = {
+            let mut buffer = ReplyBuffer::default();
+            match self.direct.run(map, args, &mut buffer.0) {
+                Ran::Done(outcome) => {
+                    return Error::of_outcome(outcome).map_or(Ok(Answer::Encoded(buffer)), Err);
+                }
+                // The box keeps the future of a direct call small.
+                ran => Box::pin(self.finish(ran, std::mem::take(&mut buffer.0), map, args)),
+            }
+        };
+        rest.await.map(Answer::Parsed)
+    }
+}
+
+/// Ends the calls of all handles when the node's thread ends, even by a panic.
+struct Entrance {
+    direct: Arc<Direct>,
+    sink: Arc<EmbeddedSink>,
+}
+
+impl Drop for Entrance {
+    fn drop(&mut self) {
+        self.direct.close();
+        self.sink.abandon();
     }
 }
 
 /// The main function of the node's thread.
 fn run(
     config: NodeConfig,
-    started: oneshot::Sender<Result<Addresses, NodeError>>,
+    started: oneshot::Sender<Result<(Addresses, Arc<Direct>), NodeError>>,
     requests: mpsc::Receiver<Call>,
     stopping: oneshot::Receiver<oneshot::Sender<bool>>,
 ) {
@@ -413,8 +503,12 @@ fn run(
                 return;
             }
         };
-        let _ = started.send(Ok(node.addresses().clone()));
-        tokio::task::spawn_local(take_calls(node.core().clone(), requests));
+        let sink: Arc<EmbeddedSink> = Arc::default();
+        let number = node.core().open_sink(sink.clone());
+        let entrance =
+            Entrance { direct: Arc::new(Direct::open(node.core(), &sink, number)), sink: sink.clone() };
+        let _ = started.send(Ok((node.addresses().clone(), entrance.direct.clone())));
+        tokio::task::spawn_local(take_calls(node.core().clone(), sink, number, requests));
         let mut end_reason = node.core().end_reason();
         // Drop the watch channel's guard, so that it isn't held while the node stops.
         let has_ended = async { end_reason.wait_for(Option::is_some).await.map(drop) };
@@ -422,12 +516,14 @@ fn run(
             done = stopping => done.ok(),
             // The data directory can no longer be written, so any further write would be lost.
             _ = has_ended, if node.core().keeps_data() => {
+                entrance.direct.close();
                 node.stop().await;
                 return;
             }
         };
         if let Some(done) = done {
             let drained = drain(&node).await;
+            entrance.direct.close();
             let is_saved = node.stop().await;
             let _ = done.send(drained && is_saved);
         }
@@ -438,10 +534,14 @@ async fn drain(node: &RunningNode) -> bool {
     node.drain(|held| tracing::info!(held, "handing partitions over")).await
 }
 
-/// Executes the calls from all handles, until the last handle is dropped.
-async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
-    let sink = ReplyQueue::new();
-    let number = core.open_sink(sink.clone());
+/// Executes the calls that the handles send, until the last handle is dropped. `number` is the id of `sink`.
+async fn take_calls(
+    core: NodeCore,
+    sink: Arc<EmbeddedSink>,
+    number: u64,
+    mut requests: mpsc::Receiver<Call>,
+) {
+    let sink = &sink.queue;
     let mut calls = Calls::default();
     let mut waiting: HashMap<u64, oneshot::Sender<ReplyBytes>> = HashMap::new();
     let (mut next, mut summary) = (0, core.summary());
@@ -481,6 +581,10 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
                                 waiting.insert(next, reply);
                             }
                         }
+                    }
+                    Call::Commit { bytes, reply } => {
+                        has_replies = true;
+                        replies.push((reply, bytes));
                     }
                     Call::Members { reply } => {
                         let members = backend.table().members.values();

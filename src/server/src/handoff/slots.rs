@@ -5,6 +5,7 @@ use super::Padded;
 use super::sync::{AtomicU64, Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::time::Duration;
 
 /// A value that can ask for the attention of the privileged thread.
 pub trait Flagged {
@@ -48,6 +49,12 @@ impl<T: Flagged> Slots<T> {
     #[inline]
     pub fn try_enter(&self, index: usize) -> Option<Entered<'_, T>> {
         self.entered(index, self.slots[index].0.try_lock()?)
+    }
+
+    /// Like [`Slots::enter`], but also returns `None` if another thread stays in the slot for longer than `wait`.
+    #[inline]
+    pub fn enter_within(&self, index: usize, wait: Duration) -> Option<Entered<'_, T>> {
+        self.entered(index, self.slots[index].0.try_lock_for(wait)?)
     }
 
     #[inline]

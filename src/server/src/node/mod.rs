@@ -15,6 +15,7 @@
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
 //! - `surveys`: asks other members to count their keys or to sync their journals.
+//! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
 //! - [`raft_tasks`]: connects the engine to the Raft log.
@@ -33,6 +34,7 @@ pub mod clients;
 mod computations;
 mod cpu;
 mod data_directory;
+pub(crate) mod direct;
 mod handshakes;
 mod jobs;
 pub mod leave_waiter;

@@ -1,0 +1,313 @@
+//! Runs the calls of an embedding program on the caller's own thread, in the lane of the call's partition.
+//!
+//! A caller never takes the node lock and never writes the journal. If a call needs either of them, or another node,
+//! [`Direct::run`] declines it, and the caller sends the call to the node's thread instead.
+//!
+//! A caller reaches the node through a *seat*, which it locks for the duration of a call. Each thread keeps using the
+//! same seat, so two callers write to no common memory unless they use the same lane.
+//!
+//! **Invariant:** once [`Direct::close`] has returned, no call is running, no call can begin, and the seats hold no
+//! reference to the node.
+
+use super::reply_queue::ReplyQueue;
+use super::{NodeCore, ReplySink};
+use crate::handoff::{Cached, Padded};
+use parking_lot::{Mutex, MutexGuard};
+use ringdove_commands::command::{CommandSpec, Flags, Gathering, InlineGather, Plan, Route, plan, resolve};
+use ringdove_commands::op::{Op, ReplyBytes, Submitted};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::outcome::{OpOutcome, RequestId};
+use ringdove_core::pubsub::Delivery;
+use ringdove_core::resp::Proto;
+use ringdove_core::time::Now;
+use ringdove_engine::node::Summary;
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How long a caller waits for a lane in which another thread is working.
+const LANE_WAIT_MAX: Duration = Duration::from_millis(1);
+/// The number of calls that can run at the same time. Further calls are declined.
+const SEATS: usize = 128;
+/// The two highest bits of the numbers of direct operations. The operations of the node's thread use the same sink, with
+/// other values in these bits.
+const DIRECT: u64 = 0b01;
+const DIRECT_SHIFT: u32 = 62;
+/// The most keys of a read that is split into one operation per key. A larger read would occupy the caller's thread for
+/// too long.
+const SPLIT_KEYS_MAX: usize = 256;
+const PROTO: Proto = Proto::Resp3;
+
+/// Spreads threads over the seats.
+static NEXT_SEAT: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// The seat that this thread tries first.
+    static SEAT: Cell<usize> = Cell::new(NEXT_SEAT.fetch_add(1, Relaxed) % SEATS);
+}
+
+/// The result of [`Direct::run`].
+pub(crate) enum Ran {
+    /// The reply has been appended to the output.
+    Done(OpOutcome),
+    /// The reply has been appended to the output, but it may reveal changes that are not in the journal yet. It must
+    /// wait for [`NodeCore::commit`].
+    Uncommitted(OpOutcome),
+    /// The command has run, and its reply waits for other replicas.
+    Pending(oneshot::Receiver<ReplyBytes>),
+    /// The command has to be sent to the node's thread. It has written nothing.
+    Declined,
+}
+
+/// The way into the lanes of a node, for the threads of the program that embeds it.
+pub(crate) struct Direct {
+    seats: Box<[Padded<Mutex<Option<Seat>>>]>,
+    is_closed: AtomicBool,
+}
+
+struct Seat {
+    core: NodeCore,
+    summary: Cached<Summary>,
+    sink: Arc<EmbeddedSink>,
+    /// The id of this seat's next pending operation. Each seat has its own remainder modulo [`SEATS`].
+    next: RequestId,
+}
+
+/// Receives the replies for all handles of an embedded node.
+#[derive(Default)]
+pub(crate) struct EmbeddedSink {
+    /// The replies to the operations that the node's thread has submitted.
+    pub(crate) queue: ReplyQueue,
+    pending: Mutex<HashMap<u64, Meeting>>,
+}
+
+/// The party that came first for a pending operation. The reply can overtake the caller, who has already left the lane.
+enum Meeting {
+    Caller(oneshot::Sender<ReplyBytes>),
+    Reply(ReplyBytes),
+}
+
+impl EmbeddedSink {
+    fn meet(&self, number: u64, party: Meeting) {
+        let mut pending = self.pending.lock();
+        match (pending.remove(&number), party) {
+            (Some(Meeting::Caller(caller)), Meeting::Reply(reply))
+            | (Some(Meeting::Reply(reply)), Meeting::Caller(caller)) => {
+                drop(pending);
+                let _gave_up = caller.send(reply);
+            }
+            (_, party) => drop(pending.insert(number, party)),
+        }
+    }
+
+    /// Tells the callers of all pending operations that no reply will come.
+    pub(crate) fn abandon(&self) {
+        let _abandoned = std::mem::take(&mut *self.pending.lock());
+    }
+}
+
+impl ReplySink for EmbeddedSink {
+    fn complete(&self, number: u64, reply: ReplyBytes) {
+        match number >> DIRECT_SHIFT {
+            DIRECT => self.meet(number, Meeting::Reply(reply)),
+            _ => self.queue.complete(number, reply),
+        }
+    }
+
+    fn deliver(&self, message: Arc<Delivery>) {
+        self.queue.deliver(message);
+    }
+
+    fn wake(&self) {
+        ReplySink::wake(&self.queue);
+    }
+}
+
+impl Direct {
+    /// Lets callers enter the lanes of a node. `sink` must be registered under `number`.
+    pub(crate) fn open(core: &NodeCore, sink: &Arc<EmbeddedSink>, number: u64) -> Direct {
+        let seat = |index: u64| {
+            let next = RequestId { sink: number, number: DIRECT << DIRECT_SHIFT | index };
+            Padded(Mutex::new(Some(Seat {
+                core: core.clone(),
+                summary: core.summary(),
+                sink: sink.clone(),
+                next,
+            })))
+        };
+        Direct { seats: (0..SEATS as u64).map(seat).collect(), is_closed: AtomicBool::new(false) }
+    }
+
+    /// Waits for the calls that are running, and declines all later ones.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Release);
+        for seat in &self.seats {
+            let _left = seat.0.lock().take();
+        }
+    }
+
+    /// Whether [`Direct::close`] has been called.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Acquire)
+    }
+
+    /// Tries to run a command on this thread. `out` must be empty.
+    #[inline]
+    pub(crate) fn run(&self, map: MapId, args: &[&[u8]], out: &mut Vec<u8>) -> Ran {
+        let seat = self.seats[SEAT.get()].0.try_lock().or_else(|| self.change_seat());
+        seat.and_then(|mut seat| seat.as_mut()?.run(map, args, out)).unwrap_or(Ran::Declined)
+    }
+
+    #[cold]
+    fn change_seat(&self) -> Option<MutexGuard<'_, Option<Seat>>> {
+        (0..SEATS).find_map(|_| {
+            SEAT.set(NEXT_SEAT.fetch_add(1, Relaxed) % SEATS);
+            self.seats[SEAT.get()].0.try_lock()
+        })
+    }
+}
+
+impl fmt::Debug for Direct {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Direct").field("is_closed", &self.is_closed).finish_non_exhaustive()
+    }
+}
+
+impl Seat {
+    #[inline(always)]
+    fn run(&mut self, map: MapId, args: &[&[u8]], out: &mut Vec<u8>) -> Option<Ran> {
+        let spec = resolve(args).ok().filter(|spec| !spec.flags.has(Flags::BLOCKING))?;
+        let core = &self.core;
+        if core.keeps_data() && (spec.is_write() || !core.is_committed()) {
+            return None;
+        }
+        core.0.summary.refresh(&mut self.summary);
+        let (summary, reading) = (self.summary.get(), core.0.clock.now());
+        let oversight = summary.oversight(summary.cluster_now(reading));
+        if oversight.is_monitored || oversight.pause.is_some() || summary.table().incarnation.0 == 0 {
+            return None;
+        }
+        let spread = Spread { map, partitions: summary.table().settings.partitions };
+        let partition = match spec.route {
+            Route::Key if spec.keys == KeySpec::FIRST => spread.partition(args.get(1)?),
+            Route::PerKey(gathering) if args.len() > 2 && !spec.is_write() => {
+                self.read_per_key(spec, gathering, spread, args, reading, out)?;
+                return Some(self.done(OpOutcome::Answered));
+            }
+            Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams => {
+                let Ok(Plan::One { partition, .. }) = plan(spec, args, PROTO, spread, 0) else { return None };
+                partition
+            }
+            _ => return None,
+        };
+        let submitted = self.submit(&Op::new(spec, partition, map, PROTO, args), spread, reading, out)?;
+        Some(match submitted.outcome() {
+            Some(outcome) => self.done(outcome),
+            None => Ran::Pending(self.await_reply()),
+        })
+    }
+
+    #[inline(always)]
+    fn done(&self, outcome: OpOutcome) -> Ran {
+        if self.core.is_committed() { Ran::Done(outcome) } else { Ran::Uncommitted(outcome) }
+    }
+
+    /// Runs an operation in its lane. If the result is pending, the caller must call [`Seat::await_reply`].
+    #[inline(always)]
+    fn submit(&self, op: &Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
+        let id = self.summary.get().led_lane(op.partition)?;
+        let mut lane = self.core.0.lanes.as_ref()?.enter_within(id.index(), LANE_WAIT_MAX)?;
+        // The number of partitions changes if the node has just joined another cluster.
+        if lane.state.view.table.settings.partitions != spread.partitions {
+            return None;
+        }
+        let submitted = lane.submit(reading, self.next, op, out);
+        let wants_flush = lane.wants_flush();
+        drop(lane);
+        if wants_flush {
+            self.core.0.flush.0.notify();
+        }
+        submitted
+    }
+
+    /// Returns the receiver for the reply to the operation that was submitted last.
+    #[inline(never)]
+    fn await_reply(&mut self) -> oneshot::Receiver<ReplyBytes> {
+        let (caller, reply) = oneshot::channel();
+        self.sink.meet(self.next.number, Meeting::Caller(caller));
+        self.next.number += SEATS as u64;
+        reply
+    }
+
+    /// Runs a read of several keys, such as MGET, as one operation per key. If any operation cannot reply at once, the
+    /// whole read is declined.
+    #[inline(never)]
+    fn read_per_key(
+        &mut self,
+        spec: &'static CommandSpec,
+        gathering: Gathering,
+        spread: Spread,
+        args: &[&[u8]],
+        reading: Now,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
+        let (&name, keys) = args.split_first()?;
+        let partitions = || keys.iter().map(|key| spread.partition(key));
+        let is_led = |partition: PartitionId| self.summary.get().led_lane(partition).is_some();
+        if spec.keys.step != 1 || keys.len() > SPLIT_KEYS_MAX || !partitions().all(is_led) {
+            return None;
+        }
+        // Keys of one slot are read atomically.
+        let is_atomic = keys.iter().all(|key| spread.slot(key) == spread.slot(keys[0]));
+        let mut run = |args: &[&[u8]], partition: PartitionId, out: &mut Vec<u8>| {
+            let submitted =
+                self.submit(&Op::new(spec, partition, spread.map, PROTO, args), spread, reading, out)?;
+            if submitted.outcome().is_none() {
+                drop(self.await_reply());
+            }
+            (submitted == Submitted::Done).then_some(())
+        };
+        if is_atomic {
+            return run(args, spread.partition(keys[0]), out);
+        }
+        let mut gather = InlineGather::begin(gathering, keys.len(), PROTO, out);
+        for (&key, partition) in keys.iter().zip(partitions()) {
+            let at = out.len();
+            run(&[name, key], partition, out)?;
+            gather.take(at, out).then_some(())?;
+        }
+        gather.end(PROTO, out);
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_reaches_its_caller_whichever_of_them_comes_first() {
+        let sink = EmbeddedSink::default();
+        let (numbers, reply) =
+            ([1, 2, 3].map(|low| DIRECT << DIRECT_SHIFT | low), ReplyBytes::from_slice(b":1\r\n"));
+        sink.complete(numbers[0], reply.clone());
+        let [mut early, mut late, mut never] = numbers.map(|number| {
+            let (caller, receiver) = oneshot::channel();
+            sink.meet(number, Meeting::Caller(caller));
+            receiver
+        });
+        sink.complete(numbers[1], reply.clone());
+        sink.complete(3, reply.clone());
+        assert_eq!((early.try_recv(), late.try_recv()), (Ok(reply.clone()), Ok(reply.clone())));
+        assert_eq!((sink.queue.next(), sink.pending.lock().len()), (Some((3, reply)), 1));
+        sink.abandon();
+        assert_eq!(never.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    }
+}

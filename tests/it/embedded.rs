@@ -1,0 +1,209 @@
+//! Calls of an embedded node, most of which run on the caller's thread.
+
+use crate::harness::resp::Resp;
+use futures_util::FutureExt;
+use ringdove::config::NodeConfig;
+use ringdove::embed::LocalCaller;
+use ringdove::engine::resp::Reply;
+use ringdove::map::Text;
+use ringdove::{Error, Event, Map, Node};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+type Counts = Map<str, u64, LocalCaller>;
+
+async fn start() -> (Node, Counts) {
+    let node = Node::builder().ephemeral_ports().start().await.unwrap();
+    let map = node.map("counts").await.unwrap();
+    (node, map)
+}
+
+async fn start_in(directory: &Path) -> (Node, Counts) {
+    let mut config = NodeConfig::default();
+    config.data = Some(directory.to_owned());
+    let node = Node::builder().config(config).ephemeral_ports().start().await.unwrap();
+    let (map, start): (Counts, Instant) = (node.unnamed(), Instant::now());
+    while let Err(error) = map.get("any").await {
+        assert!(start.elapsed() < PATIENCE, "{error}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    (node, map)
+}
+
+/// Asserts that most attempts of a call are complete at their first poll, which excludes a round trip to another thread.
+/// Some attempts meet a lane that the node is using.
+async fn is_direct<T: PartialEq + std::fmt::Debug>(call: impl AsyncFn() -> Result<T, Error>, expected: T) {
+    let mut direct = 0;
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+        let mut attempt = std::pin::pin!(call());
+        let first = attempt.as_mut().now_or_never();
+        direct += usize::from(first.is_some());
+        let result = match first {
+            Some(result) => result,
+            None => attempt.await,
+        };
+        assert_eq!(result.unwrap(), expected);
+    }
+    assert!(direct > 50, "{direct} of 100 calls with the result {expected:?} were direct");
+}
+
+#[tokio::test]
+async fn short_commands_run_on_the_callers_thread() {
+    let (node, map) = start().await;
+    is_direct(async || map.set("a", &1).await, ()).await;
+    is_direct(async || map.get("a").await, Some(1)).await;
+    is_direct(async || map.get_many(["b", "a", "{a}"]).await, vec![None, Some(1), None]).await;
+    is_direct(async || map.get_many(["{a}", "a"]).await, vec![None, Some(1)]).await;
+    is_direct(async || map.delete("b").await, false).await;
+    let long = node.map::<u64, String>("long").await.unwrap();
+    long.set(&7, &"x".repeat(100_000)).await.unwrap();
+    assert_eq!(long.get(&7).await.unwrap().unwrap().len(), 100_000);
+    node.command(&[b"LPUSH", b"list", b"item"]).await.unwrap();
+    assert_eq!(node.bytes().get(b"list").await, Err(Error::WrongType));
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn reads_are_direct_with_a_data_directory_and_writes_survive_a_crash() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, map) = start_in(directory.path()).await;
+    map.set("a", &1).await.unwrap();
+    is_direct(async || map.get("a").await, Some(1)).await;
+    map.set("a", &2).await.unwrap();
+    drop(node);
+    // The handle is still alive, and must not keep the node or the lock on its directory.
+    let start = Instant::now();
+    while ringdove::drivers::journal::Directory::open(directory.path()).is_err() {
+        assert!(start.elapsed() < PATIENCE, "the dropped node still holds its directory");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let (node, restarted) = start_in(directory.path()).await;
+    assert_eq!((restarted.get("a").await, map.get("a").await), (Ok(Some(2)), Err(Error::ShutDown)));
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn calls_fail_once_the_node_has_stopped() {
+    for is_graceful in [false, true] {
+        let (node, map) = start().await;
+        map.set("a", &1).await.unwrap();
+        if is_graceful {
+            node.shutdown().await;
+        } else {
+            drop(node);
+        }
+        assert_eq!(map.set("a", &2).await, Err(Error::ShutDown));
+        assert_eq!(map.get("a").await, Err(Error::ShutDown));
+        assert_eq!(map.len().await, Err(Error::ShutDown));
+    }
+}
+
+#[tokio::test]
+async fn a_loop_of_calls_lets_other_tasks_run() {
+    let (node, map) = start().await;
+    let other = tokio::spawn(async {});
+    let mut calls = 0;
+    while !other.is_finished() {
+        map.get("a").await.unwrap();
+        calls += 1;
+        assert!(calls < 1_000, "the other task starves");
+    }
+
+    struct Woken(AtomicBool);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Relaxed);
+        }
+    }
+    let without_tokio = move || {
+        let woken = Arc::new(Woken(AtomicBool::new(false)));
+        let calls = std::pin::pin!(async {
+            for _ in 0..10_000 {
+                map.get("a").await.unwrap();
+            }
+        });
+        assert!(calls.poll(&mut Context::from_waker(&Waker::from(woken.clone()))).is_pending());
+        crate::harness::wait::eventually("the task is woken", PATIENCE, || {
+            woken.0.load(Relaxed).then_some(()).ok_or(String::new())
+        });
+    };
+    std::thread::spawn(without_tokio).join().unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn concurrent_callers_get_the_replies_to_their_replicated_writes() {
+    const CALLERS: i64 = 3;
+    const KEYS: i64 = 100;
+    let (first, _) = start().await;
+    let seed = first.client_address().to_string();
+    let second = Node::builder().ephemeral_ports().seed(&seed).unwrap().start().await.unwrap();
+    let admin = first.addresses().admin;
+    let has_two_replicas = move || {
+        let status = crate::harness::http::cluster(admin)?;
+        let is_settled = status.members.len() == 2
+            && status.under_replicated_partitions == 0
+            && status.members.iter().all(|member| member.backups > 0);
+        is_settled.then_some(()).ok_or(String::new())
+    };
+    crate::harness::wait::eventually("every partition has two replicas", PATIENCE, has_two_replicas);
+    let map: Counts = first.unnamed();
+    let caller = || async {
+        let mut sums: Vec<i64> = Vec::new();
+        for key in 0..KEYS {
+            // The size of the step shows which key a reply belongs to.
+            let step = 1 + key * (CALLERS + 1);
+            let sum = map.increment(&key.to_string(), step).await.unwrap();
+            assert_eq!(sum % step, 0);
+            sums.push(sum / step);
+        }
+        sums
+    };
+    let run = || tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(caller());
+    let sums: Vec<Vec<i64>> = std::thread::scope(|scope| {
+        let callers: Vec<_> = (0..CALLERS).map(|_| scope.spawn(run)).collect();
+        callers.into_iter().map(|caller| caller.join().unwrap()).collect()
+    });
+    for key in 0..KEYS as usize {
+        let mut seen: Vec<i64> = sums.iter().map(|sums| sums[key]).collect();
+        seen.sort_unstable();
+        assert_eq!(seen, [1, 2, 3], "key {key}");
+    }
+    drop((first, second));
+}
+
+#[tokio::test]
+async fn monitors_trackers_and_subscribers_see_embedded_calls() {
+    let (node, _) = start().await;
+    let (map, ok) = (node.unnamed::<str, Text>(), Reply::Simple("OK".into()));
+    let mut client = Resp::connect(node.addresses().resp).unwrap();
+    assert_eq!(client.words("CONFIG SET notify-keyspace-events E$").unwrap(), ok);
+    let mut events = node.subscribe(["__keyevent@0__:set"]).await.unwrap();
+    client.words("HELLO 3").unwrap();
+    assert_eq!(client.words("CLIENT TRACKING ON").unwrap(), ok);
+    assert_eq!(client.words("GET watched").unwrap(), Reply::Null);
+
+    map.set("watched", &"1".into()).await.unwrap();
+    let bulk = |text: &str| Reply::Bulk(text.into());
+    assert_eq!(
+        client.reply().unwrap(),
+        Reply::Array(vec![bulk("invalidate"), Reply::Array(vec![bulk("watched")])])
+    );
+    let event = tokio::time::timeout(PATIENCE, events.next()).await.unwrap();
+    assert!(
+        matches!(&event, Some(Event::Message(message)) if &message.payload[..] == b"watched"),
+        "{event:?}"
+    );
+
+    assert_eq!(client.words("MONITOR").unwrap(), ok);
+    map.get("watched").await.unwrap();
+    assert!(matches!(client.reply().unwrap(), Reply::Simple(line) if line.ends_with(r#""GET" "watched""#)));
+    node.shutdown().await;
+}
