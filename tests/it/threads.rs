@@ -145,6 +145,20 @@ fn concurrent_pipelines_keep_their_order_and_lose_no_update() {
 }
 
 #[test]
+fn a_single_node_notifies_in_the_order_of_the_commands() {
+    for threads in ["1", "4"] {
+        let cluster = Cluster::with_flags(1, &["--threads", threads]);
+        let [mut writer, mut subscriber, ..] = connect_to_all_threads(&cluster.nodes[0]);
+        assert_eq!(say(&mut writer, "CONFIG SET notify-keyspace-events E$"), "+OK");
+        say(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
+        writer.pipeline(&commands((100..300).map(|key| format!("SET {key} v")))).unwrap();
+        for key in 100..300 {
+            assert_eq!(hear(&mut subscriber), format!("*3 $7 message $18 __keyevent@0__:set $3 {key}"));
+        }
+    }
+}
+
+#[test]
 fn threads_together_stay_within_the_memory_limit() {
     const LIMIT: u64 = 4 << 20;
     let cluster = Cluster::with_flags(1, &["--threads", "4", "--max-memory", "4mb", "--partitions", "32"]);

@@ -49,6 +49,9 @@ pub struct Access<'a> {
     now: Now,
     /// The number of partitions when the access began. The caller assigns keys to partitions with this number.
     partitions: u16,
+    /// Whether keyspace notifications must keep the order of their commands across lanes, as they do in Redis. Only a
+    /// cluster of one node has such an order.
+    orders_events: bool,
 }
 
 /// The lock that an access holds, and what has to happen when the access releases it.
@@ -148,8 +151,10 @@ impl NodeCore {
                 (now, now)
             }
         };
-        let partitions = summary.get().table().settings.partitions;
-        Access { summary, lanes, locks: RefCell::new(locks), sink, reading, now, partitions }
+        let table = summary.get().table();
+        let (partitions, orders_events) =
+            (table.settings.partitions, table.notifications.is_on() && table.members.len() == 1);
+        Access { summary, lanes, locks: RefCell::new(locks), sink, reading, now, partitions, orders_events }
     }
 }
 
@@ -219,6 +224,37 @@ impl Access<'_> {
         self.with(|engine, now| act(&mut EngineSink { engine, now, sink }))
     }
 
+    /// Runs an operation in its lane if possible, and otherwise in the engine.
+    #[inline(always)]
+    fn run(&mut self, op_id: OpId, mut op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        op.no_touch = self.summary().is_no_touch(ConnectionId(self.sink));
+        if self.lanes.is_some()
+            && let Some(submitted) = self.submit_in_lane(op_id, &op, out)
+        {
+            return submitted;
+        }
+        let NodeGuard { locked, now, .. } = self.locks.get_mut().node();
+        if locked.engine.table().settings.partitions != self.partitions {
+            return refuse_outdated(&op, out);
+        }
+        locked.engine.submit(*now, RequestId { sink: self.sink, number: op_id.0 }, &op, out)
+    }
+
+    /// Moves the notifications of the last operation from its lane to the engine's output. The flusher would collect
+    /// them in the order of the lanes.
+    #[cold]
+    fn collect_events(&mut self) {
+        let locks = self.locks.get_mut();
+        if locks.lane.as_ref().is_some_and(|lane| !lane.wants_flush()) {
+            return;
+        }
+        let NodeGuard { locked, now, .. } = locks.node();
+        if locked.engine.wants_flush() {
+            locked.engine.flush(*now);
+            locks.wants_flush = true;
+        }
+    }
+
     /// Runs an operation in its lane. Returns `None` if the operation needs the engine.
     #[inline(never)]
     fn submit_in_lane(&mut self, OpId(number): OpId, op: &Op<'_>, out: &mut Vec<u8>) -> Option<Submitted> {
@@ -266,18 +302,12 @@ impl Backend for Access<'_> {
     }
 
     #[inline(always)]
-    fn submit(&mut self, op_id: OpId, mut op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        op.no_touch = self.summary().is_no_touch(ConnectionId(self.sink));
-        if self.lanes.is_some()
-            && let Some(submitted) = self.submit_in_lane(op_id, &op, out)
-        {
-            return submitted;
+    fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        let submitted = self.run(op_id, op, out);
+        if self.orders_events {
+            self.collect_events();
         }
-        let NodeGuard { locked, now, .. } = self.locks.get_mut().node();
-        if locked.engine.table().settings.partitions != self.partitions {
-            return refuse_outdated(&op, out);
-        }
-        locked.engine.submit(*now, RequestId { sink: self.sink, number: op_id.0 }, &op, out)
+        submitted
     }
 
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
