@@ -51,9 +51,9 @@ impl Rewritten {
         // The hash of a collection is a sum, so only the changed elements have to be hashed.
         let mut hash = replaced_hash.unwrap_or(0);
         let mut done = Changed::default();
-        let mut rest = packed::changes(changes);
+        let mut rest = changes;
         while small.len() <= LEAF_BYTES_MAX
-            && let Some(change) = rest.next()
+            && let Some((change, encoded)) = packed::take_encoded(&mut rest)
         {
             let (mut at, found) = packed::seek(order, small, change.name());
             hash = hash.wrapping_sub(found.map_or(0, |element| element.hash()));
@@ -69,7 +69,7 @@ impl Rewritten {
                 let position = packed::position_of(order, small, &element);
                 at = position..position;
             }
-            splice(small, at, &packed::encode(&change, &mut packed::Header::new()));
+            splice(small, at, encoded);
         }
         if small.len() <= LEAF_BYTES_MAX {
             let (count, elements_due_s) = packed::count_and_due_s(small);
@@ -77,7 +77,7 @@ impl Rewritten {
             return Rewritten { large: None, done: Changed { count, ..done }, known };
         }
         let mut elements = Elements::of(order, small);
-        let Changed { added, removed, .. } = elements.change(rest);
+        let Changed { added, removed, .. } = elements.change(packed::changes(rest));
         let done = Changed { added: done.added + added, removed: done.removed + removed, ..done };
         Rewritten::of_large(elements, done, replaced_hash)
     }
@@ -95,25 +95,18 @@ impl Rewritten {
     }
 }
 
-/// Replaces a range of `buffer` with the concatenation of `parts`.
+/// Replaces a range of `buffer` with `new`.
 #[inline(always)]
-fn splice(buffer: &mut Buffer, range: Range<usize>, parts: &[&[u8]]) {
-    let (len, added): (usize, usize) = (buffer.len(), parts.iter().map(|part| part.len()).sum());
-    if range.end == len {
-        buffer.truncate(range.start);
-        parts.iter().for_each(|part| buffer.extend_from_slice(part));
-        return;
+fn splice(buffer: &mut Buffer, range: Range<usize>, new: &[u8]) {
+    if new.len() == range.len() {
+        return buffer[range].copy_from_slice(new);
     }
-    if added != range.len() {
-        // Appending the parts makes room without filling it with zeros first.
-        parts.iter().for_each(|part| buffer.extend_from_slice(part));
-        buffer.copy_within(range.end..len, range.start + added);
-        buffer.truncate(len + added - range.len());
+    if !range.is_empty() {
+        buffer.copy_within(range.end.., range.start);
+        buffer.truncate(buffer.len() - range.len());
     }
-    let mut at = range.start;
-    for part in parts {
-        buffer[at..at + part.len()].copy_from_slice(part);
-        at += part.len();
+    if !new.is_empty() {
+        buffer.insert_from_slice(range.start, new);
     }
 }
 

@@ -268,6 +268,14 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     }
 }
 
+/// Takes the next change, and returns it with its encoding.
+#[inline(always)]
+pub fn take_encoded<'a>(rest: &mut &'a [u8]) -> Option<(Change<'a>, &'a [u8])> {
+    let start = *rest;
+    let change = take(rest)?;
+    Some((change, &start[..start.len() - rest.len()]))
+}
+
 /// Takes the next element of a leaf. Leaves contain no removals.
 #[inline(always)]
 pub fn take_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
