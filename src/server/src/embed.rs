@@ -395,12 +395,13 @@ impl LocalCaller {
         self.calls.send(call).await.map_err(|_| Error::ShutDown)
     }
 
-    /// Completes a call for which the caller's thread did not get a final reply.
+    /// Completes a call that has failed, or for which the caller's thread did not get a final reply.
     async fn finish(&self, ran: Ran, bytes: Vec<u8>, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         let (reply, mut answer) = oneshot::channel();
         match ran {
             Ran::Pending(pending) => answer = pending,
-            Ran::Done(outcome) | Ran::Uncommitted(outcome) => {
+            Ran::Done(outcome) => return reply_of(&ReplyBytes::of(outcome, bytes)),
+            Ran::Uncommitted(outcome) => {
                 self.send(Call::Commit { bytes: ReplyBytes::of(outcome, bytes), reply }).await?;
             }
             Ran::Declined => {
@@ -408,11 +409,7 @@ impl LocalCaller {
                 self.send(Call::Command { map, args, reply }).await?;
             }
         }
-        let answer = answer.await.map_err(|_| Error::InDoubt)?;
-        match Error::of_outcome(answer.outcome()) {
-            Some(error) => Err(error),
-            None => Answer::parse(&answer),
-        }
+        reply_of(&answer.await.map_err(|_| Error::InDoubt)?)
     }
 
     async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
@@ -440,6 +437,10 @@ impl LocalCaller {
     }
 }
 
+fn reply_of(bytes: &ReplyBytes) -> Result<Reply, Error> {
+    Error::of_outcome(bytes.outcome()).map_or_else(|| Answer::parse(bytes), Err)
+}
+
 impl Caller for LocalCaller {
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         self.answer(map, args).await?.into_reply()
@@ -457,9 +458,8 @@ impl Caller for LocalCaller {
         let rest = {
             let mut buffer = ReplyBuffer::default();
             match self.direct.run(map, args, &mut buffer.0) {
-                Ran::Done(outcome) => {
-                    return Error::of_outcome(outcome).map_or(Ok(Answer::Encoded(buffer)), Err);
-                }
+                Ran::Done(OpOutcome::Answered) => return Ok(Answer::Encoded(buffer)),
+
                 // The box keeps the future of a direct call small.
                 ran => Box::pin(self.finish(ran, std::mem::take(&mut buffer.0), map, args)),
             }

@@ -13,7 +13,9 @@ use super::reply_queue::ReplyQueue;
 use super::{NodeCore, ReplySink};
 use crate::handoff::{Cached, Padded};
 use parking_lot::{Mutex, MutexGuard};
-use ringdove_commands::command::{CommandSpec, Flags, Gathering, InlineGather, Plan, Route, plan, resolve};
+use ringdove_commands::command::{
+    CommandSpec, Flags, Gathering, InlineGather, Plan, Route, lookup, plan, resolve,
+};
 use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId};
@@ -183,7 +185,13 @@ impl fmt::Debug for Direct {
 impl Seat {
     #[inline(always)]
     fn run(&mut self, map: MapId, args: &[&[u8]], out: &mut Vec<u8>) -> Option<Ran> {
-        let spec = resolve(args).ok().filter(|spec| !spec.flags.has(Flags::BLOCKING))?;
+        let spec = match lookup(args.first()?) {
+            Some(spec) if spec.subcommands.is_empty() && spec.accepts(args.len()) => spec,
+            _ => resolve(args).ok()?,
+        };
+        if spec.flags.has(Flags::BLOCKING) {
+            return None;
+        }
         let core = &self.core;
         if core.keeps_data() && (spec.is_write() || !core.is_committed()) {
             return None;
