@@ -24,6 +24,8 @@ use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod defragmentation;
+#[cfg(test)]
+mod tests;
 
 const PAGE_BYTES: usize = 64 << 10;
 const BLOCK_PAGES: usize = BLOCK_BYTES / PAGE_BYTES;
@@ -869,50 +871,4 @@ fn pages_of(block: usize) -> std::ops::Range<usize> {
 
 fn next_free_large(entries: &[Option<Large>], after: u16, fresh: u16) -> u16 {
     (after + 1..fresh).find(|&slot| entries[usize::from(slot)].is_none()).unwrap_or(NONE)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn short_entries_stay_in_their_place() {
-        assert_eq!(class_of(1), class_of(SLOT_BYTES_MIN));
-        let mut arena = Arena::default();
-        let view = |value: &'static [u8]| EntryView {
-            map: MapId(0),
-            key: b"",
-            value: Value::string(value),
-            expire_at_ms: 0,
-            version: Version(1),
-            usage: Usage::default(),
-        };
-        let id = arena.insert(&view(b""), 0);
-        assert!(arena.overwrite(id, &view(b""), 0) && arena.overwrite(id, &view(b"12"), 0));
-        assert_eq!(arena.view(id).value, Value::string("12"));
-        assert_eq!(arena.replace(id, &view(b""), 0), id);
-        assert!(!arena.overwrite(id, &EntryView { expire_at_ms: 1, ..view(b"") }, 0), "another header");
-    }
-
-    #[test]
-    fn a_prepared_block_is_used_and_counted_like_another() {
-        let (mut stocked, mut plain) = (Arena::new(), Arena::new());
-        stocked.stock(|| Some(PreparedBlock::map()));
-        for pages in [Pages::Small, Pages::Huge] {
-            stocked.stock(|| panic!("it has one"));
-            assert_eq!(stocked.open_block(pages), plain.open_block(pages));
-            assert_eq!(stocked.bytes_resident(), plain.bytes_resident());
-        }
-        assert!(stocked.prepared.is_none());
-    }
-
-    #[test]
-    fn classes_hold_their_sizes_with_little_slack() {
-        for bytes in SLOT_BYTES_MIN..=SMALL_BYTES_MAX {
-            let class = class_of(bytes);
-            assert!(class_bytes(class) >= bytes, "{bytes}");
-            assert!(class == 0 || class_bytes(class - 1) < bytes, "{bytes}");
-            assert!((class_bytes(class) - bytes) * 16 <= bytes, "{bytes}");
-        }
-    }
 }

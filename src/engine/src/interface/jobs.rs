@@ -38,6 +38,10 @@ const INPUT_US_MAX: u64 = 50_000;
 /// Steps that need all lanes are postponed while a job has been running for longer than this.
 const BRIEF_US: u64 = 100_000;
 
+/// A primary of an earlier build needs 400 ms to resend refused records, and restarts the snapshot of a learner that
+/// refuses any. While a cluster may have such nodes, only records that take this many times longer go to a job.
+const EARLIER_BUILD_FACTOR: u64 = 64;
+
 /// The engine's state for jobs.
 #[derive(Default)]
 pub(super) struct Jobs {
@@ -142,7 +146,10 @@ impl Engine {
         frame: &Bytes,
         records: &Records<'_>,
     ) -> Result<(), AppendError> {
-        let steps_max = self.node.view.config.short_steps_max;
+        let mut steps_max = self.node.view.config.short_steps_max;
+        if self.node.view.table.level < Level::JOBS {
+            steps_max = steps_max.saturating_mul(EARLIER_BUILD_FACTOR);
+        }
         let Some((partition, lane)) = self.enter(records.partition) else {
             return self.refuse_records(from, records);
         };
@@ -297,6 +304,9 @@ impl Engine {
             rest_us = rest_us.max(REST_US + 2 * peers.get(primary).map_or(0, |peer| peer.rtt_us));
         }
         self.lane(id).into_iter().for_each(|lane| lane.tick());
+        // Reads that a deposed primary has given back are older than the parked operations.
+        self.collect_all();
+        self.settle();
         self.run_parked_of(id);
         self.set_rest(id, now.mono_us + rest_us);
         if let Some(table) = self.jobs.postponed.take_if(|_| !self.lanes.has_busy()) {

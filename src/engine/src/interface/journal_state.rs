@@ -88,10 +88,9 @@ impl JournalState {
         if self.compaction.turn().is_none() {
             self.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
         }
-        if !self
-            .compaction
-            .turn()
-            .is_some_and(|turn| self.compaction.reads() && lanes.is_busy(PartitionId(turn as u16)))
+        // A received replica in a busy lane keeps its turn, because its sender would otherwise wait forever.
+        let busy = self.compaction.turn().and_then(|turn| lanes.busy_figures(PartitionId(turn as u16)));
+        if !(self.compaction.reads() && busy.is_some_and(|figures| figures.is_unsaved))
             && !self.is_saving(lanes)
             && let Some(unsaved) = lanes.lanes_mut().find_map(|lane| lane.state.unsaved.pop_front())
         {

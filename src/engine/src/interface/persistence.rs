@@ -82,7 +82,13 @@ impl Engine {
     /// Writes a partition table to the journal, if there is one. Catalog entries that the table of version `since`
     /// already had are left out.
     pub(super) fn journal_table(&mut self, table: &Table, since: TableVersion) {
-        if let Some(journal) = self.lanes.journal()
+        self.lanes.journal();
+        self.journal_table_ahead(table, since);
+    }
+
+    /// Like [`Engine::journal_table`], but the table precedes the items that are still in the lanes.
+    fn journal_table_ahead(&mut self, table: &Table, since: TableVersion) {
+        if let Some(journal) = self.lanes.journal_ahead()
             && table.incarnation.0 != 0
             && let Ok(table) = tables::encode(table, since)
         {
@@ -101,7 +107,8 @@ impl Engine {
         let omits_catalog = self.config().mutation.is(Mutant::SegmentWithoutCatalog);
         let since = if omits_catalog { self.table().version } else { TableVersion(0) };
         for table in [Some(self.table().clone()), self.installer.table().cloned()].into_iter().flatten() {
-            self.journal_table(&table, since);
+            // Other threads may have added records since the last write, and a segment must begin with the table.
+            self.journal_table_ahead(&table, since);
         }
         let members = &self.node.view.table.members;
         let earlier =

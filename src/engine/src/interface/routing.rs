@@ -2,7 +2,7 @@
 //! run.
 
 use super::{Engine, append_error};
-use crate::lane::{HELD_BACK_BYTES_MIN, Parked};
+use crate::lane::{HELD_BACK_BYTES_MIN, Lanes, Parked};
 use crate::message::ForwardOutcome;
 use crate::node::{Interest, MISDIRECTED, NO_LINK};
 use crate::partition::Partition;
@@ -25,6 +25,9 @@ impl Engine {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Executed {
+        if self.node.view.needs_exact_memory(op) {
+            self.lanes().divide_memory();
+        }
         match self.enter(op.partition) {
             Some((partition, lane)) if partition.is_primary() => {
                 match partition.execute(lane, op, reply_to, deadline_us, out) {
@@ -159,7 +162,10 @@ impl Engine {
             self.node.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
             return None;
         }
-        if self.is_input_overlong() && self.leads(op.partition()) {
+        // A paused script would be undone if it missed its turn.
+        let has_script =
+            |lanes: &Lanes| lanes.get(op.partition().index()).and_then(Partition::paused_script).is_some();
+        if self.is_input_overlong() && self.leads(op.partition()) && !has_script(&self.lanes) {
             return Some(Unavailable::TryAgain);
         }
         let mut out = std::mem::take(&mut self.scratch);

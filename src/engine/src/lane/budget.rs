@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** the room that is left below the limit is divided among the lanes, so they cannot exceed the limit
 //! together. A write that does not fit into its lane's share goes to the engine, which measures all lanes, decides
-//! exactly, and divides the remaining room again.
+//! exactly, and divides the remaining room again. The size of some results is not known in advance: those of scripts,
+//! transactions and jobs. They may take all the room that was left at the last division, as a single command may in Redis.
 
 use super::{Lane, LaneId, Lanes, Memory};
 use ringdove_core::ids::MapId;

@@ -325,6 +325,11 @@ impl Lanes {
         Some(self.journal.insert(journal))
     }
 
+    /// The node's journal buffer alone. An item that is appended now precedes the items that are still in the lanes.
+    pub(crate) fn journal_ahead(&mut self) -> Option<&mut Buffer> {
+        self.journal.as_deref_mut()
+    }
+
     /// The number of journal bytes that are waiting to be written.
     #[inline]
     pub(crate) fn unwritten_bytes(&self) -> usize {

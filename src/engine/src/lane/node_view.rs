@@ -3,7 +3,8 @@
 
 use crate::config::EngineConfig;
 use crate::node::Interest;
-use ringdove_commands::op::Failure;
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId};
@@ -12,6 +13,7 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
+use ringdove_store::EvictionPolicy;
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -127,6 +129,15 @@ impl NodeView {
     #[inline]
     pub fn replicas_min(&self) -> usize {
         self.replicas_min
+    }
+
+    /// Whether an operation may store a result of any size, and must be refused if that result exceeds the memory limit.
+    /// Such an operation has to know the current usage of all lanes.
+    #[inline(always)]
+    pub fn needs_exact_memory(&self, op: &Op<'_>) -> bool {
+        self.config.bytes_max != 0
+            && op.spec.flags.has(Flags::METERED | Flags::WRITE)
+            && self.config.eviction == EvictionPolicy::NoEviction
     }
 
     /// The error for a client whose operation on a partition did not run.

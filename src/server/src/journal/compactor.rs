@@ -273,6 +273,10 @@ impl Journal {
     /// The number of bytes to compact for each byte written, so that the journal stays small and restarts stay fast. It
     /// doesn't depend on the disk's size.
     fn pace_for_length(&self, engine: &Engine) -> u64 {
+        // The last reported size is enough for the usual case. The current size would take the locks of all lanes.
+        if self.bytes().saturating_sub(engine.load().bytes) < SLACK_BYTES {
+            return 0;
+        }
         let enough = engine.bytes_used() + SLACK_BYTES;
         match self.surplus(engine) {
             ..SLACK_BYTES => 0,

@@ -202,6 +202,10 @@ impl Seat {
         if oversight.is_monitored || oversight.pause.is_some() || summary.table().incarnation.0 == 0 {
             return None;
         }
+        // A single node keeps the order of keyspace notifications across lanes, which needs the node lock.
+        if spec.is_write() && summary.table().notifications.is_on() && summary.table().members.len() == 1 {
+            return None;
+        }
         let spread = Spread { map, partitions: summary.table().settings.partitions };
         let partition = match spec.route {
             Route::Key if spec.keys == KeySpec::FIRST => spread.partition(args.get(1)?),

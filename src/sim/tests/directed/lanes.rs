@@ -6,6 +6,8 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::journal::frame::FRAME_HEAD_BYTES;
+use ringdove_engine::journal::{Item, Position, StoreId};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, op_of, reply, submit, submit_call, submit_in_lane, whole};
@@ -238,6 +240,47 @@ fn misses_journal_item(mutation: Mutation) -> bool {
 #[test]
 fn the_journal_gets_the_writes_of_other_threads() {
     assert!(!misses_journal_item(Mutation::default()));
+}
+
+/// Regression: the record of another thread preceded the table, and the node could not start from that segment.
+#[test]
+fn a_segment_begins_with_the_table_although_other_threads_write() {
+    let mut stage = Stage::new(1, 1, EngineConfig::default());
+    let node = stage.primary("t");
+    stage.in_lane(node, &[b"SET", b"t", b"1"]).unwrap();
+    let now = stage.cluster.now_at(node);
+    let engine = &mut stage.cluster.nodes.get_mut(&node).unwrap().engine;
+    engine.begin_segment(now);
+    let frames = engine.unwritten().unwrap().seal(StoreId(1), Position(0), Position(0));
+    assert!(matches!(Item::decode(&mut &frames[FRAME_HEAD_BYTES..]), Ok(Item::Table { .. })));
+}
+
+#[test]
+fn nothing_is_popped_for_a_client_that_left_during_a_job() {
+    let mut stage = Stage::with_sets(1, 1, Mutation::default());
+    let (node, request) = (stage.primary("t"), RequestId { sink: 7, number: 9_000 });
+    assert_eq!(submit_call(&mut stage.cluster, node, request, &["BZPOPMIN", "{t}z", "0"]), None);
+    stage.cluster.job_us = Some(SECOND_US);
+    assert_eq!(
+        submit(&mut stage.cluster, node, 9_001, &[b"ZUNIONSTORE", b"{t}z", b"2", b"{t}a", b"{t}b"]),
+        None
+    );
+    stage.cluster.input(node, |engine, now| engine.stop_waiting(now, request.sink));
+    assert_eq!(stage.wait(9_001, 2 * SECOND_US), format!(":{MEMBERS}"));
+    assert_eq!(stage.call(node, &["ZCARD", "{t}z"]), format!(":{MEMBERS}"));
+}
+
+#[test]
+fn large_results_in_different_lanes_do_not_exceed_the_limit_together() {
+    const LIMIT: u64 = 4 << 20;
+    let mut stage = Stage::new(1, 1, EngineConfig { bytes_max: LIMIT, ..EngineConfig::default() });
+    let node = stage.primary("t");
+    stage.cluster.input(node, |engine, _| engine.configure(|config| config.short_steps_max = u64::MAX));
+    let stored = keys()
+        .iter()
+        .filter(|key| stage.call(node, &["SETRANGE", key, "3000000", "x"]).starts_with(':'))
+        .count();
+    assert_eq!(stored, 1);
 }
 
 /// Whether a write runs in its lane although an earlier operation of its partition is parked.

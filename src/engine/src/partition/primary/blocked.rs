@@ -119,6 +119,10 @@ impl Primary {
     /// keep waiting.
     #[cold]
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
+        // Clients may disconnect during a job, so they are served by the tick that follows the job.
+        if cx.lane.is_in_job {
+            return;
+        }
         let mut served = 0;
         while let Some(blocked) = &mut self.blocked
             && let Some(&key) = blocked.written.front()

@@ -1,0 +1,44 @@
+//! Tests of the arena.
+
+use super::*;
+
+#[test]
+fn short_entries_stay_in_their_place() {
+    assert_eq!(class_of(1), class_of(SLOT_BYTES_MIN));
+    let mut arena = Arena::default();
+    let view = |value: &'static [u8]| EntryView {
+        map: MapId(0),
+        key: b"",
+        value: Value::string(value),
+        expire_at_ms: 0,
+        version: Version(1),
+        usage: Usage::default(),
+    };
+    let id = arena.insert(&view(b""), 0);
+    assert!(arena.overwrite(id, &view(b""), 0) && arena.overwrite(id, &view(b"12"), 0));
+    assert_eq!(arena.view(id).value, Value::string("12"));
+    assert_eq!(arena.replace(id, &view(b""), 0), id);
+    assert!(!arena.overwrite(id, &EntryView { expire_at_ms: 1, ..view(b"") }, 0), "another header");
+}
+
+#[test]
+fn a_prepared_block_is_used_and_counted_like_another() {
+    let (mut stocked, mut plain) = (Arena::new(), Arena::new());
+    stocked.stock(|| Some(PreparedBlock::map()));
+    for pages in [Pages::Small, Pages::Huge] {
+        stocked.stock(|| panic!("it has one"));
+        assert_eq!(stocked.open_block(pages), plain.open_block(pages));
+        assert_eq!(stocked.bytes_resident(), plain.bytes_resident());
+    }
+    assert!(stocked.prepared.is_none());
+}
+
+#[test]
+fn classes_hold_their_sizes_with_little_slack() {
+    for bytes in SLOT_BYTES_MIN..=SMALL_BYTES_MAX {
+        let class = class_of(bytes);
+        assert!(class_bytes(class) >= bytes, "{bytes}");
+        assert!(class == 0 || class_bytes(class - 1) < bytes, "{bytes}");
+        assert!((class_bytes(class) - bytes) * 16 <= bytes, "{bytes}");
+    }
+}
