@@ -90,7 +90,8 @@ impl JournalState {
         }
         // A received replica in a busy lane keeps its turn, because its sender would otherwise wait forever.
         let busy = self.compaction.turn().and_then(|turn| lanes.busy_figures(PartitionId(turn as u16)));
-        if !(self.compaction.reads() && busy.is_some_and(|figures| figures.is_unsaved))
+        let keeps_turn = self.compaction.reads() && busy.is_some_and(|figures| figures.is_unsaved);
+        if !keeps_turn
             && !self.is_saving(lanes)
             && let Some(unsaved) = lanes.lanes_mut().find_map(|lane| lane.state.unsaved.pop_front())
         {
