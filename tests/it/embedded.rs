@@ -25,8 +25,7 @@ async fn start() -> (Node, Counts) {
 }
 
 async fn start_in(directory: &Path) -> (Node, Counts) {
-    let mut config = NodeConfig::default();
-    config.data = Some(directory.to_owned());
+    let config = NodeConfig { data: Some(directory.to_owned()), ..NodeConfig::default() };
     let node = Node::builder().config(config).ephemeral_ports().start().await.unwrap();
     let (map, start): (Counts, Instant) = (node.unnamed(), Instant::now());
     while let Err(error) = map.get("any").await {
