@@ -99,6 +99,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("debug", -2).subcommands(&[
         command("help", 2),
         command("sleep", 3),
+        command("stall-job", 3),
     ]),
     command("decr", 2).keys(1, 1, 1).effects(),
     command("decrby", 3).keys(1, 1, 1).effects(),
