@@ -302,6 +302,10 @@ impl Backend for TestNode {
     fn partition_count(&self) -> u16 {
         self.table.settings.partitions
     }
+    fn partition_table(&self) -> &Table {
+        &self.table
+    }
+
     fn level(&self) -> Level {
         self.table.level
     }
