@@ -175,7 +175,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 36] = [
+    pub const ALL: [Mutant; 41] = [
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -212,6 +212,11 @@ impl Mutant {
         Mutant::ExecSkipsChecks,
         Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
+        Mutant::ForgetLocks,
+        Mutant::ReadLockedKeys,
+        Mutant::AbortUndecided,
+        Mutant::ForgetDecisionEarly,
+        Mutant::OvertakeTransaction,
     ];
 
     /// The mutants that must be detected by simulating random outages of nodes with data directories.

@@ -18,7 +18,7 @@ mod plan;
 mod replies;
 mod request;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod trial;
 
 pub use plan::{Fragment, Plan};
