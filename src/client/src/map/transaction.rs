@@ -21,6 +21,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
 /// A longer value is compared with its primary's size limit before the commit, which costs a round trip.
 const UNCHECKED_VALUE_BYTES_MAX: usize = 1 << 10;
+/// The bounds of a time to live. `SET` would refuse 0 and an overflow, while the other writes are applied.
+const TTL_MIN: Duration = Duration::from_millis(1);
+const TTL_MAX: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
 /// A key with its map. Databases 1 to 15 sort last, so they only coordinate a commit that writes to no other map.
 type Place = (MapId, Vec<u8>);
@@ -125,7 +128,8 @@ impl<C: Caller> Transaction<C> {
         self.write(map.id, key, Write::Put { value: value.to_bytes()?.into_owned(), ttl: None })
     }
 
-    /// Like [`put`](Self::put), but the entry expires `ttl` after the commit.
+    /// Like [`put`](Self::put), but the entry expires `ttl` after the commit. `ttl` counts as at least a millisecond and
+    /// at most 1,000 years.
     ///
     /// # Errors
     /// Returns the same errors as [`put`](Self::put).
@@ -141,6 +145,7 @@ impl<C: Caller> Transaction<C> {
         V: Value,
         Q: Key + ?Sized,
     {
+        let ttl: Duration = ttl.clamp(TTL_MIN, TTL_MAX);
         self.write(map.id, key, Write::Put { value: value.to_bytes()?.into_owned(), ttl: Some(ttl) })
     }
 
