@@ -36,6 +36,6 @@ pub mod types;
 
 pub use client::{Client, ClientConfig};
 pub use error::Error;
-pub use map::{Caller, Map, Script, Transaction};
+pub use map::{Caller, Map, Script};
 #[doc(inline)]
 pub use subscription::{Event, Message, Subscription};

@@ -40,7 +40,6 @@ mod schedule;
 mod scripts;
 mod seals;
 mod sharing;
-mod steps;
 mod tables;
 mod timers;
 

@@ -39,7 +39,6 @@ mod segment;
 mod shard;
 #[cfg(test)]
 mod tests;
-mod trial;
 mod undo_log;
 mod usage;
 pub mod value;

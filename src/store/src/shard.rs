@@ -18,7 +18,7 @@ use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 mod transaction;
@@ -59,8 +59,6 @@ pub struct Shard {
     entry_bytes: u64,
     /// The number of entries in each named map. All other entries belong to the unnamed map.
     named: BTreeMap<MapId, usize>,
-    /// The key hashes of the entries in [`MapId::TRANSACTIONS`], so that a new primary finds them without a scan.
-    transaction_hashes: BTreeSet<u64>,
     trash: Option<Box<Trash>>,
     /// The number of bytes being freed, entries and index, as last reported to the arena.
     noted_freeing: u64,
@@ -129,19 +127,9 @@ impl Shard {
         }
     }
 
-    /// The number of entries that clients can see, which excludes the state of distributed transactions.
-    pub fn key_count(&self) -> usize {
-        self.len() - self.transaction_hashes.len()
-    }
-
-    /// Visits the entries of [`MapId::TRANSACTIONS`].
-    pub fn each_transaction_entry(&self, arena: &Arena, mut visit: impl FnMut(&EntryView<'_>)) {
-        self.transaction_hashes.iter().for_each(|&hash| self.with_hash(arena, hash, &mut visit));
-    }
-
     /// The named maps that have entries here.
     pub fn named_maps(&self) -> impl Iterator<Item = MapId> + '_ {
-        self.named.keys().copied().filter(|&map| map != MapId::TRANSACTIONS)
+        self.named.keys().copied()
     }
 
     /// The number of bytes taken: the entries, including the unused space in their slots, and the index. Cleared
@@ -711,7 +699,7 @@ impl Shard {
     ) -> IndexPosition {
         let position = self.index.insert((hash >> 32) as u32, id, due_s);
         if map != MapId(0) {
-            self.note_named(map, hash);
+            *self.named.entry(map).or_default() += 1;
         }
         self.digest.add(entry::digest_with(arena.bytes(id), hash, value_hash));
         position
@@ -734,7 +722,7 @@ impl Shard {
         }
         let map = entry::map(bytes);
         if map != MapId(0) {
-            self.forget_named(map, hash);
+            self.forget_named(map, 1);
         }
         self.note_index(arena);
         id
@@ -828,7 +816,6 @@ impl Shard {
         self.add_trash(arena, segments, self.entry_bytes - self.trash_bytes());
         self.digest = Digest::default();
         self.named.clear();
-        self.transaction_hashes.clear();
         self.tidy_from = 0;
     }
 
@@ -855,19 +842,9 @@ impl Shard {
         self.note_index(arena);
     }
 
-    fn note_named(&mut self, map: MapId, hash: u64) {
-        *self.named.entry(map).or_default() += 1;
-        if map == MapId::TRANSACTIONS {
-            self.transaction_hashes.insert(hash);
-        }
-    }
-
-    fn forget_named(&mut self, map: MapId, hash: u64) {
-        if map == MapId::TRANSACTIONS {
-            self.transaction_hashes.remove(&hash);
-        }
+    fn forget_named(&mut self, map: MapId, count: usize) {
         if let Some(len) = self.named.get_mut(&map) {
-            *len -= 1;
+            *len -= count;
             if *len == 0 {
                 self.named.remove(&map);
             }

@@ -21,8 +21,6 @@ pub(super) struct Command {
     pub(super) keys: KeySpec,
     /// True if the command may change data or publish a message, so that running it twice is not harmless.
     pub(super) has_effects: bool,
-    /// True if the command has effects, and runs in independent parts when its keys are in several slots.
-    pub(super) is_split: bool,
     /// The timeout argument, if the command blocks.
     pub(super) timeout: Option<Timeout>,
     /// The subcommands, sorted by name.
@@ -54,10 +52,6 @@ impl Command {
         Command { has_effects: true, ..self }
     }
 
-    const fn split(self) -> Command {
-        Command { is_split: true, ..self }
-    }
-
     const fn timeout(self, timeout: Timeout) -> Command {
         Command { timeout: Some(timeout), ..self }
     }
@@ -69,15 +63,7 @@ impl Command {
 
 /// A command that has no keys, no effects and no timeout.
 const fn command(name: &'static str, arity: i16) -> Command {
-    Command {
-        name,
-        arity,
-        keys: KeySpec::NONE,
-        has_effects: false,
-        is_split: false,
-        timeout: None,
-        subcommands: &[],
-    }
+    Command { name, arity, keys: KeySpec::NONE, has_effects: false, timeout: None, subcommands: &[] }
 }
 
 /// Searches a sorted list for `name`, ignoring case.
@@ -120,9 +106,6 @@ pub(super) const COMMANDS: &[Command] = &[
         }
         if spec.has_effects() {
             row += ".effects()";
-            if matches!(spec.route, Route::PerKey(_) | Route::Copies | Route::Streams) {
-                row += ".split()";
-            }
         }
         if let Some(timeout) = table::timeout_of(spec) {
             row += &format!(".timeout(Timeout::{timeout:?})");

@@ -7,7 +7,6 @@
 mod catalog;
 mod completion;
 mod dispatch;
-mod distributed;
 mod large;
 mod messages;
 mod olric;
@@ -563,10 +562,8 @@ enum State {
     Waiting(usize),
     /// Waits for the replies of parts.
     Gathering(FanOut),
-    /// Waits for all earlier commands, and then begins.
-    Deferred(FanOut),
-    /// WATCH waits for the versions of this many keys, which arrive in parts if the keys are in several slots.
-    Watching(usize, Option<Box<FanOut>>),
+    /// WATCH waits for the versions of this many keys.
+    Watching(usize),
     /// Waits for the reply of a transaction, then publishes the transaction's messages. The node already holds this
     /// many bytes of the reply.
     Publishing(usize, Box<CommandList>),

@@ -297,10 +297,6 @@ impl Backend for Access<'_> {
         self.partitions
     }
 
-    fn partition_table(&self) -> &Table {
-        self.table()
-    }
-
     fn level(&self) -> Level {
         self.table().level
     }

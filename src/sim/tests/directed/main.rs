@@ -9,7 +9,6 @@ mod collection;
 mod database;
 mod destroyed_map;
 mod disks;
-mod distributed;
 mod eviction;
 mod eviction_order;
 mod expiring_field;

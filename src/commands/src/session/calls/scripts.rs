@@ -169,7 +169,7 @@ impl ScriptSender {
 
 /// Makes sure that the primary can find the code of a command. Either raises `version` to the partition table that the
 /// primary needs, or returns a script that only the local node knows.
-pub(super) fn locate(
+fn locate(
     spec: &CommandSpec,
     args: &[&[u8]],
     version: &mut TableVersion,
@@ -194,7 +194,7 @@ pub(super) fn locate(
 }
 
 /// Turns EVALSHA into EVAL.
-pub(super) fn with_body<'a>(spec: &CommandSpec, args: &[&'a [u8]], body: &'a [u8]) -> Vec<&'a [u8]> {
+fn with_body<'a>(spec: &CommandSpec, args: &[&'a [u8]], body: &'a [u8]) -> Vec<&'a [u8]> {
     let name: &[u8] = if spec.has_effects() { b"EVAL" } else { b"EVAL_RO" };
     [name, body].into_iter().chain(args[2..].iter().copied()).collect()
 }
