@@ -61,7 +61,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     combine("sdiff", READ, diff, "Subtract multiple sets")
         .with_work(estimates::DIFFERENCE),
     CommandSpec::key(S, "sintercard", -3, Flags::READONLY.and(Flags::METERED), sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
-        .with_work(estimates::INTERSECTION)
+        .with_work(estimates::COUNTED_INTERSECTION)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
     store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")

@@ -28,7 +28,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets")
         .with_work(estimates::DIFFERENCE),
     read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result")
-        .with_work(estimates::INTERSECTION),
+        .with_work(estimates::COUNTED_INTERSECTION),
     write("zunionstore", |e| store_combined(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
         .with_work(estimates::UNION)
         .with_events(Events::Stored("zunionstore")),

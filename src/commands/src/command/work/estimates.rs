@@ -43,11 +43,38 @@ pub const DECODE: Work = Work::Custom(|e| bytes_of(e.args) * PAYLOAD_BYTE_STEPS)
 /// Visits all members of all sources.
 pub const UNION: Work = Work::Custom(|e| sum(e.sources().map(|set| set.all(COMBINE_STEPS))));
 /// Looks up the members of the smallest source in all sources.
-pub const INTERSECTION: Work = Work::Custom(|e| {
+pub const INTERSECTION: Work = Work::Custom(intersection);
+
+fn intersection(e: &Estimation<'_>) -> u64 {
     let (count, smallest) = e
         .sources()
         .fold((0, u64::MAX), |(count, smallest), set| (count + 1, smallest.min(set.all(COMBINE_STEPS))));
     smallest.saturating_mul(count)
+}
+
+/// Like [`INTERSECTION`], but stops at a final LIMIT option. If the first members of the smallest source reach a small
+/// limit, the command does not visit the others.
+pub const COUNTED_INTERSECTION: Work = Work::Custom(|e| {
+    const PROBED_MAX: usize = 16;
+    let keys = || e.spec.keys.of(e.args);
+    let limit = option(&e.args[e.args.len() - 2..], "LIMIT")
+        .filter(|&limit| (1..=PROBED_MAX as u64).contains(&limit));
+    let is_reached = limit.filter(|_| keys().count() <= PROBED_MAX).is_some_and(|limit| {
+        let mut names: Vec<&[u8]> = keys().collect();
+        names.sort_unstable();
+        let set_at = |key: &&[u8]| {
+            e.value(key).and_then(|value| value.collection(value.kind())).filter(|_| !e.may_have_changed(key))
+        };
+        let Some(sets) = names.iter().map(set_at).collect::<Option<Vec<_>>>() else { return false };
+        let first = sets
+            .iter()
+            .min_by_key(|set| set.positions())
+            .into_iter()
+            .flat_map(|set| set.iter())
+            .take(PROBED_MAX);
+        first.filter(|member| sets.iter().all(|set| set.get(member.name).is_some())).count() as u64 >= limit
+    });
+    if is_reached { 0 } else { intersection(e) }
 });
 /// Looks up the members of the first source in the other sources.
 pub const DIFFERENCE: Work = Work::Custom(|e| {
