@@ -209,6 +209,21 @@ impl Cluster {
         });
         futures_util::future::select_all(waits).await.0
     }
+
+    /// Proposes an entry until one of the nodes has committed it, and returns that node. The first leader after a
+    /// handover may be deposed by a concurrent election.
+    pub async fn commit_at_leader(&self, nodes: &[u64], name: &str) -> u64 {
+        with_timeout("a leader that commits", async {
+            loop {
+                let leader = self.wait_for_leader(nodes).await;
+                if self.log(leader).propose(entry(name)).await.is_ok() {
+                    return leader;
+                }
+                tokio::task::yield_now().await;
+            }
+        })
+        .await
+    }
 }
 
 async fn with_timeout<T>(what: &str, wait: impl Future<Output = T>) -> T {

@@ -162,8 +162,7 @@ async fn a_leader_that_leaves_hands_over() {
     cluster.grow(1, &[1, 2, 3]).await;
     cluster.log(1).set_voters(cluster.addresses(&[2, 3])).unwrap();
     cluster.wait_until(1, |leadership| leadership.leader != Some(VoterId(1))).await;
-    let leader = cluster.wait_for_leader(&[2, 3]).await;
-    cluster.log(leader).propose(entry("while the other still votes")).await.unwrap();
+    let leader = cluster.commit_at_leader(&[2, 3], "while the other still votes").await;
     cluster.grow(leader, &[2, 3]).await;
     cluster.log(1).shutdown().await;
     cluster.log(leader).propose(entry("after")).await.unwrap();
