@@ -497,11 +497,12 @@ impl Engine {
     /// of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
         self.node.view.set_now(now);
-        let was_due = self.lanes.active().any(|id| self.lane(id).is_some_and(Lane::send_chunk));
-        if was_due {
-            self.settle();
-        }
-        was_due
+        let Some((node, bytes)) = self.lanes.active().find_map(|id| self.lane(id)?.send_chunk()) else {
+            return false;
+        };
+        self.evict_for_chunk(node, bytes);
+        self.settle();
+        true
     }
 
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.

@@ -650,6 +650,11 @@ impl Peers {
         self.peers.values_mut().for_each(|peer| peer.batch_sent_us = 0);
     }
 
+    /// Replaces the memory use that `node` has reported by an estimate, until its next report.
+    pub fn estimate_bytes(&mut self, node: NodeId, bytes: u64) {
+        self.peers.entry(node).and_modify(|peer| peer.load.bytes = bytes);
+    }
+
     /// Whether the local node may now evict entries to free memory on the peer `node`. The peer must first have
     /// answered a batch sent after the last eviction. Otherwise its reported load may not reflect the deletes in
     /// flight, and the local node would evict twice for the same bytes.

@@ -101,6 +101,27 @@ impl Engine {
         self.evict_share(self.node.view.me, bytes, bytes_max);
     }
 
+    /// Evicts entries that have replicas on `node`, if a snapshot chunk of `bytes` would take that node over its memory
+    /// limit. A whole send window can arrive before the node reports its load again, and the node may have no primary
+    /// from which it could evict that much itself.
+    pub(super) fn evict_for_chunk(&mut self, node: NodeId, bytes: u64) {
+        let view = &self.node.view;
+        let Some(Load { bytes: used, bytes_max: bytes_max @ 1.., .. }) =
+            self.node.peers.get(node).map(|peer| peer.load)
+        else {
+            return;
+        };
+        if view.config.eviction == EvictionPolicy::NoEviction {
+            return;
+        }
+        let (me, excess) = (view.me, used.saturating_add(bytes).saturating_sub(bytes_max).min(bytes));
+        let freed: u64 = match excess {
+            0 => 0,
+            _ => self.lanes().evict_from(excess, Coldness::default(), held_by(node, me)),
+        };
+        self.node.peers.estimate_bytes(node, used.saturating_add(bytes).saturating_sub(freed));
+    }
+
     /// Whether this node and other primaries may send each other offers.
     fn exchanges_offers(&self) -> bool {
         let view = &self.node.view;

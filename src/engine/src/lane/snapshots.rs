@@ -33,16 +33,15 @@ impl Lane {
         !pace.waiting.is_empty() && pace.next_due(now_us, &self.state.view.config).is_some()
     }
 
-    /// Lets one waiting snapshot send a chunk, if the send window and the rate limit allow it. Returns false if no
-    /// snapshot may send.
-    pub fn send_chunk(&mut self) -> bool {
+    /// Lets one waiting snapshot send a chunk, if the send window and the rate limit allow it. Returns the receiver
+    /// and the bytes that were sent, or `None` if no snapshot may send.
+    pub fn send_chunk(&mut self) -> Option<(NodeId, u64)> {
         let Lane { partitions, state, .. } = self;
-        let Some((node, id)) = state.snapshots.begin_turn(state.view.now.mono_us, &state.view.config) else {
-            return false;
-        };
+        let (node, id) = state.snapshots.begin_turn(state.view.now.mono_us, &state.view.config)?;
+        let sent_before: u64 = state.stats.snapshot_bytes_sent;
         partitions[id.index() / state.view.config.lanes].pump_to(state, node);
         state.snapshots.end_turn(node, id);
-        true
+        Some((node, state.stats.snapshot_bytes_sent - sent_before))
     }
 }
 
