@@ -117,6 +117,8 @@ const HEALED_DELAY_US_MAX: u64 = 5_000;
 const FORMING_US: u64 = 5 * SECOND_US;
 /// The time after which every node refuses operations on an offline partition at once, instead of letting them wait.
 const GIVEN_UP_US: u64 = 15 * SECOND_US;
+/// The longest time by which the simulated jobs may extend the timeout of a forwarded operation.
+const JOB_EXTENSION_US: u64 = 10 * SECOND_US;
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -275,6 +277,10 @@ impl Run {
         self.drive(2 * SECOND_US)?;
         if !self.workload.is_idle() {
             return Err(self.broken("liveness", "operations are still under way".into()));
+        }
+        // Jobs extend the timeout of a forwarded operation, so a client may have given up before its node does.
+        if self.workload.all_answered(&self.cluster).is_err() {
+            self.drive(JOB_EXTENSION_US)?;
         }
         self.workload.all_answered(&self.cluster)?;
         self.checks.across(&self.cluster)?;
