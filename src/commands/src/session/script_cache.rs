@@ -23,6 +23,8 @@ pub enum ScriptLocation {
     Catalog(TableVersion),
     /// Only the local node has the script, so this source code must travel with the operation.
     Local(Arc<[u8]>),
+    /// The local node lacks the script, and is cut off from the nodes that may have loaded it meanwhile.
+    Unknown,
 }
 
 /// The scripts that a node knows in addition to the catalog. The least recently used script is evicted first.

@@ -75,7 +75,24 @@ impl Engine {
     /// See [`Backend::find_script`](ringdove_commands::session::Backend::find_script).
     pub(crate) fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
         let Node { catalog, view, peers, .. } = &mut self.node;
-        catalog.find_script(view, peers, hash)
+        let (location, is_stored) =
+            (catalog.find_script(view, peers, hash), view.table.catalog.script(hash).is_some());
+        match location {
+            ScriptLocation::Catalog(_) if !is_stored && self.is_cut_off_from_voters() => {
+                ScriptLocation::Unknown
+            }
+            location => location,
+        }
+    }
+
+    /// Whether the voters may change the catalog without this node learning of it. That can happen even while a majority
+    /// of the members answers, because the voters mark those members as down and stop waiting for them.
+    fn is_cut_off_from_voters(&self) -> bool {
+        let node = &self.node;
+        let voters = node.voting.voters(&node.view).all();
+        node.view.table.requires_majority()
+            && !node.has_working_leader()
+            && 2 * voters.iter().filter(|&&voter| node.answers(voter)).count() <= voters.len()
     }
 
     /// See [`Backend::find_function`](ringdove_commands::session::Backend::find_function).

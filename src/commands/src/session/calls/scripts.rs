@@ -19,6 +19,8 @@ use ringdove_core::script::ScriptHash;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const CATALOG_UNREACHABLE: &str = "CLUSTERDOWN This node does not have the script, and cannot reach the nodes that store the cluster's scripts";
+
 /// Where a script runs, and how it is answered.
 #[derive(Clone, Debug)]
 pub(in crate::session) struct ScriptRequest {
@@ -186,6 +188,7 @@ fn locate(
             match backend.find_script(&ScriptHash::parse(args[1]).ok_or(CommandError::NoScript)?) {
                 ScriptLocation::Catalog(needed) => needed,
                 ScriptLocation::Local(body) => return Ok(Some(body)),
+                ScriptLocation::Unknown => return Err(CommandError::Text(CATALOG_UNREACHABLE.to_owned())),
             }
         }
     };
