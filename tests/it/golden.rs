@@ -108,7 +108,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 3] =
-        [variants(&[], 23..48), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, 4]]];
+        [variants(&[], 23..49), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, 4]]];
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
