@@ -6,7 +6,7 @@
 //! - [`Client`] connects to a cluster over QUIC, and sends each command directly to the primary of its key.
 //! - [`Node`] runs a cluster member inside your program. The [`config`] module defines its settings.
 //! - Both provide [`Map`]s, which offer typed keys and values, collections, streams, counters, locks, scans and
-//!   [`Script`]s. Both also support publish/subscribe.
+//!   [`Script`]s. Both also support [`Transaction`]s and publish/subscribe.
 //! - [`types`] re-exports the types that appear in their arguments and results.
 //!
 //! ```no_run
@@ -35,7 +35,8 @@ pub mod types;
 
 #[doc(inline)]
 pub use ringdove_client::{
-    Caller, Client, ClientConfig, Error, Event, Map, Message, Script, Subscription, client, error, map,
+    Caller, Client, ClientConfig, Error, Event, Map, Message, Script, Subscription, Transaction, client,
+    error, map,
 };
 #[doc(inline)]
 pub use ringdove_server::{

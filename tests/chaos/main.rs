@@ -5,6 +5,7 @@
 //! miss them even when ringdove works correctly.
 
 // The tests in `tests/it` share this module. The tests here use only a part of it.
+mod bank;
 #[allow(dead_code)]
 #[path = "../it/harness/mod.rs"]
 mod harness;

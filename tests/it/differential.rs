@@ -194,6 +194,44 @@ fn replies_equal_those_of_a_redis_server() {
     }
 }
 
+/// Runs the random commands without their hash tag, alone and in transactions, so that their keys are on several nodes.
+#[test]
+fn commands_on_several_slots_reply_as_on_one_redis_server() {
+    let Some(redis) = redis_server() else { return };
+    let cluster = Cluster::start(3);
+    for (proto, seed) in [("2", 400), ("3", 401)] {
+        let mut both = Both::new(&redis, cluster.connect(seed as usize % 3), proto, seed);
+        let is_plain = |command: &Vec<&str>| {
+            let spec = resolve(&command.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+            // The patterns of SORT need the hash tag, and the reply to a timed command would hide that of EXEC.
+            spec.is_ok_and(|spec| spec.keys.first > 0 || command.iter().any(|word| word.starts_with("{t}")))
+                && !is_timed(command)
+                && !(command[0].starts_with("SORT") && command.iter().any(|word| word.contains('*')))
+                && command[0] != "WATCH"
+        };
+        let untagged = |command: Vec<&'static str>| {
+            command.into_iter().map(|word| word.trim_start_matches("{t}")).collect()
+        };
+        let mut commands = CommandStream::new(seed).filter(is_plain).map(untagged);
+        for round in 0..400 {
+            commands.by_ref().take(2).for_each(|command: Vec<&str>| both.say(&command));
+            if round % 7 == 0 {
+                both.say(&["WATCH", "a", "b"]);
+                both.say(&["SET", ["b", "f"][round % 2], "1"]);
+            }
+            both.say(&["MULTI"]);
+            for command in commands.by_ref().take(1 + round % 5) {
+                both.say(&command);
+                if round % 11 == 0 {
+                    both.say(&["SELECT", ["0", "0", "3"][both.queued.len() % 3]]);
+                }
+            }
+            both.say(&["EXEC"]);
+            both.say(&["SELECT", "0"]);
+        }
+    }
+}
+
 #[test]
 fn recent_commands_reply_as_in_redis_8() {
     let Some(program) = tools::find(&["redis-server-8"]) else { return };

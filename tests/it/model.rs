@@ -1,8 +1,8 @@
-//! Checks the Promela model of recovery in `tests/model` with Spin.
+//! Checks the Promela models of recovery and of distributed transactions in `tests/model` with Spin.
 //!
 //! Each test searches all states within some bounds and expects no violation. It then replaces single
-//! rules by broken ones, and expects a violation within the same bounds. `tests/model/settings.pml`
-//! explains the bounds and the broken rules.
+//! rules by broken ones, and expects a violation within the same bounds. `settings.pml` and
+//! `transactions.pml` explain the bounds and the broken rules.
 
 use crate::harness::{cluster, tools};
 use std::fs;
@@ -191,4 +191,44 @@ fn stale_directories_do_not_override_the_cluster_at_level_3() {
 #[test]
 fn stale_directories_do_not_override_the_cluster_at_level_4() {
     check("NODES=4 FORMED=3 KILLS=5 AT_REST=1", &[]);
+}
+
+#[test]
+fn distributed_transactions_survive_failovers_and_lost_messages() {
+    let Some(toolchain) = Toolchain::find() else { return };
+    let _turn = cluster::turn();
+    let temporary = tempfile::tempdir().expect("a temporary directory");
+    let directory = temporary.path();
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/model/transactions.pml");
+    fs::copy(source, directory.join("transactions.pml")).expect("a copy");
+    run(Command::new(&toolchain.spin).args(["-o2", "-a", "transactions.pml"]), directory);
+    let flags = ["-O1", "-w", "-DSAFETY", "-DNOREDUCE", "-DNOFAIR", "-DMEMLIM=1024"];
+    run(Command::new(&toolchain.cc).args(flags).args(["-o", "pan", "pan.c"]), directory);
+    // This verifier reads its settings from the environment.
+    let search = |settings: &str| -> Search {
+        let variables = settings.split_whitespace().filter_map(|setting| setting.split_once('='));
+        let mut pan = Command::new(directory.join("pan"));
+        pan.env_clear().envs(variables).args(["-b", "-m100000", "-w22", "-n"]);
+        Search { report: run(&mut pan, directory), trace: String::new() }
+    };
+
+    let (one, two) = ("TRANSACTIONS=1 FAULTS=1 WRITES=1", "TRANSACTIONS=2");
+    for bounds in [one, two, "TRANSACTIONS=1 FAULTS=2"] {
+        let result = search(bounds);
+        assert!(result.is_complete_and_clean(), "{bounds}:\n{}", result.report);
+        println!("{bounds}: {} states", result.states());
+    }
+    for (bounds, rule, property) in [
+        (one, 1, "atomic_commit"),
+        (one, 2, "applied_once"),
+        (one, 3, "atomic_commit"),
+        (one, 4, "atomic_commit"),
+        (one, 5, "keeps_write"),
+        (two, 6, "releases_locks"),
+        (two, 7, "releases_locks"),
+    ] {
+        let report = search(&format!("{bounds} BROKEN={rule}")).report;
+        let is_caught = report.contains(&format!("assertion violated {property} "));
+        assert!(is_caught, "rule {rule} should violate {property} with {bounds}:\n{report}");
+    }
 }

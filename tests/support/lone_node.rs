@@ -193,6 +193,10 @@ impl Backend for Node {
     fn partition_count(&self) -> u16 {
         PARTITIONS
     }
+    fn partition_table(&self) -> &Table {
+        &self.table
+    }
+
     fn level(&self) -> Level {
         Level::NEWEST
     }

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Maximum number of migrations that are listed.
 const MIGRATIONS_SHOWN: usize = 12;
+/// A lock of this age causes a warning.
+const OLD_LOCK_MS: u64 = 10_000;
 
 #[derive(clap::Args)]
 pub struct StatusArgs {
@@ -84,6 +86,7 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| databases(status, &mut text))
         .and_then(|()| data_folder(status, &mut text))
         .and_then(|()| migrations(status, &mut text))
+        .and_then(|()| transactions(status, &mut text))
         .and_then(|()| load(status, &mut text));
     text
 }
@@ -336,6 +339,32 @@ fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
 }
 
+/// Writes the distributed transactions and the locks of the answering node, unless it has had none.
+fn transactions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    let counts: [u64; 4] = ["transactions", "transactions_aborted", "transaction_conflicts", "lock_waits"]
+        .map(|name| status.counters.get(name).copied().unwrap_or(0));
+    if counts == [0; 4] && status.locks.is_none() {
+        return Ok(());
+    }
+    let ([committed, aborted, conflicts, waits], own) = (counts, name(status, &status.node));
+    writeln!(
+        text,
+        "\ndistributed transactions of {own}: {committed} committed, {aborted} aborted, {conflicts} conflicts, {waits} lock \
+         waits"
+    )?;
+    let Some(locks) = status.locks else { return writeln!(text, "locks: none") };
+    let (partition, seconds) = (locks.oldest_partition, locks.oldest_ms as f64 / 1_000.0);
+    writeln!(text, "locks: {}, the oldest in p{partition} for {seconds:.1} s", locks.count)?;
+    if locks.oldest_ms >= OLD_LOCK_MS {
+        writeln!(
+            text,
+            "warning: commands on the locked keys of p{partition} are waiting. The lock ends once all partitions of its \
+             transaction are available"
+        )?;
+    }
+    Ok(())
+}
+
 /// Writes where the load of the answering node is. A node of an earlier release reports no threads.
 fn load(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     if status.threads.is_empty() {
@@ -381,8 +410,8 @@ fn replica_count(count: u32) -> String {
 mod tests {
     use super::*;
     use ringdove_server::admin_http::{
-        CopyingStatus, DataDirectoryView, HotPartitionView, LongCommandView, MigrationStatus, ReplayView,
-        SettingsStatus, Standing, ThreadView,
+        CopyingStatus, DataDirectoryView, HotPartitionView, LocksView, LongCommandView, MigrationStatus,
+        ReplayView, SettingsStatus, Standing, ThreadView,
     };
 
     fn sample() -> ClusterStatus {
@@ -501,6 +530,20 @@ mod tests {
         let expected = "\ndata directory: /data, 8 MiB, all synced to disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
             journal: 8 MiB read in 1.5 s at startup; compaction: in progress, 5 MiB rewritten since startup\n";
         assert!(text.ends_with(expected), "{text}");
+    }
+
+    #[test]
+    fn an_old_lock_causes_a_warning() {
+        assert!(!render(&sample()).contains("transactions"));
+        for (oldest_ms, warns) in [(9_999, false), (10_000, true)] {
+            let locks = Some(LocksView { count: 2, oldest_ms, oldest_partition: 7 });
+            let counters = [("transactions".to_owned(), 5), ("lock_waits".to_owned(), 3)].into();
+            let text = render(&ClusterStatus { locks, counters, ..sample() });
+            let expected = "transactions of dove-1: 5 committed, 0 aborted, 0 conflicts, 3 lock waits\n\
+                locks: 2, the oldest in p7 for 10.0 s\n";
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(text.contains("warning: commands on the locked keys of p7"), warns, "{text}");
+        }
     }
 
     #[test]

@@ -78,6 +78,12 @@ pub enum Error {
     /// A pending stream entry has no value, because the entry was removed from its stream.
     #[error("the pending entry was removed from the stream")]
     EntryRemoved,
+    /// In every attempt of a transaction, another client changed one of its keys before the commit.
+    #[error("the transaction was not applied: other clients changed its keys in each of {attempts} attempts")]
+    Conflict {
+        /// How many times the transaction ran.
+        attempts: u32,
+    },
 }
 
 /// Whether a write that returned an error was applied.
@@ -109,6 +115,7 @@ impl Error {
             | Error::Unreachable(_)
             | Error::DeadlineExceeded
             | Error::ShutDown
+            | Error::Conflict { .. }
             | Error::Encode(_) => WriteOutcome::NotDone,
             Error::Decode(_) | Error::EntryRemoved => WriteOutcome::Done,
             Error::InDoubt | Error::UnexpectedReply(_) | Error::Script(_) => WriteOutcome::Unknown,

@@ -36,6 +36,6 @@ pub mod types;
 
 pub use client::{Client, ClientConfig};
 pub use error::Error;
-pub use map::{Caller, Map, Script};
+pub use map::{Caller, Map, Script, Transaction};
 #[doc(inline)]
 pub use subscription::{Event, Message, Subscription};

@@ -425,6 +425,18 @@ impl<'a> EncodedOp<'a> {
         Some((ClientId(rest.u64()?), rest.u64()?))
     }
 
+    /// Whether the operation is a step that helps to end a distributed transaction, and so must not queue behind the
+    /// operations that wait for that transaction's locks.
+    pub fn releases_locks(self) -> bool {
+        self.0.get(2..4) == Some(&MapId::TRANSACTIONS.0.to_le_bytes())
+    }
+
+    /// Whether the operation is a step that one partition has sent to another for a distributed transaction.
+    pub fn is_transaction_step(self) -> bool {
+        let opened = self.open(&DatabaseMaps::UNSWAPPED);
+        opened.is_some_and(|op| op.spec.flags.has(Flags::DISTRIBUTED) && op.args[1] != b"RUN")
+    }
+
     /// Whether the operation can be sent again without taking effect twice.
     pub fn may_repeat(self) -> bool {
         self.has(FLAG_EXACTLY_ONCE) || self.has(FLAG_REPEATABLE)

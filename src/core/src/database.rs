@@ -11,6 +11,10 @@ pub const DATABASES: u16 = 16;
 const BEFORE_FIRST: u16 = u16::MAX - DATABASES;
 
 impl MapId {
+    /// The reserved map in which a partition keeps the state of distributed transactions. Its entries are replicated and
+    /// journaled like keys, but clients, backups and eviction never see them.
+    pub const TRANSACTIONS: MapId = MapId(BEFORE_FIRST);
+
     /// The map of a database.
     ///
     /// ```

@@ -41,6 +41,8 @@ impl Level {
     pub const FEEDS: Level = Level(4);
     /// Nodes tell each other when long work delays their replies and acknowledgements.
     pub const JOBS: Level = Level(4);
+    /// From this level on, transactions, commands and scripts may use keys of several partitions.
+    pub const TRANSACTIONS: Level = Level(4);
 
     /// The next level.
     pub fn next(self) -> Level {

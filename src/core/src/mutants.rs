@@ -145,11 +145,37 @@ pub enum Mutant {
     /// Restarted nodes ignore their Raft logs. They count a member as present if any node has returned whose data
     /// directory was once used at that member's address.
     CountAddresses,
+    /// A participant of a distributed transaction votes before its prepared entry is committed.
+    VoteUncommitted,
+    /// A new primary, or a node that has restarted, does not rebuild the locks of prepared transactions.
+    ForgetLocks,
+    /// Reads ignore the locks of transactions.
+    ReadLockedKeys,
+    /// A coordinator reports a transaction as aborted without a write, so a deposed primary can give that answer.
+    AbortWithoutWrite,
+    /// A coordinator reports a transaction as aborted although that transaction may still commit.
+    AbortUndecided,
+    /// A coordinator tells the participants to commit before its decision is acknowledged.
+    CommitUnconfirmed,
+    /// A coordinator forgets its decision once the first participant has committed.
+    ForgetDecisionEarly,
+    /// The committed effects of a transaction keep the versions that they had in the trial.
+    KeepTrialVersions,
+    /// Expiry and eviction delete locked keys.
+    SweepLockedKeys,
+    /// A transaction waits for locks in any order of partitions, so transactions can deadlock.
+    LockInAnyOrder,
+    /// A connection begins later commands before a distributed transaction has replied.
+    OvertakeTransaction,
+    /// The step that releases locks queues behind the operations that wait for those locks.
+    ParkCommit,
+    /// An aborted transaction does not wake the blocked pops of its keys.
+    AbortWakesNoPop,
 }
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 36] = [
+    pub const ALL: [Mutant; 41] = [
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -186,6 +212,11 @@ impl Mutant {
         Mutant::ExecSkipsChecks,
         Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
+        Mutant::ForgetLocks,
+        Mutant::ReadLockedKeys,
+        Mutant::AbortUndecided,
+        Mutant::ForgetDecisionEarly,
+        Mutant::OvertakeTransaction,
     ];
 
     /// The mutants that must be detected by simulating random outages of nodes with data directories.

@@ -11,6 +11,7 @@ use crate::ids::{MapId, PartitionId, Sequence};
 use crate::key::KeyRef;
 use crate::pubsub::OwnedPublication;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -111,18 +112,18 @@ impl fmt::Display for Classes {
 }
 
 /// An event of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The database.
     pub map: MapId,
     /// The name of the event, such as `set` or `del`.
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     /// The key.
     pub key: Box<[u8]>,
 }
 
 /// Something that is published once a write is committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Notice {
     /// A keyspace event.
     Event(Event),
@@ -208,7 +209,7 @@ impl Notifications {
         // Only databases have notifications; named maps don't.
         if self.classes.has(class) && key.map.database().is_some() {
             let after = Sequence(self.last.0 + logged.saturating_sub(self.logged) as u64);
-            let event = Event { map: key.map, name, key: key.key.into() };
+            let event = Event { map: key.map, name: name.into(), key: key.key.into() };
             self.waiting.push_back((self.partition, after, Notice::Event(event)));
             self.is_due = true;
         }
@@ -223,6 +224,13 @@ impl Notifications {
     ) {
         self.waiting
             .extend(messages.into_iter().map(|message| (partition, after, Notice::Publication(message))));
+        self.is_due = true;
+    }
+
+    /// Queues the stored notices of a distributed transaction, to be released when `partition` has committed the record
+    /// `after`.
+    pub fn add_notices(&mut self, partition: PartitionId, after: Sequence, notices: Vec<Notice>) {
+        self.waiting.extend(notices.into_iter().map(|notice| (partition, after, notice)));
         self.is_due = true;
     }
 

@@ -43,7 +43,7 @@ pub struct Publication<'a> {
 }
 
 /// A message of a script, which is kept until the script's writes are committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct OwnedPublication {
     /// Whether the channel is a [`Kind::Shard`].
     pub sharded: bool,

@@ -40,6 +40,7 @@ mod schedule;
 mod scripts;
 mod seals;
 mod sharing;
+mod steps;
 mod tables;
 mod timers;
 

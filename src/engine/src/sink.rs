@@ -37,6 +37,10 @@ impl Backend for EngineSink<'_> {
         self.engine.table().settings.partitions
     }
 
+    fn partition_table(&self) -> &ringdove_core::table::Table {
+        self.engine.table()
+    }
+
     fn level(&self) -> Level {
         self.engine.table().level
     }

@@ -61,6 +61,14 @@ pub struct Stats {
     pub recovered: u64,
     /// Jobs: long commands and large results of other primaries that ran on a worker thread.
     pub jobs: u64,
+    /// Distributed transactions that this node has coordinated, and that have taken effect or only read.
+    pub transactions: u64,
+    /// Distributed transactions that this node has coordinated, and that failed or found a watched key changed.
+    pub transactions_aborted: u64,
+    /// Attempts of distributed transactions that started again, because keys were locked or a partition was unavailable.
+    pub transaction_conflicts: u64,
+    /// Times that an operation found its keys locked by a distributed transaction.
+    pub lock_waits: u64,
 }
 
 /// Counts of messages from other nodes that were refused and had no effect, by reason. Small counts of `epoch`,
@@ -133,6 +141,10 @@ impl Stats {
             divergent,
             recovered,
             jobs,
+            transactions,
+            transactions_aborted,
+            transaction_conflicts,
+            lock_waits,
         } = *other;
         let mut sum = self;
         sum.operations += operations;
@@ -163,6 +175,10 @@ impl Stats {
         sum.divergent += divergent;
         sum.recovered += recovered;
         sum.jobs += jobs;
+        sum.transactions += transactions;
+        sum.transactions_aborted += transactions_aborted;
+        sum.transaction_conflicts += transaction_conflicts;
+        sum.lock_waits += lock_waits;
         sum
     }
 }

@@ -7,12 +7,16 @@ use crate::config::{NodeConfig, ThreadCount};
 use crate::node::direct::{Direct, EmbeddedSink, Ran};
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
+use ringdove_client::client::WriteSequence;
 use ringdove_client::error::Error;
-use ringdove_client::map::{Answer, Caller, Key, Libraries, Map, MapOptions, Raw, ReplyBuffer, Value};
+use ringdove_client::map::{
+    Answer, Caller, Key, Libraries, Map, MapOptions, Raw, ReplyBuffer, Transaction, Value,
+};
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::session::{self, Backend, Calls, ClientRequest};
 use ringdove_core::clients::PauseMode;
+use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Delivery, Kind};
@@ -134,7 +138,13 @@ impl NodeBuilder {
         let (addresses, direct) =
             start.await.map_err(|_| NodeError::Thread("exited during startup".to_owned()))??;
         let closer = Closer(direct.clone());
-        Ok(Node { addresses, caller: LocalCaller { calls, direct }, closer, stop, thread })
+        Ok(Node {
+            addresses,
+            caller: LocalCaller { calls, direct, commits: Arc::default() },
+            closer,
+            stop,
+            thread,
+        })
     }
 }
 
@@ -226,6 +236,29 @@ impl Node {
         Libraries::new(self.caller.clone())
     }
 
+    /// Runs `body` as a transaction on the keys of any maps. See
+    /// [`Client::transaction`](ringdove_client::Client::transaction).
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Client::transaction`](ringdove_client::Client::transaction).
+    pub async fn transaction<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        body: impl FnMut(Transaction<LocalCaller>) -> F,
+    ) -> Result<T, Error> {
+        Transaction::run(&self.caller, body).await
+    }
+
+    /// Like [`transaction`](Self::transaction), for a closure with an error type of its own.
+    ///
+    /// # Errors
+    /// Returns the closure's error, or an error of [`transaction`](Self::transaction) converted to `E`.
+    pub async fn try_transaction<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        &self,
+        body: impl FnMut(Transaction<LocalCaller>) -> F,
+    ) -> Result<T, E> {
+        Transaction::run(&self.caller, body).await
+    }
+
     /// Runs a command on the unnamed map. The first argument is the command's name.
     ///
     /// # Errors
@@ -300,6 +333,8 @@ impl Node {
 pub struct LocalCaller {
     calls: mpsc::Sender<Call>,
     direct: Arc<Direct>,
+    /// Numbers the commits of transactions.
+    commits: Arc<WriteSequence>,
 }
 
 #[derive(Debug)]
@@ -307,6 +342,7 @@ enum Call {
     Command {
         map: MapId,
         args: Vec<Vec<u8>>,
+        exactly_once: Option<RequestTag>,
         reply: oneshot::Sender<ReplyBytes>,
     },
     /// Returns the reply of a direct call once the journal has everything that the reply may reveal.
@@ -404,11 +440,25 @@ impl LocalCaller {
             Ran::Uncommitted(outcome) => {
                 self.send(Call::Commit { bytes: ReplyBytes::of(outcome, bytes), reply }).await?;
             }
-            Ran::Declined => {
-                let args = args.iter().map(|arg| arg.to_vec()).collect();
-                self.send(Call::Command { map, args, reply }).await?;
+            // The tag lets a commit be repeated if its coordinator fails.
+            Ran::Declined if matches!(args, [b"RD.TX", ..]) => {
+                return self.commits.repeat(args, |tag| self.submit(map, args, tag)).await;
             }
+            Ran::Declined => return self.submit(map, args, None).await,
         }
+        reply_of(&answer.await.map_err(|_| Error::InDoubt)?)
+    }
+
+    /// Runs a command on the node's thread.
+    async fn submit(
+        &self,
+        map: MapId,
+        args: &[&[u8]],
+        exactly_once: Option<RequestTag>,
+    ) -> Result<Reply, Error> {
+        let (reply, answer) = oneshot::channel();
+        let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
+        self.send(Call::Command { map, args, exactly_once, reply }).await?;
         reply_of(&answer.await.map_err(|_| Error::InDoubt)?)
     }
 
@@ -567,14 +617,14 @@ async fn take_calls(
             paused.follow(backend.oversight().pause, &mut batch);
             for call in batch.drain(..) {
                 match call {
-                    Call::Command { map, args, reply } => {
+                    Call::Command { map, args, exactly_once, reply } => {
                         next += 1;
                         let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-                        let call = session::Call { number: next, map, exactly_once: None, args: &words };
+                        let call = session::Call { number: next, map, exactly_once, args: &words };
                         let mut bytes = Vec::new();
                         match calls.submit(&call, &mut backend, &mut bytes).outcome() {
                             Some(OpOutcome::NotRun(Unavailable::TryAgain)) if paused.mode.is_some() => {
-                                paused.push(Call::Command { map, args, reply });
+                                paused.push(Call::Command { map, args, exactly_once, reply });
                             }
                             Some(outcome) => replies.push((reply, ReplyBytes::of(outcome, bytes))),
                             None => {

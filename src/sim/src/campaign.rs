@@ -118,8 +118,8 @@ impl fmt::Display for Report {
         writeln!(f, "  engines: {}; {} events", totals.work, totals.events)?;
         writeln!(
             f,
-            "  histories: {} keys, {} too hard to decide; unique keys: {}",
-            totals.keys, totals.undecided, totals.unique
+            "  histories: {} keys, {} too hard to decide; unique keys: {}; transactions: {}",
+            totals.keys, totals.undecided, totals.unique, totals.transactions
         )?;
         writeln!(f, "  supervisors: {operations}")?;
         writeln!(f, "  run twice with the same trace: {compared}")?;

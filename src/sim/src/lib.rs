@@ -11,7 +11,8 @@
 //!   servers and operators. [`branches`] tracks which acknowledged operations each side of a split cluster must keep.
 //! - [`partial`] simulates lasting faults that affect only a part of the cluster. [`testing`] has helpers for tests.
 //! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data.
-//! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable.
+//! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable, and
+//!   [`serializability`] whether a history of transactions is strictly serializable.
 //!
 //! Start with [`cluster`]. The directed tests in `tests/directed` show how to use it.
 #![forbid(unsafe_code)]
@@ -35,6 +36,7 @@ pub mod raft_voter;
 pub mod random;
 pub mod rogue;
 pub mod scenario;
+pub mod serializability;
 pub mod terms;
 pub mod testing;
 pub mod workload;

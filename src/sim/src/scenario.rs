@@ -1,6 +1,6 @@
 //! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
-use crate::checks::{Checks, Violation, lost, unsettled};
+use crate::checks::{Checks, Violation, lost, unfinished_transaction, unsettled};
 use crate::cluster::{Cluster, Step};
 use crate::counts::counts;
 use crate::faults::{FaultCounts, Faults};
@@ -54,6 +54,8 @@ pub struct Summary {
     pub work: Work,
     /// The number of invalid messages that the rogue member sent, all of which were refused.
     pub rogue: u64,
+    /// Transactions on several keys that were acknowledged and checked.
+    pub transactions: u64,
     /// Keys whose history was checked, including the undecided ones.
     pub keys: u64,
     /// Keys for which it could not be decided whether their history is linearizable.
@@ -119,6 +121,8 @@ const FORMING_US: u64 = 5 * SECOND_US;
 const GIVEN_UP_US: u64 = 15 * SECOND_US;
 /// The longest time by which the simulated jobs may extend the timeout of a forwarded operation.
 const JOB_EXTENSION_US: u64 = 10 * SECOND_US;
+/// The maximum time for which keys stay locked once all partitions are served.
+const LOCKED_US: u64 = 10 * SECOND_US;
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -135,6 +139,7 @@ impl AddAssign for Summary {
         self.unique += other.unique;
         self.work += other.work;
         self.rogue += other.rogue;
+        self.transactions += other.transactions;
         self.keys += other.keys;
         self.undecided += other.undecided;
     }
@@ -263,6 +268,9 @@ impl Run {
         self.drive(CALM_US)?;
         self.workload.stop();
         self.settle(healed_us)?;
+        if self.excused_partitions().is_empty() {
+            self.await_transactions()?;
+        }
         // Only one directory is lost at a time, so the other directories prove which replica is complete. Only a power
         // cut can destroy that proof.
         let guessed = self.cluster.committed.guessed;
@@ -289,6 +297,7 @@ impl Run {
         let dead: Vec<PartitionId> =
             self.excused_partitions().into_iter().filter(|id| dead.contains(id)).collect();
         self.accept_losses(&dead)?;
+        self.audit_transactions()?;
         let (keys, undecided) = self.workload.check_linearizability(&self.cluster)?;
         Ok(Summary {
             trace: self.cluster.trace,
@@ -301,9 +310,37 @@ impl Run {
             unique: self.workload.unique_count(),
             work: self.work(),
             rogue: self.rogue.refused,
+            transactions: self.workload.transactions.committed(),
             keys,
             undecided,
         })
+    }
+
+    /// Waits until the transactions have released their locks and deleted their state. All partitions must be served.
+    fn await_transactions(&mut self) -> Result<(), Violation> {
+        let end_us: u64 = self.cluster.now().mono_us + LOCKED_US;
+        while let Some(remains) = unfinished_transaction(&self.cluster) {
+            if self.cluster.now().mono_us >= end_us {
+                return Err(self.broken("no key stays locked", remains));
+            }
+            self.drive(CHECK_INTERVAL_US)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the history of the transactions, which includes a last read of all their keys unless a loss was accepted.
+    fn audit_transactions(&mut self) -> Result<(), Violation> {
+        self.await_transactions()?;
+        if self.dead == 0 {
+            self.workload.transactions.audit(&mut self.cluster)?;
+        }
+        let end_us: u64 = self.cluster.now().mono_us + LOCKED_US;
+        while !self.workload.transactions.is_idle() && self.cluster.now().mono_us < end_us {
+            self.drive(CHECK_INTERVAL_US)?;
+        }
+        // The locks of the last read end after its reply.
+        self.await_transactions()?;
+        self.workload.transactions.check(&self.cluster)
     }
 
     fn work(&self) -> Work {

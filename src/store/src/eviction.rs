@@ -77,12 +77,17 @@ impl Shard {
 }
 
 impl Keyspace<'_> {
-    /// Evicts a candidate of this partition and logs the delete. Returns false if the entry is already gone.
-    pub fn evict(&mut self, candidate: &Candidate) -> bool {
+    /// Evicts a candidate of this partition and logs the delete. Returns false if the entry is already gone, or if
+    /// a transaction needs the entry. `is_locked` tells whether a transaction has locked a key.
+    pub fn evict(&mut self, candidate: &Candidate, is_locked: impl Fn(&[u8]) -> bool) -> bool {
         debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
         self.shard.assert_not_paused();
         let prefix = candidate.scrambled_prefix ^ candidate.salt;
         let position = self.shard.index().position_of(prefix, EntryId(candidate.id));
+        let position = position.filter(|&position| {
+            let view = self.arena.view(self.shard.id(position));
+            view.map != MapId::TRANSACTIONS && !is_locked(view.key)
+        });
         position.map(|position| self.remove_victim(position)).is_some()
     }
 

@@ -104,6 +104,9 @@ pub struct Keyspace<'a> {
     pub stream_block_len_max: u32,
     /// The bytes that the arena may use once a command has stored a large result.
     pub arena_bytes_max: u64,
+    /// True in a [trial](Keyspace::begin_trial) if the command's keys are in several slots, or were lent by another
+    /// partition. All keys that the command names are then present, but no other keys of their slots are.
+    pub spans_slots: bool,
 }
 
 impl<'a> Keyspace<'a> {
@@ -133,6 +136,7 @@ impl<'a> Keyspace<'a> {
             mutation: Mutation::default(),
             stream_block_len_max: BLOCK_LEN_DEFAULT,
             arena_bytes_max: u64::MAX,
+            spans_slots: false,
         }
     }
 
@@ -329,8 +333,8 @@ impl<'a> Keyspace<'a> {
         expire_at_ms: u64,
         source: Option<&KeyRef<'_>>,
     ) -> Version {
-        debug_assert!(key.key.len() <= self.context.limits.key_bytes_max as usize);
-        debug_assert!(value.bytes.len() <= self.context.limits.value_bytes_max as usize);
+        debug_assert!(key.key.len() <= Limits::default().key_bytes_max as usize);
+        debug_assert!(value.bytes.len() <= Limits::default().value_bytes_max as usize);
         let version = self.hlc.tick(self.now_ms());
         let usage = self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
         let view = EntryView { map: key.map, key: key.key, value, expire_at_ms, version, usage };
@@ -582,7 +586,8 @@ impl<'a> Keyspace<'a> {
     }
 
     fn is_live(&self, view: &EntryView<'_>) -> bool {
-        !self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage)
+        view.map != MapId::TRANSACTIONS
+            && !self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage)
             && !view.value.has_expired(self.now_ms())
     }
 

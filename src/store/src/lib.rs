@@ -39,6 +39,7 @@ mod segment;
 mod shard;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod undo_log;
 mod usage;
 pub mod value;

@@ -18,7 +18,7 @@ use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 mod transaction;
@@ -59,6 +59,8 @@ pub struct Shard {
     entry_bytes: u64,
     /// The number of entries in each named map. All other entries belong to the unnamed map.
     named: BTreeMap<MapId, usize>,
+    /// The key hashes of the entries in [`MapId::TRANSACTIONS`], so that a new primary finds them without a scan.
+    transaction_hashes: BTreeSet<u64>,
     trash: Option<Box<Trash>>,
     /// The number of bytes being freed, entries and index, as last reported to the arena.
     noted_freeing: u64,
@@ -127,9 +129,19 @@ impl Shard {
         }
     }
 
+    /// The number of entries that clients can see, which excludes the state of distributed transactions.
+    pub fn key_count(&self) -> usize {
+        self.len() - self.transaction_hashes.len()
+    }
+
+    /// Visits the entries of [`MapId::TRANSACTIONS`].
+    pub fn each_transaction_entry(&self, arena: &Arena, mut visit: impl FnMut(&EntryView<'_>)) {
+        self.transaction_hashes.iter().for_each(|&hash| self.with_hash(arena, hash, &mut visit));
+    }
+
     /// The named maps that have entries here.
     pub fn named_maps(&self) -> impl Iterator<Item = MapId> + '_ {
-        self.named.keys().copied()
+        self.named.keys().copied().filter(|&map| map != MapId::TRANSACTIONS)
     }
 
     /// The number of bytes taken: the entries, including the unused space in their slots, and the index. Cleared
@@ -699,7 +711,7 @@ impl Shard {
     ) -> IndexPosition {
         let position = self.index.insert((hash >> 32) as u32, id, due_s);
         if map != MapId(0) {
-            *self.named.entry(map).or_default() += 1;
+            self.note_named(map, hash);
         }
         self.digest.add(entry::digest_with(arena.bytes(id), hash, value_hash));
         position
@@ -722,7 +734,7 @@ impl Shard {
         }
         let map = entry::map(bytes);
         if map != MapId(0) {
-            self.forget_named(map, 1);
+            self.forget_named(map, hash);
         }
         self.note_index(arena);
         id
@@ -816,6 +828,7 @@ impl Shard {
         self.add_trash(arena, segments, self.entry_bytes - self.trash_bytes());
         self.digest = Digest::default();
         self.named.clear();
+        self.transaction_hashes.clear();
         self.tidy_from = 0;
     }
 
@@ -842,9 +855,19 @@ impl Shard {
         self.note_index(arena);
     }
 
-    fn forget_named(&mut self, map: MapId, count: usize) {
+    fn note_named(&mut self, map: MapId, hash: u64) {
+        *self.named.entry(map).or_default() += 1;
+        if map == MapId::TRANSACTIONS {
+            self.transaction_hashes.insert(hash);
+        }
+    }
+
+    fn forget_named(&mut self, map: MapId, hash: u64) {
+        if map == MapId::TRANSACTIONS {
+            self.transaction_hashes.remove(&hash);
+        }
         if let Some(len) = self.named.get_mut(&map) {
-            *len -= count;
+            *len -= 1;
             if *len == 0 {
                 self.named.remove(&map);
             }

@@ -417,8 +417,11 @@ fn volatile_policies_offer_only_entries_with_an_expiry() {
     while let Some(candidate) =
         primary.shard.eviction_candidate(&primary.arena, EvictionPolicy::VolatileLru, START_MS, random.next())
     {
-        assert!(primary.keyspace().evict(&candidate));
-        assert!(!primary.keyspace().evict(&candidate), "a candidate that was drawn twice is evicted once");
+        assert!(primary.keyspace().evict(&candidate, |_| false));
+        assert!(
+            !primary.keyspace().evict(&candidate, |_| false),
+            "a candidate that was drawn twice is evicted once"
+        );
     }
     assert_eq!((primary.shard.len(), primary.shard.expiring()), (19_990, 0));
 }
@@ -653,7 +656,7 @@ fn evicting_a_long_value_gives_its_bytes() {
     drop(large);
     let before = primary.arena.bytes_used();
     let candidate = primary.shard.eviction_candidate(&primary.arena, EvictionPolicy::AllKeysLru, START_MS, 1);
-    assert!(primary.keyspace().evict(&candidate.expect("the only entry")));
+    assert!(primary.keyspace().evict(&candidate.expect("the only entry"), |_| false));
     let freed = before - primary.arena.bytes_used();
     assert!((5 << 20..6 << 20).contains(&freed), "{freed}");
     assert!(primary.arena.bytes_used() < 1 << 20);

@@ -124,6 +124,12 @@ impl Keyspace<'_> {
         self.roll_back_with(Mutation::default())
     }
 
+    /// Takes the keyspace notifications that the transaction has queued since it started or resumed.
+    pub(crate) fn take_transaction_events(&mut self) -> Vec<Notice> {
+        let queue = self.notifications.as_mut().zip(self.undo_log.as_ref());
+        queue.map(|(queue, undo_log)| queue.take_from(undo_log.events_before)).unwrap_or_default()
+    }
+
     /// Like [`roll_back`](Keyspace::roll_back), in an engine into which a bug may have been injected.
     pub fn roll_back_with(&mut self, mutation: Mutation) -> RecordLog {
         let Some(mut undo_log) = self.leave_transaction() else { return RecordLog::new() };

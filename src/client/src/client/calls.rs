@@ -8,7 +8,7 @@ use super::routing::Routing;
 use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
-use crate::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Value};
+use crate::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Transaction, Value};
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
 use ringdove_core::client_wire::frame::{
@@ -47,9 +47,9 @@ const IN_DOUBT_ANSWERS_MAX: u32 = 4;
 /// answered yet, for example because its partition is moving or a node has failed, the client retries it until the
 /// deadline. A command fails immediately if its partition is offline and not expected to return.
 ///
-/// Writes to a single partition carry a sequence number, so a retried write is applied only once. Other writes (`MSET`
-/// or `DEL` across several slots, `FLUSHALL`) are split into parts that run on different partitions, and are not
-/// retried once any part may have run.
+/// Atomic writes carry a sequence number, so a retried write is applied only once. Other writes (`MSET` or `DEL` across
+/// several slots, `FLUSHALL`) are split into parts that run on different partitions, and are not retried once any part
+/// may have run.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -214,6 +214,48 @@ impl Client {
     /// Returns a handle to the cluster's libraries of Lua functions.
     pub fn libraries(&self) -> Libraries<Client> {
         Libraries::new(self.clone())
+    }
+
+    /// Runs `body` as a transaction on the keys of any maps, and returns its result. The writes take effect atomically
+    /// and exactly once, and only if `body` returns `Ok`.
+    ///
+    /// If another client changes a key that the transaction has used, `body` runs again after a random pause, up to 100
+    /// times in total. An attempt that is repeated may have read inconsistent values, so `body` should have no other
+    /// effects. Neither the result nor the error of such an attempt is returned.
+    ///
+    /// ```no_run
+    /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
+    /// let stock = client.map::<str, u64>("stock").await?;
+    /// client
+    ///     .transaction(async |tx| {
+    ///         let apples = tx.get(&stock, "apples").await?.unwrap_or(0);
+    ///         tx.delete(&stock, "apples")?;
+    ///         tx.put(&stock, "fruit", &apples)
+    ///     })
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the error of `body`, [`Error::Conflict`] after the last attempt, or the error of the commit. For the
+    /// latter, [`Error::write_outcome`] tells whether the transaction was applied.
+    pub async fn transaction<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        body: impl FnMut(Transaction<Client>) -> F,
+    ) -> Result<T, Error> {
+        Transaction::run(self, body).await
+    }
+
+    /// Like [`transaction`](Self::transaction), for a closure with an error type of its own.
+    ///
+    /// # Errors
+    /// Returns the closure's error, or an error of [`transaction`](Self::transaction) converted to `E`.
+    pub async fn try_transaction<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        &self,
+        body: impl FnMut(Transaction<Client>) -> F,
+    ) -> Result<T, E> {
+        Transaction::run(self, body).await
     }
 
     /// Runs a command on a map.
@@ -567,7 +609,7 @@ impl Attempts<'_> {
 
 /// The elapsed time by the monotonic clock or the wall clock, whichever is greater. The monotonic clock stops while the
 /// machine is suspended, and a request that reports too low an age could be applied twice.
-fn age_of((instant, wall): (Instant, SystemTime)) -> Duration {
+pub(super) fn age_of((instant, wall): (Instant, SystemTime)) -> Duration {
     instant.elapsed().max(wall.elapsed().unwrap_or_default())
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Command {
     pub(super) keys: KeySpec,
     /// True if the command may change data or publish a message, so that running it twice is not harmless.
     pub(super) has_effects: bool,
+    /// True if the command has effects, and runs in independent parts when its keys are in several slots.
+    pub(super) is_split: bool,
     /// The timeout argument, if the command blocks.
     pub(super) timeout: Option<Timeout>,
     /// The subcommands, sorted by name.
@@ -52,6 +54,10 @@ impl Command {
         Command { has_effects: true, ..self }
     }
 
+    const fn split(self) -> Command {
+        Command { is_split: true, ..self }
+    }
+
     const fn timeout(self, timeout: Timeout) -> Command {
         Command { timeout: Some(timeout), ..self }
     }
@@ -63,7 +69,15 @@ impl Command {
 
 /// A command that has no keys, no effects and no timeout.
 const fn command(name: &'static str, arity: i16) -> Command {
-    Command { name, arity, keys: KeySpec::NONE, has_effects: false, timeout: None, subcommands: &[] }
+    Command {
+        name,
+        arity,
+        keys: KeySpec::NONE,
+        has_effects: false,
+        is_split: false,
+        timeout: None,
+        subcommands: &[],
+    }
 }
 
 /// Searches a sorted list for `name`, ignoring case.
@@ -106,6 +120,9 @@ pub(super) const COMMANDS: &[Command] = &[
         }
         if spec.has_effects() {
             row += ".effects()";
+            if matches!(spec.route, Route::PerKey(_) | Route::Copies | Route::Streams) {
+                row += ".split()";
+            }
         }
         if let Some(timeout) = table::timeout_of(spec) {
             row += &format!(".timeout(Timeout::{timeout:?})");

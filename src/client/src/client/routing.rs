@@ -2,6 +2,7 @@
 
 use super::commands::Command;
 use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::number::parse_integer;
 use std::time::Duration;
 
 /// The routing of one command.
@@ -12,6 +13,8 @@ pub(super) struct Routing {
     pub(super) slot: Option<Slot>,
     /// Whether the command runs only on the partition of `slot`.
     pub(super) is_single_partition: bool,
+    /// Whether the command is a single operation of the partition of `slot`, which may coordinate other partitions.
+    pub(super) is_one_operation: bool,
     /// Whether the command may change data or publish a message.
     pub(super) write: bool,
     /// How long a blocking command may wait; zero for other commands.
@@ -20,12 +23,20 @@ pub(super) struct Routing {
 
 impl Routing {
     /// A request that any node can answer.
-    pub(super) const ANYWHERE: Routing =
-        Routing { slot: None, is_single_partition: false, write: false, wait: Duration::ZERO };
+    pub(super) const ANYWHERE: Routing = Routing {
+        slot: None,
+        is_single_partition: false,
+        is_one_operation: false,
+        write: false,
+        wait: Duration::ZERO,
+    };
 
     /// The routing of a command. A command that this build doesn't know might do anything, so it is
     /// treated as a write that can't be repeated.
     pub(super) fn of(args: &[&[u8]]) -> Routing {
+        if let Some(routing) = Routing::of_transaction(args) {
+            return routing;
+        }
         let Some(command) = Command::resolve(args) else {
             return Routing { write: true, ..Routing::ANYWHERE };
         };
@@ -33,7 +44,33 @@ impl Routing {
         let slot = slots.next();
         let is_single_partition = slot.is_some() && slots.all(|other| Some(other) == slot);
         let wait = Duration::from_millis(command.timeout.map_or(0, |timeout| timeout.wait_ms(args)));
-        Routing { slot, is_single_partition, write: command.has_effects, wait }
+        let is_one_operation: bool =
+            is_single_partition || (slot.is_some() && !command.is_split && command.timeout.is_none());
+        Routing { slot, is_single_partition, is_one_operation, write: command.has_effects, wait }
+    }
+
+    /// The routing of `RD.TX RUN`, which is coordinated by the partition of its first command's first key. A transaction
+    /// without commands only validates its watched keys. Returns `None` for other and for malformed commands.
+    fn of_transaction(args: &[&[u8]]) -> Option<Routing> {
+        let [b"RD.TX", b"RUN", _form, _version, _user, rest @ ..] = args else { return None };
+        let to = |map: &[u8], key: &[u8], write: bool| {
+            let map = MapId(u16::try_from(parse_integer(map)?).ok()?);
+            let slot: Option<Slot> = Some(Slot::of(key));
+            Some(Routing { slot, is_one_operation: true, write, ..Routing::ANYWHERE }.in_map(map))
+        };
+        let (mut rest, mut validation): (&[&[u8]], Option<Routing>) = (rest, None);
+        while let [count, words @ ..] = rest {
+            let item: &[&[u8]];
+            (item, rest) = words.split_at_checked(usize::try_from(parse_integer(count)?).ok()?)?;
+            match item {
+                [b"WATCH", map, key, _] => validation = validation.or_else(|| to(map, key, false)),
+                [map, command @ ..] => {
+                    return to(map, Command::resolve(command)?.keys.of(command).next()?, true);
+                }
+                [] => return None,
+            }
+        }
+        validation
     }
 
     /// Adjusts the routing for `map`. The client doesn't know which partitions hold databases 1 and above, so it sends
@@ -41,7 +78,7 @@ impl Routing {
     pub(super) fn in_map(self, map: MapId) -> Routing {
         match map.database() {
             None | Some(0) => self,
-            Some(_) => Routing { slot: None, is_single_partition: false, ..self },
+            Some(_) => Routing { slot: None, is_single_partition: false, is_one_operation: false, ..self },
         }
     }
 
@@ -49,7 +86,7 @@ impl Routing {
     /// get none: a partition remembers only a bounded window of writes, so a blocked write would hold up all later
     /// ones.
     pub(super) fn is_numbered(self) -> bool {
-        self.write && self.is_single_partition && self.wait.is_zero()
+        self.write && self.is_one_operation && self.wait.is_zero()
     }
 }
 
@@ -60,9 +97,9 @@ mod tests {
     fn check(command: &str, slots: &[&str], write: bool) {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let slot = slots.first().map(|key| Slot::of(key.as_bytes()));
-        let wait = Duration::ZERO;
-        let expected = Routing { slot, is_single_partition: slots.len() == 1, write, wait };
-        assert_eq!(Routing::of(&args), expected, "{command}");
+        let (routing, wait) = (Routing::of(&args), Duration::ZERO);
+        let expected = Routing { slot, is_single_partition: slots.len() == 1, write, wait, ..routing };
+        assert_eq!(routing, expected, "{command}");
     }
 
     #[test]
@@ -82,6 +119,29 @@ mod tests {
         check("SPUBLISH a b", &[], true);
         check("NOSUCH a", &[], true);
         check("GET", &[], true);
+    }
+
+    #[test]
+    fn atomic_writes_are_numbered_in_the_slot_of_their_first_key() {
+        for (command, first_key) in [
+            ("RENAME a b", Some("a")),
+            ("MSETNX a 1 b 2", Some("a")),
+            ("EVAL script 2 a b", Some("a")),
+            ("DEL {t}a {t}b", Some("t")),
+            ("RD.TX RUN ALL 0  4 WATCH 0 a 7 3 1 DEL b 3 1 DEL c", Some("b")),
+            ("RD.TX RUN ALL 0  4 WATCH 0 a 7", None),
+            ("RD.TX RUN ALL 0  3 65535 DEL b", None),
+            ("RD.TX RUN ALL 0  9 1 DEL b", None),
+            ("MSET a 1 b 2", None),
+            ("DEL a b", None),
+            ("XREADGROUP GROUP g c STREAMS a b > >", None),
+            ("BLPOP a b 0", None),
+            ("BLMOVE a b LEFT LEFT 1", None),
+        ] {
+            let routing = Routing::of(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            let expected = first_key.map(|key| Some(Slot::of(key.as_bytes())));
+            assert_eq!(routing.is_numbered().then_some(routing.slot), expected, "{command}");
+        }
     }
 
     #[test]

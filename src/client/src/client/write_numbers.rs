@@ -8,12 +8,23 @@
 //! Each counter therefore has a client id of its own. With a shared id, a write that was numbered under a wrong number of
 //! partitions could reach a partition with another counter's number, and a later write would count as its repetition.
 
+use super::calls::age_of;
+use super::routing::Routing;
+use crate::error::Error;
 use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, PartitionId};
+use ringdove_core::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The number of counters of an embedded node, which need not equal the number of partitions.
+const EMBEDDED_COUNTERS: u16 = 256;
+/// How long an embedded node repeats a write that is in doubt, and the pause between two attempts.
+const REPEAT_FOR: Duration = Duration::from_secs(10);
+const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Assigns the sequence numbers of one client's writes.
 #[derive(Debug)]
@@ -33,6 +44,39 @@ pub struct WriteSequence(pub(super) WriteNumbers);
 impl Default for WriteSequence {
     fn default() -> WriteSequence {
         WriteSequence(WriteNumbers::new(ClientId(rand::random())))
+    }
+}
+
+impl WriteSequence {
+    /// Runs a write of an embedded node. `send` submits the write with the given tag, and is called again while the
+    /// outcome is in doubt.
+    ///
+    /// # Errors
+    /// Returns the error of the first attempt, which is [`Error::InDoubt`] if no retry has succeeded in time.
+    pub async fn repeat<F: Future<Output = Result<Reply, Error>>>(
+        &self,
+        args: &[&[u8]],
+        send: impl Fn(Option<RequestTag>) -> F,
+    ) -> Result<Reply, Error> {
+        let routing = Routing::of(args);
+        let Some(slot) = routing.slot.filter(|_| routing.is_numbered()) else { return send(None).await };
+        let number: WriteNumber<'_> = self.0.take(slot.partition(EMBEDDED_COUNTERS)).await;
+        let first_sent = (Instant::now(), SystemTime::now());
+        match send(Some(number.tag(Duration::ZERO))).await {
+            Err(Error::InDoubt) => {}
+            result => return result,
+        }
+        let deadline: Instant = Instant::now() + REPEAT_FOR;
+        while Instant::now() < deadline {
+            match send(Some(number.tag(age_of(first_sent)))).await {
+                Ok(reply) => return Ok(reply),
+                Err(Error::InDoubt | Error::TryAgain | Error::NoReplicas | Error::ClusterDown) => {
+                    tokio::time::sleep(REPEAT_PAUSE).await;
+                }
+                Err(_) => break,
+            }
+        }
+        Err(Error::InDoubt)
     }
 }
 

@@ -6,7 +6,8 @@
 //! [`Text`]).
 //!
 //! `key` and `value` define the encodings, `options` defines the options of writes and maps, and `reply` converts
-//! replies to Rust types. The other submodules implement counters, locks, scans, collections, streams and scripts.
+//! replies to Rust types. The other submodules implement counters, locks, scans, collections, streams, scripts and
+//! transactions.
 
 mod answer;
 mod borrow;
@@ -26,6 +27,7 @@ mod sorted_set;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod value;
 
 #[doc(hidden)]
@@ -47,6 +49,7 @@ pub use sorted_set::SortedSet;
 pub use stream::{
     Claimed, Consumer, ConsumerGroup, Fields, PendingEntry, Stream, StreamEntry, StreamId, StreamValue, Trim,
 };
+pub use transaction::Transaction;
 pub use value::{Raw, Text, Value};
 
 use crate::error::Error;
@@ -88,7 +91,8 @@ type Types<K, V> = (fn(&K), fn() -> V);
 /// A map (namespace) of the cluster, with keys of type `K` and values of type `V`.
 ///
 /// Clones are cheap. An operation on one key is atomic. An operation on several keys is atomic for each key, but not as
-/// a whole. [`Error::write_outcome`] tells whether a failed write was applied.
+/// a whole, unless it is part of a [`transaction`](Map::transaction).
+/// [`Error::write_outcome`] tells whether a failed write was applied.
 pub struct Map<K: ?Sized, V, C> {
     caller: C,
     id: MapId,

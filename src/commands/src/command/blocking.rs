@@ -1,8 +1,11 @@
 //! Describes blocking commands such as BLPOP, XREAD and RD.LOCKWAIT: what they wait for, and for how long. The engine
 //! implements the waiting itself, in `partition/primary/blocked.rs`.
 
+use super::collections::collection_at;
 use super::error::CommandError;
-use super::spec::CommandSpec;
+use super::events::Misses;
+use super::execution::Execution;
+use super::spec::{CommandSpec, Flags, Group};
 use super::stream::waiting::{self, AwaitedGroup};
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
@@ -10,6 +13,47 @@ use ringdove_core::timeout::{Timeout, parse_seconds};
 use ringdove_store::value::stream::StreamId;
 use ringdove_store::{EntryKind, Value};
 use smallvec::SmallVec;
+
+#[rustfmt::skip] // One row per line.
+pub(super) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(Group::RINGDOVE, "rd.lwait", 3, Flags::READONLY, |e| await_element(e, EntryKind::List), "0.2.0", "Block until a list has an element, without removing it: for pops of keys in several slots")
+        .with_misses(Misses::Never)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(EntryKind::List)),
+    CommandSpec::key(Group::RINGDOVE, "rd.zwait", 3, Flags::READONLY, |e| await_element(e, EntryKind::SortedSet), "0.2.0", "As RD.LWAIT, for a sorted set")
+        .with_misses(Misses::Never)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(EntryKind::SortedSet)),
+];
+
+/// `RD.LWAIT key timeout` and `RD.ZWAIT key timeout` reply with OK once the key has an element, or with null.
+fn await_element(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), CommandError> {
+    timeout_ms(e.args[2])?;
+    let key: KeyRef<'_> = e.key(1);
+    if e.sources.has(&key) && collection_at(e.keys, key, kind)?.is_some() {
+        e.reply.ok();
+    } else {
+        e.keys.wait(0);
+        e.reply.null_array();
+    }
+    Ok(())
+}
+
+/// How a pop whose keys are in several slots waits for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PopWait {
+    /// The command that waits for one key.
+    pub command: &'static [u8],
+    /// Whether the pop moves an element from its first key to its second.
+    pub moves: bool,
+}
+
+impl PopWait {
+    /// Returns `None` if the command is not a blocking pop.
+    pub(crate) fn of(spec: &CommandSpec) -> Option<PopWait> {
+        let Blocking { keys, until: Until::Elements(kind), .. } = spec.blocking? else { return None };
+        let command: &[u8] = if kind == EntryKind::List { b"RD.LWAIT" } else { b"RD.ZWAIT" };
+        Some(PopWait { command, moves: matches!(keys, AwaitedKeys::First) })
+    }
+}
 
 /// How a command blocks. Its function calls [`Keyspace::wait`](ringdove_store::Keyspace::wait) when it has to wait, and
 /// the primary runs the function again after a write to an awaited key.

@@ -18,6 +18,7 @@
 //! | Keys and routing | `with_keys`, `with_changes`, `with_route` | `spec.rs` |
 //! | Keyspace events, which every write must state | `with_events`, `with_misses` | `events.rs` |
 //! | Timeout and awaited keys | `blocking` | `blocking.rs` |
+//! | Keys in several partitions | `with_excerpts`, `with_target_database` | `distributed/excerpt.rs` |
 //! | Size in a transaction | `with_size`, `with_elements` | `size.rs` |
 //! | Work or memory beyond the size of the arguments | `Flags::METERED` | `budget.rs` |
 //! | Running time that depends on stored data | `with_work` | `work/mod.rs` |
@@ -34,6 +35,7 @@ mod budget;
 mod budget_tests;
 mod collections;
 mod cross_slot;
+pub mod distributed;
 mod error;
 mod events;
 mod execution;
@@ -63,6 +65,7 @@ mod transaction;
 mod undo_tests;
 mod work;
 
+pub(crate) use blocking::PopWait;
 pub use blocking::{Awaited, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
 pub use error::CommandError;
 pub(crate) use error::REPLY_BYTES_MAX;
@@ -89,5 +92,7 @@ pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, 
 pub(crate) use stream::waiting::check_stream_read;
 pub(crate) use table::is_secret;
 pub use table::{all, lookup, resolve};
-pub use transaction::{CommandList, Locality, keys_of as transaction_keys, locality_of, needs_script_run};
+pub use transaction::{
+    CommandList, Locality, has_unnamed_keys, keys_of as transaction_keys, locality_of, needs_script_run,
+};
 pub use work::Stored;

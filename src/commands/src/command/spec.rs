@@ -1,6 +1,7 @@
 //! `CommandSpec`, which describes one command in the command table, and the types of its fields.
 
 use super::blocking::{AwaitedKeys, Blocking, Until};
+use super::distributed::excerpt::{self, Excerpts};
 use super::error::CommandError;
 use super::events::{Events, Misses};
 use super::execution::Execution;
@@ -72,7 +73,14 @@ pub struct CommandSpec {
     pub(super) blocking: Option<Blocking>,
     /// Selects the arguments that the slow log must redact.
     pub(super) secrets: Option<Secrets>,
+    /// Which parts of its values the command needs if its keys are in several partitions.
+    pub(super) excerpts: Excerpts,
+    /// Finds the argument that names a second database, if the command can write to one.
+    pub(super) target_database: Option<TargetDatabase>,
 }
+
+/// Returns the argument with the number of the database to which a command such as MOVE writes its last key.
+type TargetDatabase = for<'a> fn(args: &[&'a [u8]]) -> Option<&'a [u8]>;
 
 /// Returns whether the argument at index `at` may be a secret. `args` may be truncated after that argument.
 type Secrets = fn(args: &[&[u8]], at: usize) -> bool;
@@ -151,6 +159,9 @@ impl Flags {
     /// The command counts its work, or checks that its result fits into memory. It may fail at these limits, so a
     /// transaction that contains the command runs with an undo log.
     pub const METERED: Flags = Flags(1 << 30);
+
+    /// The operation is a step of a [distributed transaction](super::distributed), which the engine runs itself.
+    pub const DISTRIBUTED: Flags = Flags(1 << 21);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -291,6 +302,8 @@ pub enum SessionOp {
     DebugSleep,
     DebugStallJob,
     Discard,
+    /// `RD.TX`.
+    Distributed,
     Echo,
     Exec,
     Hello,
@@ -467,6 +480,8 @@ impl CommandSpec {
             misses: Misses::ReadKeys,
             blocking: None,
             secrets: None,
+            excerpts: excerpt::whole,
+            target_database: None,
         }
     }
 
@@ -527,6 +542,16 @@ impl CommandSpec {
         self
     }
 
+    pub(super) const fn with_excerpts(mut self, excerpts: Excerpts) -> CommandSpec {
+        self.excerpts = excerpts;
+        self
+    }
+
+    pub(super) const fn with_target_database(mut self, target: TargetDatabase) -> CommandSpec {
+        self.target_database = Some(target);
+        self
+    }
+
     /// Makes the command a blocking command, and sets [`Flags::BLOCKING`].
     pub(super) const fn blocking(mut self, timeout: Timeout, keys: AwaitedKeys, until: Until) -> CommandSpec {
         self.flags = self.flags.and(Flags::BLOCKING);
@@ -574,6 +599,17 @@ impl CommandSpec {
     pub fn accesses<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = (&'a [u8], Access)> {
         let (changes, count) = (self.changes, self.keys.of(args).count());
         self.keys.of(args).enumerate().map(move |(index, key)| (key, changes.access(index, count)))
+    }
+
+    /// Whether the command always runs in the partition of its first argument, which is its only key.
+    #[inline(always)]
+    pub fn has_one_key(&self) -> bool {
+        self.keys == KeySpec::FIRST && self.route == Route::Key && self.target_database.is_none()
+    }
+
+    /// The database to which these arguments of MOVE or COPY write, if they name a valid one.
+    pub fn target_database(&self, args: &[&[u8]]) -> Option<u16> {
+        super::database(self.target_database?(args)?).ok()
     }
 
     /// Whether the size of the command's writes grows with the size of the stored value.

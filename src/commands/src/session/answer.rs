@@ -188,6 +188,7 @@ pub(super) fn answer(
         Op::ClusterNodes => cluster::nodes(host, reply),
         Op::ClusterShards => cluster::shards(host, reply),
         Op::ClusterSlots => cluster::slots(host, reply),
+        Op::Distributed => return Err(CommandError::err("RD.TX is only for use between nodes")),
         Op::AcceptLoss => drop(calls::accept_loss(args, host.backend(), reply)?),
         Op::Leave => drop(calls::leave(host.backend(), reply)?),
         Op::DebugSleep => return debug_delay_us(args[2], host).map(Answer::Sleep),

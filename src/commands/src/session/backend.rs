@@ -12,6 +12,7 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::ScriptHash;
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 
 /// A request of a connection that needs an answer from all nodes.
@@ -66,6 +67,9 @@ pub struct Oversight {
 pub trait Backend {
     /// How many partitions there are.
     fn partition_count(&self) -> u16;
+    /// The partition table.
+    fn partition_table(&self) -> &Table;
+
     /// The protocol level (a numbered set of protocol features) that all members of the cluster support.
     fn level(&self) -> Level;
     /// Runs an operation at its partition, here or at another node.

@@ -8,7 +8,6 @@ use arrayvec::ArrayVec;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::key::KeyRef;
-use ringdove_core::key_spec::KeySpec;
 use ringdove_core::resp::{COMMON_ARGS_MAX, CommandPrefix, Decoded, Decoder, ProtocolError, Trust};
 
 /// The maximum number of commands in a batch.
@@ -181,7 +180,7 @@ impl<'a> Batch<'a> {
             Some(spec) if fits(spec) => Some(spec),
             _ => self.look_up(args_at),
         };
-        self.has_one_key = spec.is_some_and(|spec| spec.keys == KeySpec::FIRST && spec.route == Route::Key);
+        self.has_one_key = spec.is_some_and(CommandSpec::has_one_key);
         self.writes |= spec.is_some_and(CommandSpec::is_write);
         self.has_collections |= spec.is_some_and(|spec| spec.group.element.is_some());
         spec

@@ -6,7 +6,9 @@
 //! any order.
 
 mod any_order;
+mod distributed;
 mod fan_out;
+mod pop;
 mod scatter;
 mod scripts;
 mod stream_read;
@@ -14,6 +16,7 @@ mod stream_read;
 mod tests;
 
 pub use any_order::{Call, Calls};
+pub(super) use distributed::Distributed;
 pub(super) use fan_out::FanOut;
 pub(super) use scripts::{Followed, ScriptRequest, ScriptSender};
 
@@ -53,6 +56,9 @@ pub(super) enum Dispatch {
     One { partition: PartitionId, slot: Slot },
     /// The command runs a script in this slot, and the caller has to pass the command to its [`ScriptSender`].
     Script(Option<Slot>),
+    /// The command's keys are in several slots, and it has to be atomic or to block. The caller has to pass the command
+    /// to [`FanOut::distributed`].
+    Distributed,
     /// All parts have replied, and the combined reply has been appended to the output.
     Answered(OpOutcome),
     /// Parts are in progress.
@@ -84,7 +90,16 @@ pub(super) fn begin(
     }
     // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
-    Ok(match plan(spec, args, proto, spread, entropy)? {
+    let plan: Plan = match plan(spec, args, proto, spread, entropy) {
+        Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot)
+            if backend.level() >= Level::TRANSACTIONS =>
+        {
+            return Ok(Dispatch::Distributed);
+        }
+        plan => plan?,
+    };
+    Ok(match plan {
+        Plan::One { .. } if leaves_database(spec, args, spread, backend) => Dispatch::Distributed,
         Plan::Session(op) => Dispatch::Session(op),
         Plan::One { partition, slot } => Dispatch::One { partition, slot },
         Plan::Script(_) if backend.level() < Level::SCRIPTS => return Err(CommandError::ScriptsNeedUpgrade),
@@ -94,6 +109,21 @@ pub(super) fn begin(
             return Err(CommandError::CrossSlot);
         }
         Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
+    })
+}
+
+/// Whether a command such as MOVE writes to another database, and needs a distributed transaction for that.
+#[inline]
+pub(super) fn leaves_database(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    spread: Spread,
+    backend: &impl Backend,
+) -> bool {
+    spec.target_database(args).is_some_and(|number| {
+        let table = backend.partition_table();
+        let is_other: bool = table.places.number_of(spread.map).is_some_and(|own| own != number);
+        is_other && spread.partitions > 1 && table.level >= Level::TRANSACTIONS
     })
 }
 

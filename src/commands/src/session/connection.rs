@@ -7,6 +7,7 @@
 mod catalog;
 mod completion;
 mod dispatch;
+mod distributed;
 mod large;
 mod messages;
 mod olric;
@@ -562,8 +563,10 @@ enum State {
     Waiting(usize),
     /// Waits for the replies of parts.
     Gathering(FanOut),
-    /// WATCH waits for the versions of this many keys.
-    Watching(usize),
+    /// Waits for all earlier commands, and then begins.
+    Deferred(FanOut),
+    /// WATCH waits for the versions of this many keys, which arrive in parts if the keys are in several slots.
+    Watching(usize, Option<Box<FanOut>>),
     /// Waits for the reply of a transaction, then publishes the transaction's messages. The node already holds this
     /// many bytes of the reply.
     Publishing(usize, Box<CommandList>),

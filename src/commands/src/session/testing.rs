@@ -188,16 +188,21 @@ impl TestNode {
         connection.complete(op_id, &reply, self);
     }
 
-    pub fn run(&mut self, op: Op<'_>, out: &mut Vec<u8>) {
+    /// Calls `act` with a partition's keys, and with an environment that sets no limits.
+    pub fn with_keys<R>(
+        &mut self,
+        partition: PartitionId,
+        act: impl FnOnce(&mut Keyspace<'_>, &mut Environment<'_>) -> R,
+    ) -> R {
         self.writes += 1;
         self.takes_us += self.op_us;
         let entropy = self.entropy();
         let token =
             FencingToken { incarnation: Incarnation(1), epoch: Epoch(1), sequence: Sequence(self.writes) };
-        let (shard, hlc, log) = &mut self.shards[op.partition.index()];
+        let (shard, hlc, log) = &mut self.shards[partition.index()];
         let context = KeyspaceContext {
             now: self.now,
-            partition: op.partition,
+            partition,
             partition_count: self.table.settings.partitions,
             entropy,
             token,
@@ -206,21 +211,32 @@ impl TestNode {
             limits: self.limits,
             level: self.table.level,
         };
-        let mut keys = Keyspace::new(shard, &mut self.arena, hlc, log, context);
+        let stopwatch = CountingStopwatch::shared(1);
+        let mut env = Environment {
+            interpreter: Some(&mut self.interpreter),
+            table: &self.table,
+            mode: self.mode,
+            stopwatch: &*stopwatch,
+            pause_at_us: u64::MAX,
+            steps_max: u64::MAX,
+        };
+        act(&mut Keyspace::new(shard, &mut self.arena, hlc, log, context), &mut env)
+    }
+
+    pub fn run(&mut self, op: Op<'_>, out: &mut Vec<u8>) {
+        if op.spec.flags.has(Flags::DISTRIBUTED) {
+            return crate::command::distributed::tests::run_without_faults(self, &op, out);
+        }
+        self.with_keys(op.partition, |keys, env| TestNode::execute(&op, keys, env, out));
+    }
+
+    fn execute(op: &Op<'_>, keys: &mut Keyspace<'_>, env: &mut Environment<'_>, out: &mut Vec<u8>) {
         if op.spec.flags.has(Flags::SCRIPT) {
-            let (mut run, stopwatch) = (ScriptRun::new(None), CountingStopwatch::shared(1));
-            let (interpreter, table) = (&mut self.interpreter, &self.table);
-            let mut env = Environment {
-                interpreter,
-                table,
-                mode: self.mode,
-                stopwatch: &*stopwatch,
-                pause_at_us: 0,
-                steps_max: u64::MAX,
-            };
+            let mut run = ScriptRun::new(None);
+            env.pause_at_us = 0;
             keys.begin_transaction();
             loop {
-                match run.advance(&mut env, &op, &mut keys, out) {
+                match run.advance(env, op, keys, out) {
                     Slice::Paused => {}
                     Slice::Done => return keys.commit(),
                     Slice::Aborted | Slice::Long => return drop(keys.roll_back()),
@@ -237,7 +253,7 @@ impl TestNode {
                 large: op.large,
                 sources: crate::command::Sources::All,
             },
-            &mut keys,
+            keys,
             out,
         );
     }
@@ -302,6 +318,10 @@ impl Backend for TestNode {
     fn partition_count(&self) -> u16 {
         self.table.settings.partitions
     }
+    fn partition_table(&self) -> &Table {
+        &self.table
+    }
+
     fn level(&self) -> Level {
         self.table.level
     }

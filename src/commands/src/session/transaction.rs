@@ -41,7 +41,7 @@ pub(super) enum TransactionRoute {
 
 impl TransactionRoute {
     /// The combined location after adding a command that runs at `locality`.
-    fn and(self, locality: Locality) -> TransactionRoute {
+    pub fn and(self, locality: Locality) -> TransactionRoute {
         match (self, locality) {
             (_, Locality::Anywhere) => self,
             (TransactionRoute::Anywhere, Locality::Slot(slot)) => TransactionRoute::Slot(slot),
@@ -51,9 +51,19 @@ impl TransactionRoute {
     }
 }
 
+/// Where EXEC sends a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// The partition of this slot runs all commands. Without a slot, the first key that a script uses decides.
+    Slot(Option<Slot>),
+    /// The commands run as a distributed transaction.
+    Distributed,
+}
+
 /// A watched key, and its version at the time of WATCH; 0 if it didn't exist.
 #[derive(Debug)]
 pub(super) struct Watched {
+    pub database: u16,
     pub key: Box<[u8]>,
     pub version: u64,
 }
@@ -61,7 +71,7 @@ pub(super) struct Watched {
 /// The state of a client's transaction.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// The watched keys, which are all in one slot. While a WATCH is pending, the versions of its keys (the last in the
+    /// The watched keys. While a WATCH is pending, the versions of its keys (the last in the
     /// list) are not known yet.
     pub watched: Vec<Watched>,
     pub commands: CommandList,
@@ -72,6 +82,8 @@ pub(super) struct Transaction {
     pub flags: Flags,
     /// True if the transaction travels as `RD.EVAL`, for example because a command runs a script.
     pub runs_as_script: bool,
+    /// The database that the last queued SELECT chooses, if that takes a distributed transaction.
+    pub selected: Option<u16>,
     /// True if the connection runs a command itself, after the partition has run the others.
     pub has_server_commands: bool,
     /// True if a command is a subcommand of SCRIPT or FUNCTION.
@@ -102,6 +114,11 @@ pub(super) fn is_server_command(route: Route) -> bool {
 /// Whether a command is SELECT, which both the partition and the connection have to run.
 pub(super) fn is_select(route: Route) -> bool {
     route == Route::Session(SessionOp::Select)
+}
+
+/// The database that a valid SELECT chooses; `None` for any other command.
+pub(super) fn selected_database(spec: &CommandSpec, args: &[&[u8]]) -> Option<u16> {
+    is_select(spec.route).then(|| crate::command::database(args[1]).ok()).flatten()
 }
 
 /// MULTI: the following commands are queued.
@@ -178,6 +195,17 @@ impl Session {
         Ok(())
     }
 
+    /// The database of the next command that is queued.
+    pub(super) fn queueing_database(&self) -> u16 {
+        self.transaction.as_ref().and_then(|transaction| transaction.selected).unwrap_or(self.info.database)
+    }
+
+    /// Notes that the transaction switches to another database. The connection repeats the SELECT after EXEC.
+    pub(super) fn queue_select(&mut self, database: u16) {
+        let transaction = self.transaction.get_or_insert_default();
+        (transaction.selected, transaction.has_server_commands) = (Some(database), true);
+    }
+
     /// Like [`Session::abort_transaction`], and returns the error for the client. An invalid EXEC also ends the transaction.
     #[cold]
     pub(super) fn refuse_command(&mut self, error: CommandError) -> CommandError {
@@ -225,7 +253,9 @@ impl Session {
     /// Whether a key is watched.
     pub(super) fn watches(&self, key: &[u8]) -> bool {
         let watched = self.transaction.as_ref().map(|transaction| &transaction.watched);
-        watched.is_some_and(|watched| watched.iter().any(|watched| *watched.key == *key))
+        watched.is_some_and(|watched| {
+            watched.iter().any(|it| it.database == self.info.database && *it.key == *key)
+        })
     }
 
     /// SELECT: switches the client to this database.
@@ -236,7 +266,7 @@ impl Session {
         if table.level < Level::DATABASES {
             return Err(CommandError::err("database 0 is the only one until all nodes have been upgraded"));
         }
-        if self.transaction.as_ref().is_some_and(|transaction| !transaction.watched.is_empty()) {
+        if table.level < Level::TRANSACTIONS && self.watched_count() > 0 {
             return Err(CommandError::err(
                 "keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT",
             ));
@@ -246,14 +276,15 @@ impl Session {
     }
 
     /// WATCH: adds keys whose versions have been requested.
-    pub(super) fn watch(&mut self, keys: &[&[u8]], spread: Spread) -> Result<(), CommandError> {
+    pub(super) fn watch(&mut self, keys: &[&[u8]], spread: Spread, level: Level) -> Result<(), CommandError> {
+        let database: u16 = self.info.database;
         let transaction = self.transaction.get_or_insert_default();
         let slot = spread.slot(transaction.watched.first().map_or(keys[0], |watched| &watched.key));
-        if keys.iter().any(|key| spread.slot(key) != slot) {
+        if level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
             return Err(CommandError::CrossSlot);
         }
         check_watched(transaction.watched.len() + keys.len())?;
-        let watched = |key: &&[u8]| Watched { key: Box::from(*key), version: 0 };
+        let watched = |key: &&[u8]| Watched { database, key: Box::from(*key), version: 0 };
         transaction.watched.extend(keys.iter().map(watched));
         Ok(())
     }

@@ -99,13 +99,12 @@ fn keys_of_a_database_are_together() {
         MSETNX a 1 b 2 => :1
         RENAME b c => +OK
         WATCH a c => +OK
-        SELECT 2 => -ERR keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT
         MULTI => +OK
         INCR a => +QUEUED
         SELECT 1 => +QUEUED
         INCR c => +QUEUED
         EXEC => *3 :2 +OK :3
-        COPY a d DB 0 => -ERR COPY to another database is possible only where all databases are kept together (--together 0)
+        COPY a d DB 0 => :1
         COPY a d DB 1 => :1
         DBSIZE => :3
         SELECT 2 => +OK
@@ -116,8 +115,9 @@ fn keys_of_a_database_are_together() {
         SELECT 1 => +OK
         MGET a c d => *3 $1 2 $1 3 $1 2
         MULTI => +OK
-        SELECT 0 => -ERR SELECT of another database is not allowed inside a transaction
-        EXEC => -EXECABORT Transaction discarded because of previous errors.
+        SELECT 0 => +QUEUED
+        GET d => +QUEUED
+        EXEC => *2 +OK $1 2
         RESET => +RESET
         GET a => $1 0
         SET b 9 => +OK
@@ -190,9 +190,6 @@ fn keys_go_to_another_database_in_the_same_partition() {
         GET k => $1 v
         ",
     );
-    script(
-        "MOVE k 1 => -ERR MOVE to another database is possible only where all databases are kept together (--together 0)",
-    );
 }
 
 /// The partitions of all keys in one socket read are computed before the first command runs. A SELECT among those
@@ -259,22 +256,43 @@ fn nothing_runs_if_a_watched_key_changed() {
         MULTI => +OK
         PING => +QUEUED
         EXEC => *1 +PONG
+        ",
+    );
+}
+
+#[test]
+fn other_slots_and_databases_are_refused_below_level_4() {
+    let mut node = TestNode::new(16);
+    node.table.level = ringdove_core::ids::Level(3);
+    let mut connection = node.connect();
+    script_on(
+        &mut node,
+        &mut connection,
+        "
+        MOVE k 1 => -ERR MOVE to another database is possible only where all databases are kept together (--together 0)
+        RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
         WATCH a b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
         WATCH a => +OK
         WATCH b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
         MULTI => +OK
         GET b => +QUEUED
         EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
+        WATCH a => +OK
+        SELECT 2 => -ERR keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT
+        MULTI => +OK
+        SELECT 1 => -ERR SELECT of another database is not allowed inside a transaction
+        EXEC => -EXECABORT Transaction discarded because of previous errors.
         ",
     );
 }
 
 #[test]
-fn keys_of_several_slots_are_refused_unless_it_may_be_split() {
+fn below_level_4_keys_of_several_slots_are_refused_unless_it_may_be_split() {
     const REFUSED: &str = "-CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, like \
                            {user1}, use a database from 1 to 15, or let transactions run one command after the other, not \
                            atomically, with CONFIG SET split-transactions yes";
     let mut node = TestNode::new(16);
+    node.table.level = ringdove_core::ids::Level(3);
     let mut connection = node.connect();
     for commands in [&["SET a 1", "SET b 2"][..], &["MSET a 1 b 2"]] {
         connection.receive(format!("MULTI\r\n{}\r\nEXEC\r\n", commands.join("\r\n")).as_bytes(), &mut node);

@@ -28,7 +28,7 @@ impl Engine {
     /// Records that this node is about to drop its replicas in order to join the incarnation `next`.
     pub(super) fn record_data_loss(&mut self, former: Incarnation, next: Incarnation, reason: &'static str) {
         let replicas = self.lanes.iter().filter_map(|partition| partition.replica.as_ref());
-        let keys: u64 = replicas.map(|replica| replica.shard.len() as u64).sum();
+        let keys: u64 = replicas.map(|replica| replica.shard.key_count() as u64).sum();
         if keys > 0 {
             self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
         }

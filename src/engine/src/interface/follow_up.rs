@@ -23,6 +23,9 @@ impl Engine {
             self.node.send_reports();
             self.drain_controller();
             self.collect();
+            if self.node.queues.has_steps() {
+                self.run_steps();
+            }
             let (runnable, to_retry) = self.node.queues.take_operations();
             if runnable.is_empty() && to_retry.is_empty() && !self.node.queues.has_reports() {
                 break;
@@ -43,7 +46,7 @@ impl Engine {
         for parked in queue {
             if self.node.view.now.mono_us >= parked.deadline_us {
                 self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
-            } else if self.node.router.has_parked(id) {
+            } else if self.must_queue(parked.op.encoded()) {
                 // An earlier operation still waits: keep the order.
                 self.node.router.park(parked);
             } else {

@@ -229,6 +229,11 @@ impl Engine {
             LaneInput::Unblock(gone) => {
                 lane.each(|partition, state| partition.unblock(state, &|reply_to| gone.includes(reply_to)));
             }
+            LaneInput::StepAnswered(call, reply) => {
+                if let Some((partition, state)) = lane.enter(call.partition()) {
+                    partition.step_answered(state, call, &reply);
+                }
+            }
             LaneInput::KillScripts => drop(self.kill_scripts_of(id)),
         }
     }

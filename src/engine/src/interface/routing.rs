@@ -100,11 +100,12 @@ impl Engine {
     /// Runs an operation that another node sent; answers or parks it.
     pub(super) fn run_forwarded(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
-        let router = &self.node.router;
-        let has_to_wait =
-            router.has_parked(op.partition()) && router.len() < self.node.view.config.waiting_max;
+        let has_to_wait = self.must_queue(op) && self.node.router.len() < self.node.view.config.waiting_max;
         if has_to_wait && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened)) {
-            self.node.router.park(parked(Unavailable::TryAgain));
+            match self.node.view.now.mono_us < deadline_us {
+                true => self.node.router.park(parked(Unavailable::TryAgain)),
+                false => self.node.expire(reply_to, op, Unavailable::TryAgain),
+            }
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
         }
@@ -202,7 +203,7 @@ impl Engine {
     }
 
     /// Parks an operation that can't run now, or refuses it.
-    fn park_or_refuse(&mut self, parked: Parked) {
+    pub(super) fn park_or_refuse(&mut self, parked: Parked) {
         let partition = parked.op.encoded().partition();
         let wants_relay = parked.op.encoded().wants_relay();
         // A node that forwarded an operation routes it again by itself. Only two nodes park an operation on behalf of

@@ -137,7 +137,10 @@ impl Export {
         let mut records: Vec<(u16, Vec<u8>)> = Vec::new();
         let visit = |entry: &EntryView<'_>| {
             let mut record = Vec::new();
-            if entry.has_expired(self.now_ms) || !push_entry(entry, self.now_ms, &mut record) {
+            if entry.map == MapId::TRANSACTIONS
+                || entry.has_expired(self.now_ms)
+                || !push_entry(entry, self.now_ms, &mut record)
+            {
                 return;
             }
             let database = *self.databases.entry(entry.map).or_insert_with(|| {

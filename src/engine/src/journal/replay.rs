@@ -441,7 +441,7 @@ impl Replay {
 
     /// The number of entries rebuilt so far.
     pub fn keys(&self) -> usize {
-        self.partitions.iter().map(|restored| restored.replica.shard.len()).sum()
+        self.partitions.iter().map(|restored| restored.replica.shard.key_count()).sum()
     }
 
     /// Returns the rebuilt replicas, with all their records marked as committed. Each comes with a flag that is true if

@@ -36,7 +36,7 @@ impl Figures {
             is_primary: partition.is_primary(),
             has_replica: true,
             is_unsaved: !replica.is_saved,
-            keys: replica.shard.len() as u64,
+            keys: replica.shard.key_count() as u64,
             bytes: replica.shard.bytes(),
         }
     }
@@ -83,6 +83,8 @@ pub(crate) enum LaneInput {
     Unblock(Gone),
     /// A client has sent SCRIPT KILL.
     KillScripts,
+    /// A step of a distributed transaction has been answered.
+    StepAnswered(crate::partition::primary::CallId, ringdove_commands::op::ReplyBytes),
 }
 
 /// A lane that is lent to a job.

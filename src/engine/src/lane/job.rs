@@ -81,7 +81,15 @@ pub(crate) fn are_records_long(message: &Records<'_>, earlier_bytes: usize, step
     if message.goes_on || message.count == 0 || bytes * ELEMENT_BYTE_STEPS <= steps_max {
         return false;
     }
-    let (mut records, mut steps) = (message.records, earlier_bytes as u64 * ELEMENT_BYTE_STEPS);
+    steps_exceed(message.records, earlier_bytes as u64 * ELEMENT_BYTE_STEPS, steps_max)
+}
+
+/// Whether applying `records` takes more than `steps_max` steps.
+pub(crate) fn records_are_long(records: &[u8], steps_max: u64) -> bool {
+    records.len() as u64 * ELEMENT_BYTE_STEPS > steps_max && steps_exceed(records, 0, steps_max)
+}
+
+fn steps_exceed(mut records: &[u8], mut steps: u64, steps_max: u64) -> bool {
     while steps <= steps_max
         && let Ok(effect) = record::decode(&mut records)
     {

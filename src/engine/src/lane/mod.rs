@@ -40,7 +40,7 @@ pub use absence::{BusyLane, Figures};
 pub use activity::Activity;
 pub(crate) use direct::Gate;
 pub use job::Job;
-pub(crate) use job::{Work, are_records_long};
+pub(crate) use job::{Work, are_records_long, records_are_long};
 pub use lanes::{LaneStore, Lanes};
 pub use memory::Memory;
 pub use node_view::NodeView;

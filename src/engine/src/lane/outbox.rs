@@ -3,7 +3,7 @@
 use super::Activity;
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records};
-use crate::partition::primary::ReplyTo;
+use crate::partition::primary::{CallId, ReplyTo};
 use crate::peers::Mark;
 use bytes::Bytes;
 use ringdove_commands::op::{Failure, OwnedOp, ReplyBytes};
@@ -63,6 +63,10 @@ pub struct Outbox {
 pub struct ForNode {
     /// Operations to retry, because their primary's term ended before they were answered.
     pub to_retry: VecDeque<Parked>,
+    /// The steps of distributed transactions that are to be sent.
+    pub steps: VecDeque<Parked>,
+    /// The answers to such steps.
+    pub answers: VecDeque<(CallId, ReplyBytes)>,
     /// Partitions whose parked operations may run now.
     pub runnable: BTreeSet<PartitionId>,
     /// Reports to the controller.
@@ -195,7 +199,15 @@ impl Outbox {
 
     /// Hands a reply to a local client.
     pub fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
-        self.completions.push_back((request_id, reply));
+        match CallId::of(request_id) {
+            None => self.completions.push_back((request_id, reply)),
+            Some(call) => self.for_node().answers.push_back((call, reply)),
+        }
+    }
+
+    /// Sends a step of a distributed transaction to its partition.
+    pub fn send_step(&mut self, step: Parked) {
+        self.for_node().steps.push_back(step);
     }
 
     /// Hands an error to a local client.

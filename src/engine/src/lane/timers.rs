@@ -228,7 +228,7 @@ impl Lane {
                 state.needs_tick.insert(partition.id);
             }
             *next_due_s = replica.shard.next_due_s().min(*next_due_s);
-            survey.keys += replica.shard.len() as u64;
+            survey.keys += replica.shard.key_count() as u64;
             for sending in primary.followers.iter().filter_map(|follower| follower.sending()) {
                 survey.migrations += 1;
                 survey.copy_left_bytes += sending.left_bytes(replica);

@@ -3,6 +3,7 @@
 //! | queue | filled by | emptied by |
 //! |---|---|---|
 //! | `runnable`, `to_retry` | routing, timers, lanes | `Engine::settle`, after each input |
+//! | `steps`, `answers` | distributed transactions | `Engine::settle`, after each input |
 //! | `reports` | lanes, requests of operators | `Node::send_reports`, after each input |
 //! | `pulls` | messages that mention a newer partition table | `Node::send_pulls`, at most ten times a second |
 //! | `completions`, `outputs` | all parts of the node | the driver, after each input |
@@ -10,6 +11,7 @@
 use super::Output;
 use crate::controller::Report;
 use crate::lane::{ForNode, Outbox, Parked};
+use crate::partition::primary::CallId;
 use crate::peers::Peers;
 use ringdove_commands::op::{Failure, ReplyBytes};
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -30,6 +32,10 @@ pub(crate) struct WorkQueues {
     runnable: BTreeSet<PartitionId>,
     /// Operations to run again: the node that they were sent to has not answered, or is no longer primary.
     to_retry: VecDeque<Parked>,
+    /// The steps of distributed transactions that are to be sent.
+    steps: VecDeque<Parked>,
+    /// The answers to such steps, for the partitions that have sent them.
+    answers: VecDeque<(CallId, ReplyBytes)>,
     /// Reports for the controller.
     reports: Vec<Report>,
     /// Nodes to ask for their partition table.
@@ -62,6 +68,10 @@ impl WorkQueues {
     /// Moves the work that a lane has produced into the queues. Keyspace events stay in `work`.
     pub(crate) fn append(&mut self, work: &mut ForNode) {
         self.to_retry.append(&mut work.to_retry);
+        if !work.steps.is_empty() || !work.answers.is_empty() {
+            self.steps.append(&mut work.steps);
+            self.answers.append(&mut work.answers);
+        }
         self.runnable.append(&mut work.runnable);
         self.reports.append(&mut work.reports);
         self.pulls.append(&mut work.pulls);
@@ -79,6 +89,17 @@ impl WorkQueues {
     #[inline]
     pub(crate) fn take_operations(&mut self) -> (BTreeSet<PartitionId>, VecDeque<Parked>) {
         (std::mem::take(&mut self.runnable), std::mem::take(&mut self.to_retry))
+    }
+
+    /// Whether distributed transactions have steps to send or answers to receive.
+    #[inline]
+    pub(crate) fn has_steps(&self) -> bool {
+        !self.steps.is_empty() || !self.answers.is_empty()
+    }
+
+    /// Takes the steps of distributed transactions, and the answers to earlier steps.
+    pub(crate) fn take_steps(&mut self) -> (VecDeque<Parked>, VecDeque<(CallId, ReplyBytes)>) {
+        (std::mem::take(&mut self.steps), std::mem::take(&mut self.answers))
     }
 
     #[inline]
@@ -107,6 +128,7 @@ impl WorkQueues {
             && self.outputs.is_empty()
             && self.runnable.is_empty()
             && self.to_retry.is_empty()
+            && !self.has_steps()
             && self.reports.is_empty()
             && self.pulls.is_empty()
     }
@@ -123,7 +145,10 @@ impl WorkQueues {
 
     /// Hands a reply to a local client.
     pub(crate) fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
-        self.completions.push_back((request_id, reply));
+        match CallId::of(request_id) {
+            None => self.completions.push_back((request_id, reply)),
+            Some(call) => self.answers.push_back((call, reply)),
+        }
     }
 
     /// Hands an error to a local client.

@@ -205,7 +205,8 @@ impl Node {
 
     /// Refuses an operation that cannot wait any longer.
     pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: Unavailable) {
-        self.stats.expired_patience += 1;
+        // A transaction counts a step that could not run as a conflict, and tries again.
+        self.stats.expired_patience += u64::from(!op.is_transaction_step());
         match reply_to {
             ReplyTo::Local(request_id) => self.refuse(request_id, op, reason),
             _ => self.answer(reply_to, ForwardOutcome::Expired(reason), &[]),

@@ -7,6 +7,7 @@
 //! - `blocked.rs`: operations that wait for a key.
 //! - `eviction.rs`: deleting the entries that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
+//! - `transactions/`: transactions on several partitions, and their locks.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
@@ -19,10 +20,12 @@ mod replies;
 mod script;
 mod sender;
 mod sharing;
+mod transactions;
 
 pub use follower::{Follower, Stage};
 pub use replies::Waiter;
 pub use ringdove_commands::op::{IN_DOUBT, ReplyBytes};
+pub use transactions::{CallId, LockFigures, TransactionId};
 
 use super::handover::Handover;
 use super::persistence::note_shared;
@@ -72,6 +75,8 @@ pub struct Primary {
     pub handover: Option<Box<Handover>>,
     /// The script that is paused.
     script: Option<Box<Script>>,
+    /// The locks of the distributed transactions that are prepared here.
+    locks: Option<Box<transactions::Locks>>,
     /// The number of operations executed since this node became the primary.
     operations: u64,
     /// True if the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
@@ -98,6 +103,8 @@ pub struct Primary {
     /// return.
     pub(super) absent_since_us: Option<u64>,
     snapshot_share: SnapshotShare,
+    /// The distributed transactions that this primary coordinates.
+    coordinator: Option<Box<transactions::Coordinator>>,
 }
 
 /// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
@@ -190,8 +197,19 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
-        if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
-            return self.execute_script(lane, op, reply_to, out);
+        if primary.has_paused_script()
+            || primary.locks.is_some()
+            || op.spec.flags.has_any(Flags::SCRIPT | Flags::DISTRIBUTED)
+        {
+            if op.spec.flags.has(Flags::DISTRIBUTED) {
+                return self.execute_step(lane, op, (reply_to, deadline_us), out);
+            }
+            if primary.is_locked(&mut cx, op) {
+                return Executed::NotNow(Unavailable::TryAgain);
+            }
+            if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
+                return self.execute_script(lane, op, reply_to, out);
+            }
         }
         if is_sealed {
             return Executed::NotNow(Unavailable::TryAgain);
@@ -225,7 +243,7 @@ impl Partition {
 
     /// Removes up to about `budget` expired entries and elements. Returns the amount of work done.
     pub fn sweep(&mut self, lane: &mut LaneState, budget: usize) -> usize {
-        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
+        let Some((primary, mut cx)) = self.as_sweeping_primary(lane) else { return 0 };
         let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| {
             let entries = keys.sweep_expired(budget);
             (entries, keys.sweep_elements(budget.saturating_sub(entries)))
@@ -239,7 +257,7 @@ impl Partition {
 
     /// Continues the timely sweep in this partition. Returns false if this node may not expire its entries now.
     pub fn sweep_timely(&mut self, lane: &mut LaneState, sweep: &mut TimelySweep) -> bool {
-        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return false };
+        let Some((primary, mut cx)) = self.as_sweeping_primary(lane) else { return false };
         let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| keys.sweep_timely(sweep));
         cx.lane.stats.expired += entries as u64;
         cx.lane.stats.fields_expired += elements as u64;
@@ -248,7 +266,18 @@ impl Partition {
         true
     }
 
-    /// The primary and its context, if it may expire or evict entries now.
+    /// The primary and its context, if it may delete all expired entries now.
+    fn as_sweeping_primary<'a>(
+        &'a mut self,
+        lane: &'a mut LaneState,
+    ) -> Option<(&'a mut Primary, Context<'a>)> {
+        self.as_writable_primary(lane).filter(|(primary, cx)| {
+            primary.locks.as_ref().is_none_or(|locks| !locks.may_expire(cx))
+                || cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys)
+        })
+    }
+
+    /// The primary and its context, if it may expire or evict entries now, apart from those that are locked.
     fn as_writable_primary<'a>(
         &'a mut self,
         lane: &'a mut LaneState,
@@ -310,6 +339,8 @@ impl Partition {
         let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return false };
         !primary.waiters.is_empty()
             || primary.blocked.is_some()
+            || primary.locks.is_some()
+            || primary.coordinator.is_some()
             || !primary.old_leases.is_empty()
             || primary.handover.is_some()
             || primary.sealed_us.is_some()
@@ -405,7 +436,15 @@ impl Primary {
         is_answered
     }
 
-    /// The reason why an operation can't run now.
+    /// Whether an operation has to wait for the locks of a distributed transaction.
+    fn is_locked(&self, cx: &mut Context<'_>, op: &Op<'_>) -> bool {
+        let is_locked: bool = self.locks.as_ref().is_some_and(|locks| locks.hold_up(op))
+            && (op.spec.is_write() || !cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys));
+        cx.lane.stats.lock_waits += u64::from(is_locked);
+        is_locked
+    }
+
+    /// The reason why an operation can't run now, apart from locks.
     #[inline]
     fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<Unavailable> {
         let Context { lane, replica, .. } = cx;

@@ -232,6 +232,25 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         status.under_replicated_partitions.into(),
     );
     describe_load(status, metrics);
+    describe_locks(status, metrics);
+}
+
+/// Writes the metrics of the locks of distributed transactions.
+fn describe_locks(status: &ClusterStatus, metrics: &mut Metrics) {
+    let locks = status.locks.unwrap_or_default();
+    metrics
+        .gauge(
+            "ringdove_transaction_locks",
+            "Locks of distributed transactions, one per transaction and partition.",
+        )
+        .sample(&[], locks.count as f64);
+    let family = metrics.gauge(
+        "ringdove_oldest_transaction_lock_seconds",
+        "The age of the oldest lock of a distributed transaction, with its partition.",
+    );
+    if locks.count > 0 {
+        family.sample(&[("partition", &locks.oldest_partition.to_string())], locks.oldest_ms as f64 / 1e3);
+    }
 }
 
 /// Writes the metrics of the node's threads, long commands and hottest partitions.
@@ -363,6 +382,18 @@ mod tests {
         ] {
             assert!(text.contains(lines), "{lines} is missing in: {text}");
         }
+    }
+
+    #[test]
+    fn the_oldest_lock_is_labelled_with_its_partition() {
+        let mut metrics = Metrics::default();
+        describe_locks(&crate::admin_http::fake::cluster(3, 0), &mut metrics);
+        let text = metrics.into_text();
+        assert!(text.contains("\nringdove_transaction_locks 3\n"), "{text}");
+        assert!(
+            text.contains("\nringdove_oldest_transaction_lock_seconds{partition=\"131\"} 0.04\n"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -13,8 +13,8 @@ mod fake;
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, DataDirectoryView, DatabaseView, Health, HotPartitionView,
-    LongCommandView, MemberView, MigrationStatus, PartitionView, PartitionsStatus, Readiness, ReplayView,
-    SettingsStatus, Standing, ThreadView,
+    LocksView, LongCommandView, MemberView, MigrationStatus, PartitionView, PartitionsStatus, Readiness,
+    ReplayView, SettingsStatus, Standing, ThreadView,
 };
 
 use axum::Router;

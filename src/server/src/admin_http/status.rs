@@ -55,6 +55,9 @@ pub struct ClusterStatus {
     /// The partitions for which the answering node has executed the most operations in the last second, hottest first.
     #[serde(default)]
     pub hot_partitions: Vec<HotPartitionView>,
+    /// The locks of distributed transactions in the partitions whose primary is the answering node, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locks: Option<LocksView>,
     /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
     /// Total progress of the replicas being built.
@@ -297,6 +300,18 @@ pub struct LongCommandView {
     pub partition: u16,
     /// How long the command has been running, in milliseconds.
     pub duration_ms: u64,
+}
+
+/// The locks that distributed transactions hold on a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocksView {
+    /// The number of locks. A transaction holds one lock in each of its partitions.
+    pub count: u64,
+    /// The age of the oldest lock, in milliseconds. It starts again from 0 at a new primary.
+    pub oldest_ms: u64,
+    /// The partition of the oldest lock.
+    pub oldest_partition: u16,
 }
 
 /// A partition that receives many operations.

@@ -297,6 +297,10 @@ impl Backend for Access<'_> {
         self.partitions
     }
 
+    fn partition_table(&self) -> &Table {
+        self.table()
+    }
+
     fn level(&self) -> Level {
         self.table().level
     }

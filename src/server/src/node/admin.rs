@@ -60,6 +60,7 @@ pub async fn answer(
         let status = core.inspect(|engine, now| ClusterStatus {
             long_commands: load::long_commands(engine, now),
             hot_partitions: load.hot_partitions(),
+            locks: load::locks(engine, now),
             ..cluster(engine, started_with, rates)
         });
         ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }
@@ -280,6 +281,7 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         threads: Vec::new(),
         long_commands: Vec::new(),
         hot_partitions: Vec::new(),
+        locks: None,
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
@@ -378,6 +380,10 @@ fn counters(engine: &Engine) -> BTreeMap<String, u64> {
         ("operations", stats.operations),
         ("forwarded", stats.forwarded),
         ("jobs", stats.jobs),
+        ("transactions", stats.transactions),
+        ("transactions_aborted", stats.transactions_aborted),
+        ("transaction_conflicts", stats.transaction_conflicts),
+        ("lock_waits", stats.lock_waits),
         ("parked", stats.parked),
         ("expired_patience", stats.expired_patience),
         ("in_doubt", stats.in_doubt),

@@ -19,7 +19,6 @@ use ringdove_commands::command::{
 use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId};
-use ringdove_core::key_spec::KeySpec;
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Proto;
@@ -208,7 +207,8 @@ impl Seat {
         }
         let spread = Spread { map, partitions: summary.table().settings.partitions };
         let partition = match spec.route {
-            Route::Key if spec.keys == KeySpec::FIRST => spread.partition(args.get(1)?),
+            Route::Key if spec.has_one_key() => spread.partition(args.get(1)?),
+            Route::Key if spec.target_database(args).is_some() => return None,
             Route::PerKey(gathering) if args.len() > 2 && !spec.is_write() => {
                 self.read_per_key(spec, gathering, spread, args, reading, out)?;
                 return Some(self.done(OpOutcome::Answered));

@@ -18,8 +18,10 @@ mod promises;
 mod replicas;
 pub(crate) mod settled;
 mod stand_ins;
+mod transactions;
 
 pub use settled::{lost, unsettled};
+pub use transactions::unfinished_transaction;
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};

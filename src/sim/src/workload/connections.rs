@@ -11,11 +11,11 @@ use ringdove_core::resp::reply_len;
 use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
 
-/// The IDs of these connections, which no other client uses as its reply sink.
-const IDS: Range<u64> = 1 << 40..1 << 41;
+/// The number of IDs of a set of connections. The first set's IDs begin at this number, and no other client uses them as
+/// its reply sink.
+const IDS: u64 = 1 << 40;
 
 #[derive(Debug)]
 struct Client {
@@ -28,23 +28,47 @@ struct Client {
 #[derive(Debug, Default)]
 pub struct Connections {
     clients: BTreeMap<ConnectionId, Client>,
+    /// The number of the set, which determines its IDs.
+    set: u64,
     opened: u64,
     operations: PendingRequests,
 }
 
 impl Connections {
+    /// Creates a set whose IDs differ from those of the default set.
+    pub(super) fn secondary() -> Connections {
+        Connections { set: 1, ..Connections::default() }
+    }
+
+    /// Whether a reply is for a connection of this set.
+    pub(super) fn owns(&self, sink: u64) -> bool {
+        sink / IDS == self.set + 1
+    }
+
+    /// Whether the node has closed a connection.
+    pub(super) fn is_closed(&self, id: ConnectionId) -> bool {
+        self.clients.get(&id).is_none_or(|client| client.connection.is_closed())
+    }
+
+    /// Checks that no live node still owes a reply to an operation.
+    pub(super) fn all_answered(&self, cluster: &Cluster) -> Result<(), String> {
+        self.operations.check(|node| cluster.lives(node))
+    }
+
     /// Opens a connection to a node.
     pub fn connect(&mut self, cluster: &Cluster, node: NodeId) -> ConnectionId {
         self.opened += 1;
-        let (id, address) = (ConnectionId(IDS.start + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let (id, address) =
+            (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
         let connection =
             Connection::new(id, address, address, cluster.now_at(node), None, ConnectionLimits::default());
         self.clients.insert(id, Client { node, connection, received: Vec::new() });
         id
     }
 
-    /// Closes a connection.
+    /// Closes a connection, which cancels its blocked command.
     pub fn close(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+        self.run(cluster, id, |connection, host| connection.give_up(host));
         if let Some(Client { node, .. }) = self.clients.remove(&id) {
             cluster.input(node, |engine, _| engine.close_connection(id));
         }
@@ -58,29 +82,36 @@ impl Connections {
 
     /// Takes the replies and messages that a client has received. Spaces replace their line ends.
     pub fn take(&mut self, id: ConnectionId) -> Vec<String> {
-        let Some(Client { received, .. }) = self.clients.get_mut(&id) else { return Vec::new() };
-        let mut replies = Vec::new();
-        while let Some(length) = reply_len(received) {
-            replies.push(
-                String::from_utf8_lossy(&received[..length]).replace("\r\n", " ").trim_end().to_owned(),
-            );
-            received.drain(..length);
-        }
+        let replies = std::iter::from_fn(|| self.take_one(id));
         replies
+            .map(|reply| String::from_utf8_lossy(&reply).replace("\r\n", " ").trim_end().to_owned())
+            .collect()
+    }
+
+    /// Takes the next reply or message that a client has received.
+    pub(super) fn take_one(&mut self, id: ConnectionId) -> Option<Vec<u8>> {
+        let received: &mut Vec<u8> = &mut self.clients.get_mut(&id)?.received;
+        let length: usize = reply_len(received)?;
+        Some(received.drain(..length).collect())
+    }
+
+    /// Passes the engines' replies to the connections.
+    pub(super) fn serve_replies(&mut self, cluster: &mut Cluster) {
+        while let Some(at) = cluster.replies.iter().position(|(_, request_id, _)| self.owns(request_id.sink))
+        {
+            let (node, request_id, reply) = cluster.replies.remove(at);
+            self.operations.answered(node, request_id).expect("each operation is answered once");
+            self.run(cluster, ConnectionId(request_id.sink), |connection, host| {
+                connection.complete_as(OpId(request_id.number), reply.outcome(), &reply, host);
+            });
+        }
     }
 
     /// Passes the engines' replies, wake-ups and queries to the connections.
     pub fn serve(&mut self, cluster: &mut Cluster) {
         loop {
-            if let Some(at) =
-                cluster.replies.iter().position(|(_, request_id, _)| IDS.contains(&request_id.sink))
-            {
-                let (node, request_id, reply) = cluster.replies.remove(at);
-                self.operations.answered(node, request_id).expect("each operation is answered once");
-                self.run(cluster, ConnectionId(request_id.sink), |connection, host| {
-                    connection.complete_as(OpId(request_id.number), reply.outcome(), &reply, host);
-                });
-            } else if let Some((_, id)) = cluster.woken.pop() {
+            self.serve_replies(cluster);
+            if let Some((_, id)) = cluster.woken.pop() {
                 self.run(cluster, id, |connection, host| {
                     connection.wake();
                     connection.process(host);

@@ -12,6 +12,7 @@
 //! - Scripts and functions that are loaded at one node, and called through all nodes.
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
+//! - Transactions on keys of several partitions, which have their own clients (`transactions`).
 
 mod answer;
 mod caches;
@@ -29,6 +30,7 @@ mod requests;
 mod staged_hash;
 mod streams;
 mod tracked_engine;
+mod transactions;
 mod transfers;
 mod uniques;
 mod verdicts;
@@ -207,6 +209,7 @@ pub struct Workload {
     locks: Locks,
     pub(crate) catalog: CatalogWorkload,
     pub(crate) caches: caches::Caches,
+    pub(crate) transactions: transactions::Transactions,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -255,6 +258,7 @@ impl Workload {
             locks: Locks::default(),
             catalog: CatalogWorkload::new(seed, config.splits),
             caches: caches::Caches::new(seed, config.splits || config.evicts_all),
+            transactions: transactions::Transactions::new(cluster, seed, config.splits || config.evicts_all),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -294,6 +298,7 @@ impl Workload {
         self.audits.is_empty()
             && self.streams.is_idle()
             && self.catalog.is_idle()
+            && self.transactions.is_idle()
             && self.clients.iter().all(|client| client.pending.is_none() && client.again.is_none())
     }
 
@@ -307,6 +312,9 @@ impl Workload {
                 .wake(cluster, self.stopping)
                 .map_err(|(name, detail)| violation(cluster, name, detail))?;
             return Ok(None);
+        }
+        if token == transactions::TOKEN {
+            return self.transactions.wake(cluster, self.stopping).map(|()| None);
         }
         let (index, wake) = ((token >> 32) as usize, token & 0xFFFF_FFFF);
         let Some(client) = self.clients.get(index).filter(|client| client.wakes == wake) else {
@@ -365,10 +373,12 @@ impl Workload {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
         while !cluster.replies.is_empty() || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
+            self.transactions.take_replies(cluster)?;
             self.caches.take_replies(cluster);
-            // The clients above may have caused further replies for the catalog's client, which the next round takes.
-            let others =
-                cluster.replies.extract_if(.., |(_, request_id, _)| !CatalogWorkload::owns(request_id.sink));
+            // The clients above may have caused further replies for each other, which the next round takes.
+            let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
+                !CatalogWorkload::owns(request_id.sink) && !self.transactions.owns(request_id.sink)
+            });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {
                 if request_id.sink == streams::TOKEN {
                     let checked = self.streams.take(cluster, node, request_id, reply);

@@ -36,6 +36,10 @@ impl Backend for TrackedEngine<'_> {
         self.sink.partition_count()
     }
 
+    fn partition_table(&self) -> &ringdove_core::table::Table {
+        self.sink.partition_table()
+    }
+
     fn level(&self) -> Level {
         self.sink.level()
     }

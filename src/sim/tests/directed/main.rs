@@ -9,6 +9,7 @@ mod collection;
 mod database;
 mod destroyed_map;
 mod disks;
+mod distributed;
 mod eviction;
 mod eviction_order;
 mod expiring_field;

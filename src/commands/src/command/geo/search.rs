@@ -4,6 +4,7 @@ use super::basic::{G, parse_point, parse_unit, point_of, write_distance, write_p
 use super::geohash::{GeoPoint, Shape};
 use crate::command::budget::{Budget, LOOKUP_STEPS};
 use crate::command::collections::{Changes, check_reply_len, collection_at, store};
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
@@ -28,6 +29,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.")
         .with_work(Work::Custom(|e| steps(e, Form::Search))),
     CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(Work::Custom(|e| steps(e, Form::SearchStore)))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
@@ -55,6 +57,7 @@ const fn radius(
     CommandSpec::key(G, name, arity, WRITE, exec, since, summary)
         .with_keys(KeySpec::FIRST.and(Movable::Stored(5)))
         .with_changes(Changed::Others)
+        .with_excerpts(excerpt::replaces_others)
         .with_size(stored_and_arguments)
 }
 

@@ -1,6 +1,7 @@
 //! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
 
 use super::events;
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, check_unguarded};
@@ -38,22 +39,28 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_route(COUNTED),
     CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key"),
     CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key")
+        .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
+        .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Copy a key")
+        .with_target_database(database_option)
+        .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_changes(Changes::Last)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::copy)),
     CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database")
+        .with_target_database(|args| args.get(2).copied())
+        .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::move_key)),
@@ -169,6 +176,12 @@ fn copy(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// The value of the last DB option of COPY.
+fn database_option<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let options = args.get(3..)?.windows(2);
+    options.rev().find(|option| option[0].eq_ignore_ascii_case(b"DB")).map(|option| option[1])
+}
+
 fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let from = e.key(1);
     let to = key_in(e, e.args[2], from.key)?;
@@ -194,7 +207,7 @@ fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<Key
     let slot_of = |map| Spread { map, partitions: context.partition_count }.together();
     let are_together = slot_of(e.map).is_some()
         && slot_of(map).is_some_and(|slot| slot.partition(context.partition_count) == context.partition);
-    if map == e.map || (are_together && e.map.database().is_some()) {
+    if map == e.map || ((are_together || e.keys.spans_slots) && e.map.database().is_some()) {
         return Ok(KeyRef::new(map, key));
     }
     Err(CommandError::err(format_args!(

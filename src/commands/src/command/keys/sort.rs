@@ -2,6 +2,7 @@
 
 use crate::command::budget::{LOOKUP_STEPS, Repeats};
 use crate::command::collections::{check_reply_len, store};
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
@@ -27,6 +28,7 @@ const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUND
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
+        .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::SORT)
         .with_keys(KeySpec::FIRST.and(Movable::Stored(2)))
         .with_changes(Changes::Others)
@@ -223,6 +225,11 @@ fn parse_weight(text: &[u8]) -> Option<f64> {
 fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
     let spread = Spread { map: e.map, partitions: e.keys.context().partition_count };
     let mut options = Options::parse(e.args, stores, spread)?;
+    if e.keys.spans_slots && options.by.iter().chain(&options.get).any(|it| matches!(it, Pattern::Key { .. }))
+    {
+        // The keys that the patterns produce are not known in advance, so no partition has lent them.
+        return Err(CommandError::CrossSlot);
+    }
     let (key, start) = (e.key(1), e.reply.out.len());
     // Delete the entry if it has expired, because the code below borrows the keyspace immutably.
     e.keys.get(key);

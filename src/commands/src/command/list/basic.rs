@@ -7,6 +7,7 @@ use super::events;
 use crate::command::blocking::{AwaitedKeys, Sources, Until, timeout_ms};
 use crate::command::budget::{Budget, VISIT_STEPS};
 use crate::command::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
+use crate::command::distributed::excerpt;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::Execution;
@@ -71,43 +72,51 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(Work::Selected(SKIP_STEPS, |list, args| list.len() - range_len(list, args)))
         .with_events(Events::Custom(events::ltrim)),
     CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::lmove))
         .with_elements(ElementBound::Count),
     CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "Remove the last element in a list, prepend it to another list and return it")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rpoplpush))
         .with_elements(ElementBound::Count),
     CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
+        .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::lmpop))
         .with_elements(ElementBound::Count),
     CommandSpec::key(L, "blpop", -3, MULTI_POP, |e| bpop(e, End::Left), "2.0.0", "Remove and get the first element in a list, or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("lpop"))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
     CommandSpec::key(L, "brpop", -3, MULTI_POP, |e| bpop(e, End::Right), "2.0.0", "Remove and get the last element in a list, or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("rpop"))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
     CommandSpec::key(L, "blmove", 6, MOVE, |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::lmove))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "brpoplpush", 4, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rpoplpush))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::lmpop))

@@ -6,7 +6,7 @@ use crate::command::number::database;
 use crate::command::permissions::check_permission;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::server::monitor::monitor_line;
-use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
+use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::run_part;
 use crate::command::transaction::size::WRITTEN_BYTES_MAX;
@@ -19,6 +19,7 @@ use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, OwnedPublication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
 use ringdove_store::Keyspace;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The maximum memory that an operation may hold in order to undo its writes.
@@ -33,6 +34,10 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(super) struct OperationState {
     /// The slot of all keys in a sharded database; `None` if no key has been used or declared.
     pub slot: Option<Slot>,
+    /// If set, the script may only use these keys, which it has declared. They may be in several slots.
+    pub declared: Option<BTreeSet<Box<[u8]>>>,
+    /// Whether the scripts run on trial, as part of a distributed transaction.
+    pub is_trial: bool,
     /// The user whose permissions limit the scripts; `None` if the scripts may do everything.
     pub user: Option<Arc<User>>,
     /// The error for commands that need memory, if memory was full when the operation began.
@@ -47,7 +52,7 @@ pub(super) struct OperationState {
     pub has_grown: bool,
     /// The messages to publish once the writes are committed.
     pub publications: Vec<OwnedPublication>,
-    published_bytes: usize,
+    pub published_bytes: usize,
     /// The lines of MONITOR for the commands of the current time slice; `None` if no client monitors the cluster.
     pub monitored: Option<Vec<Vec<u8>>>,
 }
@@ -145,7 +150,10 @@ impl ScriptHost<'_, '_> {
             _ => reply_error("Unknown Redis command called from script"),
         })?;
         let not_allowed = || reply_error("This Redis command is not allowed from script");
-        if spec.flags.has_any(Flags::NOSCRIPT | Flags::FENCED) {
+        // Ringdove's own commands return versions and fencing tokens, which are not final in a trial.
+        if spec.flags.has_any(Flags::NOSCRIPT | Flags::FENCED)
+            || (self.operation.is_trial && spec.group == Group::RINGDOVE)
+        {
             return Err(not_allowed());
         }
         self.operation.mode.check(spec).map_err(CallError::Reply)?;
@@ -194,7 +202,9 @@ impl ScriptHost<'_, '_> {
         }
         self.operation.check_work(self.keys, self.script.map, spec, args).map_err(CallError::Abort)?;
         self.script.ignores_memory |= spec.is_write();
+        self.keys.spans_slots = self.operation.declared.is_some() && spec.flags.has(Flags::ANY_KEY);
         run_part(self.keys, self.script.map, spec, args, reply);
+        self.keys.spans_slots = false;
         Ok(())
     }
 
@@ -209,7 +219,10 @@ impl ScriptHost<'_, '_> {
         if spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1 {
             return Err(other_databases(&name()));
         }
-        if spread.together().is_some() {
+        if self.operation.is_trial && spec.target_database(args).is_some() && spread.partitions > 1 {
+            return Err(other_databases(&name()));
+        }
+        if spread.together().is_some() && self.operation.declared.is_none() {
             return Ok(());
         }
         if matches!(spec.route, Route::PerPartition(_)) {
@@ -218,6 +231,13 @@ impl ScriptHost<'_, '_> {
                  database from 1 to 15, or create the cluster with --together 0",
                 name()
             )));
+        }
+        if let Some(declared) = &self.operation.declared {
+            return spec
+                .keys
+                .of(args)
+                .find(|key| !declared.contains(*key))
+                .map_or(Ok(()), |key| Err(undeclared(key)));
         }
         match (spec.keys.of(args).find(|key| Some(Slot::of(key)) != self.operation.slot), self.operation.slot)
         {
@@ -256,6 +276,15 @@ impl ScriptHost<'_, '_> {
         reply.ok();
         Ok(())
     }
+}
+
+fn undeclared(key: &[u8]) -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT The script used the key '{}' without declaring it, so its writes were undone. A script on keys of \
+         several slots must declare all of them. Pass the key in KEYS, give the keys a common hash tag such as {{queue}}, \
+         use a database from 1 to 15, or create the cluster with --together 0",
+        key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii()
+    ))
 }
 
 fn other_databases(command: &str) -> CommandError {

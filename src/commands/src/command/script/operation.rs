@@ -114,7 +114,12 @@ pub fn required_version(args: &[&[u8]]) -> TableVersion {
 /// The user whose permissions limit the scripts of an `RD.EVAL` operation, or `None` if they may do everything. A user
 /// that has been deleted meanwhile has no permissions.
 pub(super) fn restricted_user(args: &[&[u8]], catalog: &Catalog) -> Option<Arc<User>> {
-    let name = String::from_utf8_lossy(Some(args[USER_AT]).filter(|name| !name.is_empty())?);
+    user_named(args[USER_AT], catalog)
+}
+
+/// Like [`restricted_user`], for the name itself.
+pub(super) fn user_named(name: &[u8], catalog: &Catalog) -> Option<Arc<User>> {
+    let name = String::from_utf8_lossy(Some(name).filter(|name| !name.is_empty())?);
     Some(catalog.user(&name).map_or_else(|| Arc::new(User::initial(&name)), |(_, user)| user.clone()))
 }
 

@@ -2,7 +2,7 @@
 
 use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
-use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, wrapped_command};
+use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, user_named, wrapped_command};
 use crate::command::error::CommandError;
 use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
@@ -11,8 +11,7 @@ use crate::command::transaction::{self, next_command, run_part};
 use crate::op::Op;
 use crate::session::ServerMode;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::Level;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId, Slot};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::pubsub::OwnedPublication;
 use ringdove_core::resp::ReplyWriter;
@@ -23,8 +22,8 @@ use ringdove_store::Keyspace;
 
 /// What a time slice needs besides the partition's keys.
 pub struct Environment<'a> {
-    /// The interpreter. All slices of an operation must use the same one.
-    pub interpreter: &'a mut Interpreter,
+    /// The interpreter. All slices of an operation must use the same one. It may be `None` if no command is a script.
+    pub interpreter: Option<&'a mut Interpreter>,
     /// The partition table, whose catalog holds the scripts and functions.
     pub table: &'a Table,
     /// The kind of server that INFO describes.
@@ -87,6 +86,50 @@ impl ScriptRun {
     /// Takes the messages that the scripts have published.
     pub fn take_publications(&mut self) -> Vec<OwnedPublication> {
         std::mem::take(&mut self.operation.publications)
+    }
+
+    /// Prepares to run the commands of a [distributed transaction](crate::command::distributed) for this user.
+    pub(in crate::command) fn of_trial(
+        out_of_memory: Option<String>,
+        user: &[u8],
+        env: &Environment<'_>,
+    ) -> ScriptRun {
+        let mut run = ScriptRun::new(out_of_memory);
+        run.operation.user = user_named(user, &env.table.catalog);
+        (run.operation.mode, run.operation.steps_max) = (env.mode, env.steps_max);
+        run.operation.is_trial = true;
+        run
+    }
+
+    /// The size of the messages that the scripts have published, in bytes.
+    pub(in crate::command) fn published_bytes(&self) -> usize {
+        self.operation.published_bytes
+    }
+
+    /// Runs the command `op.args` of a distributed transaction. A script may use all keys of `open_slot`, or else only
+    /// the keys that it declares. Returns false if the command needs more time or steps than `env` allows.
+    pub(in crate::command) fn run_in_trial(
+        &mut self,
+        env: &mut Environment<'_>,
+        op: &Op<'_>,
+        spec: &'static CommandSpec,
+        open_slot: Option<Slot>,
+        keys: &mut Keyspace<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<bool, CommandError> {
+        let result: Result<(), CommandError> = match spec.route {
+            Route::Script(_) => {
+                self.operation.slot = open_slot;
+                self.operation.declared =
+                    open_slot.is_none().then(|| spec.keys.of(op.args).map(Box::from).collect());
+                self.start_script(env, op, spec, op.args, keys, reply)
+            }
+            _ => self
+                .operation
+                .check_work(keys, op.map, spec, op.args)
+                .map(|()| run_part(keys, op.map, spec, op.args, reply)),
+        };
+        if self.operation.is_long || self.current.is_some() { Ok(false) } else { result.map(|()| true) }
     }
 
     /// Runs the next time slice of `op`. `keys` must be in the transaction that covers the whole operation.
@@ -247,7 +290,8 @@ impl ScriptRun {
         };
         let entropy = keys.next_entropy();
         let invocation = Invocation { program, keys: call.keys, args: call.args, proto: op.proto, entropy };
-        self.step(script, keys, |host| env.interpreter.start(invocation, host, env.pause_at_us, reply.out))
+        let interpreter = env.interpreter.as_deref_mut().ok_or(CommandError::NoScript)?;
+        self.step(script, keys, |host| interpreter.start(invocation, host, env.pause_at_us, reply.out))
     }
 
     fn resume_script(
@@ -257,7 +301,8 @@ impl ScriptRun {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), CommandError> {
         let Some((coroutine, script)) = self.current.take() else { return Ok(()) };
-        self.step(script, keys, |host| env.interpreter.resume(coroutine, host, env.pause_at_us, reply.out))
+        let interpreter = env.interpreter.as_deref_mut().ok_or(CommandError::NoScript)?;
+        self.step(script, keys, |host| interpreter.resume(coroutine, host, env.pause_at_us, reply.out))
     }
 
     /// Lets the interpreter run a script until the script ends or pauses.

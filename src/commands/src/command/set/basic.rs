@@ -7,6 +7,7 @@ use crate::command::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, read, remove, scan,
     store as store_changes, store_shared,
 };
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
@@ -49,6 +50,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set")
         .with_work(estimates::PICK),
     CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
+        .with_excerpts(excerpt::last_member)
         .with_keys(KeySpec::TWO)
         .with_size(arguments)
         .with_events(Events::Custom(events::smove)),
@@ -65,12 +67,15 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
     store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("sinterstore")),
     store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::UNION)
         .with_events(Events::Stored("sunionstore")),
     store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("sdiffstore")),
 ];

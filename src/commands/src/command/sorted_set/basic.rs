@@ -4,6 +4,7 @@
 use super::events;
 use crate::command::blocking::{AwaitedKeys, Until, timeout_ms};
 use crate::command::collections::{Changes, collection_at, len, pop_count, read, remove, remove_range, scan};
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
@@ -51,21 +52,25 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Changed("zpopmax"))
         .with_elements(ElementBound::Count),
     CommandSpec::key(Z, "bzpopmin", -3, POP, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmin"))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "bzpopmax", -3, POP, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmax"))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
+        .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::zmpop))
         .with_elements(ElementBound::Count),
     CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
+        .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::zmpop))

@@ -3,6 +3,7 @@
 
 use super::basic::{READ, Z, array_len, parse_score, write_member};
 use crate::command::collections::{Changes, check_reply_len, store, store_shared};
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
@@ -30,12 +31,15 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result")
         .with_work(estimates::COUNTED_INTERSECTION),
     write("zunionstore", |e| store_combined(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::UNION)
         .with_events(Events::Stored("zunionstore")),
     write("zinterstore", |e| store_combined(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("zinterstore")),
     write("zdiffstore", |e| store_combined(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("zdiffstore")),
 ];

@@ -4,6 +4,7 @@ use super::basic::{READ, Z, array_len, write_member};
 use crate::command::collections::{
     Changes, check_reply_len, collection_at, remove_range, store, store_shared,
 };
+use crate::command::distributed::excerpt;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
@@ -31,6 +32,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::default(), true)))
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| RangeQuery::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(Work::Custom(|e| e.selected(e.args[2], WRITE_STEPS, |set| range_len(set, &e.args[3..], Options::default(), true))))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)

@@ -3,6 +3,7 @@
 use super::events;
 use super::options::{ExpiryUnit, Grammar, SetOptions, positive_expiry};
 use crate::command::budget::Repeats;
+use crate::command::distributed::excerpt;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
@@ -46,9 +47,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_route(Route::PerKey(Gathering::AllOk))
         .with_events(Events::Custom(events::mset)),
     CommandSpec::key(S, "msetnx", -3, WRITE, msetnx, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
+        .with_excerpts(excerpt::replaces_all)
         .with_keys(KeySpec::PAIRS)
         .with_events(Events::Custom(events::mset)),
     CommandSpec::key(S, "msetex", -4, WRITE, msetex, "8.4.0", "Set multiple keys to multiple values with a common expiration")
+        .with_excerpts(excerpt::replaces_all)
         .with_keys(KeySpec::NONE.and(Movable::CountedPairs(1)))
         .with_events(Events::Custom(events::msetex)),
 ];

@@ -1,5 +1,6 @@
 //! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. (BITFIELD is in `bit_fields.rs`.)
 
+use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at};
@@ -28,6 +29,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string")
         .with_work(estimates::READ_ALL),
     CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Perform bitwise operations between strings")
+        .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::READ_SOURCES)
         .with_keys(KeySpec::of_range(2, -1, 1))
         .with_changes(Changed::First)

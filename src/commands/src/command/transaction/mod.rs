@@ -168,6 +168,12 @@ pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
     watched.iter().step_by(2).copied().chain(keys)
 }
 
+/// Whether a command of a transaction may use keys that it does not name, as KEYS and SORT do.
+pub fn has_unnamed_keys(args: Words<'_>) -> bool {
+    let mut specs = commands_of(args).filter_map(|args| resolve(args).ok());
+    specs.any(|spec| spec.flags.has(Flags::ANY_KEY) || matches!(spec.route, Route::PerPartition(_)))
+}
+
 /// Runs a transaction. Validates all of its commands before running the first.
 fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (slot, context) = (slot_argument(e.args)?, e.keys.context());

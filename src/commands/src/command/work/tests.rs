@@ -23,13 +23,13 @@ const PROPORTIONAL_TO_ARGUMENTS: &str =
      zincrby zrem zcard zscore zmscore zrank zrevrank zcount zlexcount bzpopmin bzpopmax geoadd geopos geodist geohash
      xsetid xcfgset xidmprecord xlen xdel xack xnack xclaim xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid
      rd.xwait rd.version rd.getv rd.getfenced rd.getsetnx rd.setv rd.cas rd.lock rd.lockwait rd.extend rd.unlock
-     rd.lockinfo rd.limits";
+     rd.lockinfo rd.limits rd.lwait rd.zwait";
 
 /// Commands that are long work on the data of [`node_with_data`]. `word*n` stands for `n` repetitions of a word.
 const LONG: &str = "
     SADD new a*1000; DEL a*1000; HGETALL hash; HKEYS hash; HVALS hash; SMEMBERS set; DUMP list; RESTORE new 0 WIDE;
     RD.XRESTORE new WIDE; RD.PIECE hash 0 1000000; RD.RECORDS hash 1000000; RENAME set new; RENAMENX set new;
-    COPY set new; MOVE set 1; APPEND text a; SETRANGE new 1000000 a; SETBIT new 8000000 1; SETBIT text 0 1;
+    RD.EXCERPT list 20000; COPY set new; MOVE set 1; APPEND text a; SETRANGE new 1000000 a; SETBIT new 8000000 1; SETBIT text 0 1;
     BITFIELD new SET u8 8000000 1; BITCOUNT text; BITPOS text 0; BITOP NOT new text; DIGEST text; DELEX text IFDEQ 0;
     LCS page page; PFCOUNT a*100; PFMERGE a*100; SUNION few set; SUNIONSTORE new few set; SINTER set set;
     SINTERSTORE new set set; SINTERCARD 2 set set; SDIFF set few; SDIFFSTORE new set few; ZUNION 2 few zset;

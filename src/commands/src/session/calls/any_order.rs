@@ -72,7 +72,17 @@ impl Calls {
         }
         let command = Command { spec, map, proto: PROTO, large: None, args };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
-        let outcome = match super::begin(&command, first, backend, out)? {
+        let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
+            Dispatch::Distributed => {
+                FanOut::distributed(&command, first, None, exactly_once, backend)?.resume(backend, out)
+            }
+            dispatch => dispatch,
+        };
+        let outcome = match dispatch {
+            Dispatch::Distributed => unreachable!("the command has just been started"),
+            Dispatch::Session(SessionOp::Distributed) => {
+                return Ok(super::distributed::submit(op_id, args, PROTO, exactly_once, backend, out));
+            }
             Dispatch::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
                 let op = Op { exactly_once, ..Op::new(spec, partition, map, PROTO, args) };

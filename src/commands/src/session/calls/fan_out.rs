@@ -1,10 +1,15 @@
 //! The common interface of commands that take several operations.
 
-use super::Dispatch;
+use super::distributed::Distributed;
+use super::pop::Pop;
 use super::scatter::Scatter;
 use super::stream_read::StreamRead;
+use super::{Command, Dispatch};
+use crate::command::{CommandError, PopWait};
+use crate::session::acl::RunAs;
 use crate::session::backend::Backend;
 use crate::session::host::OpId;
+use ringdove_core::dedup::RequestTag;
 use ringdove_core::outcome::OpOutcome;
 
 /// A command that takes several operations, some of which have not replied yet.
@@ -12,35 +17,70 @@ use ringdove_core::outcome::OpOutcome;
 pub(in crate::session) enum FanOut {
     Scatter(Scatter),
     StreamRead(Box<StreamRead>),
+    Pop(Box<Pop>),
+    /// A single command that runs as a distributed transaction, with its operation ID.
+    Distributed(Box<Distributed>, OpId),
 }
 
 impl FanOut {
-    /// Submits the operations that can be submitted now.
-    pub(super) fn resume(mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Dispatch {
-        let outcome = match &mut self {
+    /// Prepares a command for which [`begin`](super::begin) has returned [`Dispatch::Distributed`]. Nothing is submitted
+    /// until [`FanOut::start`].
+    ///
+    /// # Errors
+    /// If the command exceeds a limit, or names an invalid script.
+    pub(in crate::session) fn distributed(
+        command: &Command<'_>,
+        first: OpId,
+        user: Option<&RunAs>,
+        exactly_once: Option<RequestTag>,
+        backend: &mut impl Backend,
+    ) -> Result<FanOut, CommandError> {
+        if let Some(wait) = PopWait::of(command.spec) {
+            return Ok(FanOut::Pop(Box::new(Pop::new(command, wait, first, backend)?)));
+        }
+        let mut transaction = Box::new(Distributed::of_command(command, user, backend)?);
+        transaction.exactly_once = exactly_once;
+        Ok(FanOut::Distributed(transaction, first))
+    }
+
+    /// Like [`FanOut::start`], with the state of the command as the result.
+    pub(in crate::session) fn resume(mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Dispatch {
+        self.start(backend, out).map_or(Dispatch::FanOut(self), Dispatch::Answered)
+    }
+
+    /// Submits the first operations. If that ends the command, appends its reply to `out` and returns its outcome.
+    pub(in crate::session) fn start(
+        &mut self,
+        backend: &mut impl Backend,
+        out: &mut Vec<u8>,
+    ) -> Option<OpOutcome> {
+        match self {
+            FanOut::Pop(pop) => pop.advance(backend, out),
+            FanOut::Distributed(transaction, op_id) => transaction.submit(*op_id, backend, out).outcome(),
             FanOut::Scatter(scatter) => scatter.advance(backend, out),
             FanOut::StreamRead(read) => read.advance(backend, out),
-        };
-        outcome.map_or(Dispatch::FanOut(self), Dispatch::Answered)
+        }
     }
 
     /// Whether further operations may follow, which later commands must not overtake.
     pub(in crate::session) fn has_more(&self) -> bool {
         match self {
             FanOut::Scatter(scatter) => scatter.has_more(),
-            FanOut::StreamRead(_) => true,
+            FanOut::StreamRead(_) | FanOut::Pop(_) | FanOut::Distributed(..) => true,
         }
     }
 
     /// Whether the command may block until a key is written.
     pub(in crate::session) fn blocks(&self) -> bool {
-        matches!(self, FanOut::StreamRead(read) if read.blocks())
+        matches!(self, FanOut::StreamRead(read) if read.blocks()) || matches!(self, FanOut::Pop(_))
     }
 
     /// Stops a blocking command from submitting further operations, because its client has disconnected.
     pub(in crate::session) fn give_up(&mut self) {
-        if let FanOut::StreamRead(read) = self {
-            read.give_up();
+        match self {
+            FanOut::StreamRead(read) => read.give_up(),
+            FanOut::Pop(pop) => pop.give_up(),
+            FanOut::Scatter(_) | FanOut::Distributed(..) => {}
         }
     }
 
@@ -56,6 +96,14 @@ impl FanOut {
     ) -> Option<OpOutcome> {
         match self {
             FanOut::Scatter(scatter) => scatter.take(op_id, outcome, reply, backend, out),
+            FanOut::Pop(pop) => {
+                pop.take(op_id, outcome, reply);
+                pop.advance(backend, out)
+            }
+            FanOut::Distributed(..) => {
+                out.extend_from_slice(reply);
+                Some(outcome)
+            }
             FanOut::StreamRead(read) => {
                 read.take(op_id, outcome, reply, backend);
                 read.advance(backend, out)

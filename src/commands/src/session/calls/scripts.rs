@@ -171,7 +171,7 @@ impl ScriptSender {
 
 /// Makes sure that the primary can find the code of a command. Either raises `version` to the partition table that the
 /// primary needs, or returns a script that only the local node knows.
-fn locate(
+pub(super) fn locate(
     spec: &CommandSpec,
     args: &[&[u8]],
     version: &mut TableVersion,
@@ -197,7 +197,7 @@ fn locate(
 }
 
 /// Turns EVALSHA into EVAL.
-fn with_body<'a>(spec: &CommandSpec, args: &[&'a [u8]], body: &'a [u8]) -> Vec<&'a [u8]> {
+pub(super) fn with_body<'a>(spec: &CommandSpec, args: &[&'a [u8]], body: &'a [u8]) -> Vec<&'a [u8]> {
     let name: &[u8] = if spec.has_effects() { b"EVAL" } else { b"EVAL_RO" };
     [name, body].into_iter().chain(args[2..].iter().copied()).collect()
 }

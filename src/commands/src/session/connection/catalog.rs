@@ -12,10 +12,10 @@ use super::transactions::Split;
 use super::{Pending, Pipeline, State, op_id};
 use crate::command::{CatalogOp, CommandError, CommandList, Flags, Route, ScriptingOp, SessionOp, resolve};
 use crate::op::Submitted;
-use crate::session::transaction::{Transaction, is_server_command};
+use crate::session::transaction::{Destination, Transaction, is_server_command};
 use crate::session::{Backend, CatalogCommand, CatalogUpdate, Host, catalog};
 use ringdove_core::catalog::CatalogChange;
-use ringdove_core::ids::Slot;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{ReplyWriter, reply_len};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -47,7 +47,7 @@ enum Step {
     /// `command` holds one SCRIPT or FUNCTION command.
     Scripting { position: usize, op: ScriptingOp, command: CommandList },
     /// The transaction, with PING in place of each command that the partition does not run.
-    Exec(Transaction, Option<Slot>),
+    Exec(Transaction, Destination),
 }
 
 impl Step {
@@ -74,7 +74,7 @@ impl Sequenced {
     /// Divides a transaction that contains commands about scripts, functions or the server into steps.
     pub(super) fn of_transaction(
         mut transaction: Transaction,
-        slot: Option<Slot>,
+        destination: Destination,
     ) -> Result<Sequenced, CommandError> {
         let commands = std::mem::take(&mut transaction.commands);
         let (mut steps, mut later) = (VecDeque::new(), VecDeque::<Step>::new());
@@ -106,7 +106,7 @@ impl Sequenced {
             transaction.commands.push(&args);
         }
         let unfinished = transaction.has_server_commands.then_some(commands);
-        steps.push_back(Step::Exec(transaction, slot));
+        steps.push_back(Step::Exec(transaction, destination));
         steps.append(&mut later);
         Ok(Sequenced { steps, unfinished, ..Sequenced::default() })
     }
@@ -182,19 +182,20 @@ impl Pipeline {
             self.resume_split(host);
             return;
         }
+        let overtakes: bool =
+            sequenced.is_waiting && host.backend().mutation().is(Mutant::OvertakeTransaction);
         self.push(State::Sequenced(Box::new(sequenced)), wants_reply);
-        self.barrier = true;
+        self.barrier = !overtakes;
     }
 
     /// Continues a sequenced command if all earlier commands and steps have replied.
     #[inline]
     pub(super) fn resume_sequenced(&mut self, host: &mut impl Host) {
-        if self.barrier
-            && let Some(Pending { state: State::Sequenced(sequenced), .. }) = self.pending.front_mut()
+        if let Some(Pending { state: State::Sequenced(sequenced), .. }) = self.pending.front_mut()
             && !sequenced.is_waiting
         {
             let mut sequenced = std::mem::take(sequenced);
-            match self.run_steps(&mut sequenced, self.next - 1, host) {
+            match self.run_steps(&mut sequenced, self.next - self.pending.len() as u64, host) {
                 true => {
                     let reply = self.end_sequenced(*sequenced, self.pending[0].wants_reply);
                     self.store_reply(0, &reply, host.now());
@@ -225,8 +226,8 @@ impl Pipeline {
                     let args = command.next(&mut 0).expect("a step holds one command");
                     catalog::submit(op_id, *op, &args, proto, host.backend(), &mut self.scratch)
                 }
-                Step::Exec(transaction, slot) => {
-                    self.submit_transaction(op_id, transaction, *slot, host).unwrap_or_else(|error| {
+                Step::Exec(transaction, destination) => {
+                    self.submit_transaction(op_id, transaction, *destination, host).unwrap_or_else(|error| {
                         ReplyWriter::new(&mut self.scratch, proto).error(&error.to_string());
                         Submitted::Done
                     })

@@ -60,7 +60,17 @@ impl Pipeline {
                 let reply = self.publish_all(&commands, reply, host);
                 self.store_reply(at, &reply, now);
             }
-            State::Watching(count) => {
+            State::Watching(count, Some(mut fan_out)) => {
+                let mut whole = Vec::new();
+                match fan_out.take(op_id, outcome, reply, host.backend(), &mut whole) {
+                    Some(_) => {
+                        let reply = self.session.take_versions(count, &whole);
+                        self.store_reply(at, &reply, now);
+                    }
+                    None => self.pending[at].state = State::Watching(count, Some(fan_out)),
+                }
+            }
+            State::Watching(count, None) => {
                 let reply = self.session.take_versions(count, reply);
                 self.store_reply(at, &reply, now);
             }
@@ -87,8 +97,9 @@ impl Pipeline {
                 self.end_request(*request, !reply.starts_with(b"-"));
                 self.store_reply(at, reply, now);
             }
-            ready @ State::Ready(_) => self.pending[at].state = ready,
+            idle @ (State::Ready(_) | State::Deferred(_)) => self.pending[at].state = idle,
         }
+        self.resume_deferred(host);
         if self.unblocking.is_some() {
             self.end_unblocking(host);
         }

@@ -5,7 +5,7 @@ use crate::command::{CommandError, CommandSpec, SessionOp, resolve};
 use crate::op::{Op, Submitted};
 use crate::session::answer::{Answer, answer};
 use crate::session::batch::Key;
-use crate::session::calls::{self, Command, Dispatch};
+use crate::session::calls::{self, Command, Dispatch, FanOut};
 use crate::session::olric::translate_error;
 use crate::session::state::Access;
 use crate::session::{Backend, Host, cluster};
@@ -106,6 +106,11 @@ impl Pipeline {
                 self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
             }
             Dispatch::Script(slot) => self.begin_script(spec, slot, args, wants_reply, host)?,
+            Dispatch::Distributed => {
+                let user = self.session.login.restricted.as_ref();
+                let fan_out = FanOut::distributed(&command, first, user, None, host.backend())?;
+                self.begin_distributed(fan_out, wants_reply, host);
+            }
             Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,
             Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
             Dispatch::Answered(_) => self.push_scratch(wants_reply),

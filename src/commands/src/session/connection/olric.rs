@@ -109,7 +109,9 @@ impl Connection {
                 translated.translation.runs_long()
             }
             Some(Pending { state: State::Waiting(_), .. }) => self.pipeline.barrier,
-            Some(Pending { state: State::Gathering(fan_out), .. }) => fan_out.blocks(),
+            Some(Pending { state: State::Gathering(fan_out) | State::Deferred(fan_out), .. }) => {
+                fan_out.blocks()
+            }
             _ => false,
         }
     }
@@ -122,7 +124,7 @@ impl Connection {
             host.backend().stop_waiting();
         }
         for pending in &mut self.pipeline.pending {
-            if let State::Gathering(fan_out) = &mut pending.state {
+            if let State::Gathering(fan_out) | State::Deferred(fan_out) = &mut pending.state {
                 fan_out.give_up();
             }
             if let State::Translating(_, translated) = &mut pending.state {

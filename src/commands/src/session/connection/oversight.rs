@@ -7,7 +7,9 @@ use crate::session::backend::{Backend, ClientRequest, ClusterRequest, Oversight}
 use crate::session::hooks::Hooks;
 use crate::session::host::Host;
 use crate::session::state::Session;
+use crate::session::transaction::selected_database;
 use ringdove_core::clients::{INVALIDATION_CHANNEL, PauseMode, Query, Question, TrackingMode};
+use ringdove_core::database::Spread;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use std::sync::Arc;
 
@@ -56,7 +58,7 @@ impl Connection {
             return false;
         }
         self.pipeline.unblocking = Some(Box::new(Unblocking { query: query.clone(), was_cancelled: None }));
-        if let Some(State::Gathering(fan_out)) =
+        if let Some(State::Gathering(fan_out) | State::Deferred(fan_out)) =
             self.pipeline.pending.back_mut().map(|pending| &mut pending.state)
         {
             fan_out.give_up();
@@ -122,23 +124,25 @@ impl Pipeline {
                 let mode = self.session.info.tracking.as_ref().map(|options| options.mode);
                 self.session.hooks.set(Hooks::CACHING, mode == Some(TrackingMode::OptIn));
             }
+            let mut database: u16 = self.session.info.database;
             for args in self.session.queued_commands() {
                 if let Ok(spec) = resolve(&args) {
-                    self.observe_one(spec, &args, host);
+                    self.observe_one(spec, &args, database, host);
+                    database = selected_database(spec, &args).unwrap_or(database);
                 }
             }
         }
-        self.observe_one(spec, args, host);
+        self.observe_one(spec, args, self.session.info.database, host);
         // As in Redis, CLIENT CACHING outlasts MULTI and the other subcommands of CLIENT.
         if spec.route != Route::Session(SessionOp::Multi) && !spec.name.starts_with("client|") {
             self.session.hooks.set(Hooks::CACHING, false);
         }
     }
 
-    fn observe_one(&self, spec: &CommandSpec, args: &[&[u8]], host: &mut impl Host) {
+    fn observe_one(&self, spec: &CommandSpec, args: &[&[u8]], database: u16, host: &mut impl Host) {
         let Session { hooks, info, .. } = &self.session;
         if hooks.has(Hooks::MONITORED)
-            && let Some(line) = monitor_line(spec, args, info.database, info.remote, host.now())
+            && let Some(line) = monitor_line(spec, args, database, info.remote, host.now())
         {
             host.backend().request(ClientRequest::ShowCommand(line));
         }
@@ -154,7 +158,7 @@ impl Pipeline {
             _ => spec.flags.has(Flags::READONLY),
         };
         if is_cached && reads {
-            let spread = self.spread(host);
+            let spread = Spread { map: host.table().places.map_of(database), ..self.spread(host) };
             for key in spec.keys.of(args) {
                 host.backend().request(ClientRequest::Track {
                     number: self.next,

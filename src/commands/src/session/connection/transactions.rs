@@ -2,18 +2,22 @@
 
 use super::catalog::{Sequenced, header_len};
 use super::{Pipeline, State, op_id};
+use crate::command::distributed::Form;
 use crate::command::{
     CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, needs_script_run,
     resolve,
 };
 use crate::op::{Op, Submitted};
 use crate::session::calls::ScriptRequest;
+use crate::session::calls::{Command, Dispatch, Distributed};
 use crate::session::hooks::Hooks;
 use crate::session::state::Session;
 use crate::session::transaction::{self, Transaction, TransactionRoute, is_select, is_server_command};
+use crate::session::transaction::{Destination, Watched};
 use crate::session::{Backend, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
+use ringdove_core::ids::{MapId, Version};
 use ringdove_core::resp::{ReplyWriter, reply_len};
 use ringdove_core::timeout::with_block_option;
 
@@ -127,9 +131,11 @@ impl Pipeline {
         if matches!(spec.route, Route::Script(_)) && host.table().level < Level::SCRIPTS {
             return Err(CommandError::ScriptsNeedUpgrade);
         }
-        let spread = self.spread(host);
-        let as_script = host.table().level >= Level::SCRIPTS
-            && needs_script_run(spec, args, spread, &host.table().places);
+        let (level, database) = (host.table().level, self.session.queueing_database());
+        let spread = Spread { map: host.table().places.map_of(database), ..self.spread(host) };
+        let as_script = level >= Level::SCRIPTS && needs_script_run(spec, args, spread, &host.table().places);
+        let selected: Option<u16> = transaction::selected_database(spec, args)
+            .filter(|&number| number != database && !as_script && level >= Level::TRANSACTIONS);
         let locality = if as_script
             || is_server_command(spec.route)
             || matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_)))
@@ -138,15 +144,26 @@ impl Pipeline {
         } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
             // A primary of the first release would refuse this command in a transaction, even with a single partition.
             Locality::CrossSlot
+        } else if selected.is_some() || calls::leaves_database(spec, args, spread, host.backend()) {
+            Locality::CrossSlot
         } else {
-            locality_of(spec, args, spread, &host.table().places)?
+            match locality_of(spec, args, spread, &host.table().places) {
+                Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot)
+                    if level >= Level::TRANSACTIONS =>
+                {
+                    Locality::CrossSlot
+                }
+                locality => locality?,
+            }
         };
         if let Locality::Slot(slot) = locality
+            && database == self.session.info.database
             && let Some(address) = self.redirect(slot.partition(spread.partitions), host)
         {
             return Err(cluster::moved(slot, address));
         }
         self.session.queue(spec, locality, as_script, args)?;
+        selected.into_iter().for_each(|database| self.session.queue_select(database));
         ReplyWriter::new(&mut self.scratch, self.session.proto()).simple("QUEUED");
         self.push_scratch(wants_reply);
         Ok(true)
@@ -156,27 +173,41 @@ impl Pipeline {
         Spread { map: self.session.info.map, partitions: host.table().settings.partitions }
     }
 
-    /// EXEC: runs all commands as one operation if their keys are in one slot.
+    /// Decides where a transaction runs. Returns `None` if its commands run one after the other, like ordinary commands.
+    fn destination(
+        &self,
+        transaction: &Transaction,
+        host: &impl Host,
+    ) -> Result<Option<Destination>, CommandError> {
+        let Transaction { ref watched, route, whole_cluster, runs_as_script, .. } = *transaction;
+        let spread: Spread = self.spread(host);
+        let route: TransactionRoute = watched.iter().fold(route, |route, watched| {
+            let is_selected: bool = watched.database == self.session.info.database;
+            route.and(if is_selected {
+                Locality::Slot(spread.slot(&watched.key))
+            } else {
+                Locality::CrossSlot
+            })
+        });
+        let may_split: bool = watched.is_empty();
+        match (route, whole_cluster) {
+            (TransactionRoute::Slot(slot), _) => Ok(Some(Destination::Slot(Some(slot)))),
+            (TransactionRoute::Anywhere, _) => Ok(runs_as_script.then_some(Destination::Slot(None))),
+            (TransactionRoute::CrossSlot, _) if may_split && host.splits_transactions() => Ok(None),
+            (TransactionRoute::CrossSlot, Some(name)) => Err(all_slots(name, may_split)),
+            (TransactionRoute::CrossSlot, None) if host.table().level < Level::TRANSACTIONS => {
+                Err(CommandError::Text(if may_split { SEVERAL_SLOTS } else { WATCHED_SLOT }.to_owned()))
+            }
+            (TransactionRoute::CrossSlot, None) => Ok(Some(Destination::Distributed)),
+        }
+    }
+
+    /// EXEC: runs all commands as one operation.
     pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
         let transaction = transaction::exec(&mut self.session)?;
-        let Transaction { ref watched, route, whole_cluster, flags, runs_as_script, .. } = transaction;
-        let spread = self.spread(host);
-        let watched_slot = watched.first().map(|watched| spread.slot(&watched.key));
-        let slot = match (route, watched_slot) {
-            (TransactionRoute::Slot(slot), None) => Some(slot),
-            (TransactionRoute::Slot(slot), Some(watched)) if slot == watched => Some(slot),
-            (TransactionRoute::Anywhere, Some(watched)) => Some(watched),
-            // The first key that a script uses decides.
-            (TransactionRoute::Anywhere, None) if runs_as_script => None,
-            (_, Some(_)) => {
-                let cross_slot = || CommandError::Text(WATCHED_SLOT.to_owned());
-                return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, false)));
-            }
-            (TransactionRoute::CrossSlot, None) if !host.splits_transactions() => {
-                let cross_slot = || CommandError::Text(SEVERAL_SLOTS.to_owned());
-                return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, true)));
-            }
-            (TransactionRoute::CrossSlot | TransactionRoute::Anywhere, None) => {
+        let Transaction { flags, runs_as_script, .. } = transaction;
+        let slot: Option<Slot> = match self.destination(&transaction, host)? {
+            None => {
                 let commands = transaction.commands;
                 ReplyWriter::new(&mut self.scratch, self.session.proto()).array(commands.len());
                 self.push_scratch(wants_reply);
@@ -184,18 +215,25 @@ impl Pipeline {
                 self.resume_split(host);
                 return Ok(());
             }
+            Some(Destination::Slot(slot))
+                if !transaction.uses_catalog && !transaction.has_server_commands =>
+            {
+                slot
+            }
+            // A distributed transaction needs the same barriers as a sequence of steps; see `distributed.rs`.
+            Some(destination) => {
+                self.begin_sequenced(Sequenced::of_transaction(transaction, destination)?, wants_reply, host);
+                return Ok(());
+            }
         };
-        if transaction.uses_catalog || transaction.has_server_commands {
-            self.begin_sequenced(Sequenced::of_transaction(transaction, slot)?, wants_reply, host);
-            return Ok(());
-        }
         let publishes = flags.has(Flags::PUBSUB);
         if let Some(slot) = slot.filter(|_| !runs_as_script && !publishes) {
             return with_exec_args(&transaction, &transaction.commands, slot, |args| {
                 self.begin_other(resolve(args)?, args, wants_reply, host)
             });
         }
-        let submitted = self.submit_transaction(op_id(self.next, 0), &transaction, slot, host)?;
+        let submitted =
+            self.submit_transaction(op_id(self.next, 0), &transaction, Destination::Slot(slot), host)?;
         let commands = transaction.commands;
         match submitted {
             Submitted::Done | Submitted::Failed(_) => {
@@ -224,12 +262,16 @@ impl Pipeline {
         &mut self,
         op_id: OpId,
         transaction: &Transaction,
-        slot: Option<Slot>,
+        destination: Destination,
         host: &mut impl Host,
     ) -> Result<Submitted, CommandError> {
         let without =
             transaction.flags.has(Flags::PUBSUB).then(|| without_publications(&transaction.commands));
         let sent = without.as_ref().unwrap_or(&transaction.commands);
+        let Destination::Slot(slot) = destination else {
+            let distributed: Distributed = self.distribute(&transaction.watched, sent, host)?;
+            return Ok(distributed.submit(op_id, host.backend(), &mut self.scratch));
+        };
         match slot.filter(|_| !transaction.runs_as_script) {
             Some(slot) => with_exec_args(transaction, sent, slot, |args| {
                 let Spread { map, partitions } = self.spread(host);
@@ -241,6 +283,27 @@ impl Pipeline {
                 self.scripts.send_transaction(request, watched, sent, host.backend(), &mut self.scratch)
             }),
         }
+    }
+
+    /// Builds the distributed transaction for these commands, each with the database that is selected at its position.
+    fn distribute(
+        &self,
+        watched: &[Watched],
+        commands: &CommandList,
+        host: &mut impl Host,
+    ) -> Result<Distributed, CommandError> {
+        let mut distributed =
+            Distributed::new(Form::All, self.session.proto(), self.session.login.restricted.as_ref());
+        for Watched { database, key, version } in watched {
+            distributed.request.watch(MapId::of_database(*database), key, Version(*version));
+        }
+        let (mut database, mut at): (u16, usize) = (self.session.info.database, 0);
+        while let Some(args) = commands.next(&mut at) {
+            let (spec, map) = (resolve(&args)?, host.table().places.map_of(database));
+            distributed.add(map, spec, &args, host.backend())?;
+            database = transaction::selected_database(spec, &args).unwrap_or(database);
+        }
+        Ok(distributed)
     }
 
     /// Publishes the messages of a transaction after its other commands have taken effect. Returns the reply to EXEC,
@@ -339,17 +402,28 @@ impl Pipeline {
         if let Some(address) = self.redirect(partition, host) {
             return Err(cluster::moved(slot, address));
         }
-        self.session.watch(&keys, spread)?;
+        self.session.watch(&keys, spread, host.table().level)?;
         let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
         words.extend(&keys);
-        let op = Op::new(resolve(&words)?, partition, spread.map, self.session.proto(), &words);
-        match host.backend().submit(op_id(self.next, 0), op, &mut self.scratch) {
-            Submitted::Done | Submitted::Failed(_) => {
+        let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));
+        let command = Command { spec, map: spread.map, proto, large: None, args: &words };
+        let state: Option<State> = match calls::begin(&command, first, host.backend(), &mut self.scratch)? {
+            Dispatch::FanOut(fan_out) => Some(State::Watching(keys.len(), Some(Box::new(fan_out)))),
+            Dispatch::One { partition, .. } => {
+                let op = Op::new(spec, partition, spread.map, proto, &words);
+                let is_pending: bool =
+                    host.backend().submit(first, op, &mut self.scratch).outcome().is_none();
+                is_pending.then_some(State::Watching(keys.len(), None))
+            }
+            _ => None,
+        };
+        match state {
+            None => {
                 self.scratch = self.session.take_versions(keys.len(), &self.scratch);
                 self.push_scratch(wants_reply);
             }
-            Submitted::Pending(_) => {
-                self.push(State::Watching(keys.len()), wants_reply);
+            Some(state) => {
+                self.push(state, wants_reply);
                 self.barrier = true;
             }
         }

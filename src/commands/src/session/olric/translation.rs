@@ -227,7 +227,7 @@ impl Translation {
                         self.parts = Some(parts);
                         return Ok(Progress::Waiting(0));
                     }
-                    Dispatch::Session(_) | Dispatch::Script(_) => {
+                    Dispatch::Session(_) | Dispatch::Script(_) | Dispatch::Distributed => {
                         return Err(CommandError::NotForPartitions(spec.name));
                     }
                 }

@@ -113,6 +113,7 @@ impl Partition {
         self.advance_commit(lane);
         self.tick_waiters(lane);
         self.tick_blocked(lane);
+        self.tick_transactions(lane);
         self.tick_handover(lane);
         self.tick_seal(lane);
     }

@@ -196,7 +196,7 @@ impl Primary {
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
         let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
-        match self.obstacle_to(cx, &op) {
+        match self.obstacle_to(cx, &op).or_else(|| self.is_locked(cx, &op).then_some(Unavailable::TryAgain)) {
             None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
                 Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),

@@ -1,9 +1,11 @@
 //! Deletes entries that no client has deleted: the victims of eviction, and the entries of destroyed maps. Only the
 //! primary does this, and it replicates the deletes.
 
+use super::transactions::Locks;
 use crate::lane::LaneState;
 use crate::partition::Partition;
 use ringdove_core::ids::MapId;
+use ringdove_core::mutants::Mutant;
 use ringdove_store::{Candidate, Keyspace};
 
 impl Partition {
@@ -15,17 +17,23 @@ impl Partition {
 
     /// Evicts a candidate that was drawn from this partition. Returns false if that is no longer possible.
     pub fn evict(&mut self, lane: &mut LaneState, candidate: &Candidate) -> bool {
-        self.evict_with(lane, |keys| _ = keys.evict(candidate)) > 0
+        self.evict_with(lane, |keys, locks| {
+            _ = keys.evict(candidate, |key| locks.is_some_and(|locks| locks.covers(key)))
+        }) > 0
     }
 
     /// Evicts some entries of the maps that exceed their own memory limits.
     pub fn trim_maps(&mut self, lane: &mut LaneState) {
-        self.evict_with(lane, |keys| keys.trim_maps());
+        self.evict_with(lane, |keys, locks| {
+            if locks.is_none() {
+                keys.trim_maps();
+            }
+        });
     }
 
     /// Deletes the entries that were written to a map while it was being destroyed.
     pub fn clear_destroyed_maps(&mut self, lane: &mut LaneState) {
-        if lane.view.table.map_slots.is_empty() {
+        if lane.view.table.map_slots.is_empty() || self.lock_figures().is_some() {
             return;
         }
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return };
@@ -39,9 +47,17 @@ impl Partition {
     }
 
     /// Runs `evict`, and returns the number of entries that it has deleted.
-    fn evict_with(&mut self, lane: &mut LaneState, evict: impl FnOnce(&mut Keyspace<'_>)) -> usize {
+    fn evict_with(
+        &mut self,
+        lane: &mut LaneState,
+        evict: impl FnOnce(&mut Keyspace<'_>, Option<&Locks>),
+    ) -> usize {
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
-        let (logged, ()) = primary.with_keyspace(&mut cx, evict);
+        let locks: Option<Box<Locks>> = primary.locks.take();
+        let respected: Option<&Locks> =
+            locks.as_deref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
+        let (logged, ()) = primary.with_keyspace(&mut cx, |keys| evict(keys, respected));
+        primary.locks = locks;
         cx.lane.stats.evicted += logged as u64;
         primary.account(&mut cx, logged);
         primary.serve(&mut cx);

@@ -41,6 +41,7 @@ impl Partition {
             primary.pending.insert(WHOLE_PARTITION, replica.last, replica.commit);
         }
         self.role = Role::Primary(Box::new(primary));
+        self.restore_transactions(lane);
         self.update_ack_set(lane, assignment, true);
         lane.stats.promotions += 1;
         tracing::debug!(partition = %self.id, epoch = %self.epoch, "became primary");
@@ -58,6 +59,7 @@ impl Partition {
         // Move the unsent records to `replica.tail`, from which they are sent to the followers in the new epoch.
         primary.send_log(&mut cx);
         cx.replica.tail.trim(cx.replica.commit);
+        self.restore_transactions(lane);
         self.update_ack_set(lane, assignment, true);
     }
 
@@ -115,6 +117,7 @@ impl Partition {
             replica.led_until_here();
         }
         primary.hand_over_blocked(lane);
+        primary.hand_over_attempts(lane);
         while let Some(waiter) = next_waiter(lane, &mut primary.waiters) {
             match (waiter.reply_to, waiter.again) {
                 (ReplyTo::Local(request_id), Some(op)) => {

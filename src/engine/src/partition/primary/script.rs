@@ -228,7 +228,7 @@ impl Primary {
         let mut interpreter = cx.lane.scripts.take_interpreter(&cx.lane.view);
         let began_us = stopwatch.now_us();
         let mut env = Environment {
-            interpreter: &mut interpreter,
+            interpreter: Some(&mut interpreter),
             table: &script.table,
             mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,

@@ -1,9 +1,9 @@
 //! Shows where the load of this node is: in which threads, in which long commands, and in which partitions.
 
-use crate::admin_http::{HotPartitionView, LongCommandView, ThreadView};
+use crate::admin_http::{HotPartitionView, LocksView, LongCommandView, ThreadView};
 use crate::node::NodeCore;
 use crate::node::cpu::Account;
-use ringdove_commands::command::{Flags, lookup};
+use ringdove_commands::command::{Flags, distributed, lookup};
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -112,10 +112,26 @@ pub(super) fn long_commands(engine: &Engine, now: Now) -> Vec<LongCommandView> {
     views.collect()
 }
 
+/// The locks of distributed transactions. The partitions of a busy lane are left out.
+pub(super) fn locks(engine: &Engine, now: Now) -> Option<LocksView> {
+    let view = |partition: &Partition| {
+        partition.lock_figures().map(|figures| LocksView {
+            count: figures.transactions,
+            oldest_ms: now.mono_us.saturating_sub(figures.oldest_since_us) / 1_000,
+            oldest_partition: partition.id.0,
+        })
+    };
+    engine.partitions().iter().filter_map(view).reduce(|one, other| LocksView {
+        count: one.count + other.count,
+        ..std::cmp::max_by_key(one, other, |locks| locks.oldest_ms)
+    })
+}
+
 /// The name under which clients know an operation. Scripts and transactions travel inside commands of their own.
 fn client_name(name: &'static str) -> &'static str {
     let container = name.split_once('|').and_then(|(container, _)| lookup(container.as_bytes()));
     match container.and_then(|container| container.subcommands.iter().find(|spec| spec.name == name)) {
+        _ if name == distributed::SPEC.name => "exec",
         Some(spec) if spec.flags.has(Flags::SCRIPT) => "script",
         Some(spec) if spec.flags.has(Flags::TRANSACTION) => "exec",
         _ => name,

@@ -253,7 +253,7 @@ impl NodeInfo for RespHost<'_> {
             let Some(replica) = &partition.replica else { continue };
             let maps: Vec<_> =
                 replica.shard.named_maps().map(|map| (map, replica.shard.len_of(map))).collect();
-            let (keys, is_primary) = (replica.shard.len(), partition.is_primary());
+            let (keys, is_primary) = (replica.shard.key_count(), partition.is_primary());
             visit(&LocalReplica { partition: partition.id, is_primary, keys, maps: &maps });
         }
     }

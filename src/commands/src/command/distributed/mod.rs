@@ -1,0 +1,53 @@
+//! Distributed transactions, which run commands on keys of several partitions atomically.
+//!
+//! This module knows what the commands mean. The engine runs the commit protocol, in `partition/primary/transactions/`.
+//!
+//! - `request.rs`: the encoding of a transaction as the arguments of `RD.TX`.
+//! - `plan.rs`: divides a transaction into one *fragment* per partition.
+//! - `excerpt.rs`: the parts of a value that a partition lends to another.
+//! - `trial.rs`: runs a fragment without changing anything, and returns its replies and effects.
+//! - `replies.rs`: combines the replies of the fragments.
+//!
+//! Most commands run in the partition of their keys, so their cost does not depend on the size of the values. A command
+//! whose own keys are in several partitions, such as `RENAME`, runs in the transaction's highest partition, the
+//! *executor*. The other partitions *lend* their values to the executor, and later receive the effects on those keys.
+//! Every command on a lent key runs at the executor, so the commands on each key keep their order.
+
+pub(super) mod excerpt;
+mod plan;
+mod replies;
+mod request;
+#[cfg(test)]
+pub(crate) mod tests;
+mod trial;
+
+pub use plan::{Fragment, Plan};
+pub use replies::Layout;
+pub use request::{Form, LockSet, Request, RequestWriter};
+pub use trial::{Changes, Trial, TrialError, TrialLimits};
+
+use super::error::CommandError;
+use super::events::Events;
+use super::spec::{CommandSpec, Flags, Group, SessionOp};
+
+/// The limit on a transaction's commands, on the values that it lends, and on the effects in each partition, in bytes.
+pub const BYTES_MAX: usize = 16 << 20;
+
+/// The row of all steps of the protocol. The first argument names the step.
+pub const SPEC: &CommandSpec = &SPECS[0];
+
+#[rustfmt::skip] // One row per line.
+pub(super) const SPECS: &[CommandSpec] = &[
+    CommandSpec::session(Group::RINGDOVE, "rd.tx", -2, Flags::WRITE.and(Flags::DISTRIBUTED).and(Flags::NOSCRIPT), SessionOp::Distributed, "0.2.0", "Run a step of a transaction on several partitions. For internal use")
+        // Each command of the transaction sends its own events.
+        .with_events(Events::Silent),
+];
+
+/// The error for a transaction that exceeds [`BYTES_MAX`].
+pub fn too_large() -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT An operation on keys of several slots may send, copy or write at most {} MiB, so nothing was written. \
+         Give the keys a common hash tag such as {{user1}}, use a database from 1 to 15, or send less at a time",
+        BYTES_MAX >> 20
+    ))
+}

@@ -1,0 +1,174 @@
+//! Divides a transaction into fragments, and decides which keys are lent to the executor.
+
+use super::BYTES_MAX;
+use super::excerpt::Excerpt;
+use super::replies::Layout;
+use super::request::{Command, Key, Request, RequestWriter, not_allowed};
+use crate::command::error::CommandError;
+use crate::command::spec::{Gathering, Group, Route};
+use ringdove_core::database::DatabaseMaps;
+use ringdove_core::ids::PartitionId;
+use smallvec::{SmallVec, smallvec};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The share of one partition in a transaction.
+#[derive(Debug)]
+pub struct Fragment {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The watched keys and the commands.
+    pub request: RequestWriter,
+    /// The number of keys that the partition lends. The fragment's first commands read their values.
+    pub lent: usize,
+}
+
+/// A transaction that is divided into fragments.
+#[derive(Debug)]
+pub struct Plan {
+    /// The fragments, in ascending order of partitions. The last one belongs to the executor.
+    pub fragments: Vec<Fragment>,
+    /// Tells which fragment has which reply.
+    pub layout: Layout,
+}
+
+/// A command, or the part of a command such as MSET that concerns one key.
+struct Piece<'a> {
+    /// The position of the command in the transaction.
+    position: usize,
+    command: Command<'a>,
+    /// For a part, the arguments after the command's name.
+    part: Option<&'a [&'a [u8]]>,
+    /// Where the piece runs.
+    partition: PartitionId,
+}
+
+impl Plan {
+    /// Plans a request that uses several partitions.
+    ///
+    /// # Errors
+    /// If a command needs more of a partition than its named keys, while the partition lends some keys.
+    pub fn of(request: &Request<'_>, places: &DatabaseMaps) -> Result<Plan, CommandError> {
+        let partitions: Vec<PartitionId> =
+            BTreeSet::from_iter(request.used_partitions()).into_iter().collect();
+        let executor: PartitionId = partitions.last().copied().ok_or(CommandError::Syntax)?;
+        let mut pieces: Vec<Piece<'_>> = split(request, executor);
+        let lent: BTreeMap<Key<'_>, Option<Excerpt<'_>>> = lend(request, &mut pieces, executor);
+
+        let index_of = |partition: PartitionId| partitions.partition_point(|&other| other < partition);
+        let empty = |&partition: &PartitionId| Fragment {
+            partition,
+            request: RequestWriter::new(request.version, request.user),
+            lent: 0,
+        };
+        let mut fragments: Vec<Fragment> = partitions.iter().map(empty).collect();
+        for &(key, version) in &request.watched {
+            fragments[index_of(request.partition_of(key))].request.watch(
+                places.name_of(key.0),
+                key.1,
+                version,
+            );
+        }
+        for (&key, excerpt) in &lent {
+            fragments[index_of(request.partition_of(key))].lend(places, key, *excerpt);
+        }
+        let mut layout = Layout::default();
+        for Piece { position, command, part, partition } in pieces {
+            let (index, name) = (index_of(partition), places.name_of(command.map));
+            let is_moved: bool = command.keys.iter().any(|&key| request.partition_of(key) != partition);
+            // The command might use a lent key without naming it, or would report the version of a copy.
+            if (command.open_slot.is_some() && fragments[index].lent > 0)
+                || (is_moved && command.spec.group == Group::RINGDOVE)
+            {
+                return Err(not_allowed(command.spec));
+            }
+            match part {
+                None => fragments[index].request.command(name, command.args),
+                Some(part) => {
+                    let args: SmallVec<[&[u8]; 3]> = command.args[..1].iter().chain(part).copied().collect();
+                    fragments[index].request.command(name, &args);
+                }
+            }
+            layout.push(position, index, part.and(gathering_of(&command)));
+        }
+        Ok(Plan { fragments, layout })
+    }
+}
+
+impl Fragment {
+    /// Adds the command that reads the value of a lent key.
+    fn lend(&mut self, places: &DatabaseMaps, (map, key): Key<'_>, excerpt: Option<Excerpt<'_>>) {
+        let mut number = itoa::Buffer::new();
+        let mut args: SmallVec<[&[u8]; 4]> = match excerpt {
+            None => smallvec![&b"RD.RECORDS"[..], key, number.format(BYTES_MAX).as_bytes()],
+            Some(excerpt) => smallvec![&b"RD.EXCERPT"[..], key, number.format(excerpt.ends).as_bytes()],
+        };
+        args.extend(excerpt.and_then(|excerpt| excerpt.member));
+        self.request.command(places.name_of(map), &args);
+        self.lent += 1;
+    }
+}
+
+fn gathering_of(command: &Command<'_>) -> Option<Gathering> {
+    match command.spec.route {
+        Route::PerKey(gathering) => Some(gathering),
+        _ => None,
+    }
+}
+
+/// Splits the commands that treat each key on its own. Pieces without keys, and pieces whose keys are in several
+/// partitions, are assigned to the executor.
+fn split<'a>(request: &Request<'a>, executor: PartitionId) -> Vec<Piece<'a>> {
+    let mut pieces: Vec<Piece<'a>> = Vec::with_capacity(request.commands.len());
+    for (position, command) in request.commands.iter().enumerate() {
+        let mut partitions = command.keys.iter().map(|&key| request.partition_of(key));
+        let first = partitions.next().or(command.open_slot.map(|slot| slot.partition(request.partitions)));
+        let common: Option<PartitionId> = first.filter(|&first| partitions.all(|other| other == first));
+        let (step, Command { spec, map, args, .. }) = (usize::from(command.spec.keys.step.max(1)), command);
+        if common.is_some() || gathering_of(command).is_none() || (args.len() - 1) % step != 0 {
+            let partition: PartitionId = common.unwrap_or(executor);
+            pieces.push(Piece { position, command: command.clone(), part: None, partition });
+            continue;
+        }
+        for part in args[1..].chunks_exact(step) {
+            let key: Key<'a> = (*map, part[0]);
+            let command = Command { spec, map: *map, args, keys: smallvec![key], open_slot: None };
+            pieces.push(Piece { position, command, part: Some(part), partition: request.partition_of(key) });
+        }
+    }
+    pieces
+}
+
+/// Finds the keys that the executor needs from other partitions, and moves all pieces that use those keys to the
+/// executor. Returns each key with the excerpt that suffices, which is only possible if the key is named once.
+fn lend<'a>(
+    request: &Request<'a>,
+    pieces: &mut [Piece<'a>],
+    executor: PartitionId,
+) -> BTreeMap<Key<'a>, Option<Excerpt<'a>>> {
+    let is_foreign = |key: Key<'_>| request.partition_of(key) != executor;
+    let borrows = |piece: &Piece<'_>| {
+        piece.partition == executor && piece.command.keys.iter().any(|&key| is_foreign(key))
+    };
+    let mut unvisited: Vec<usize> = (0..pieces.len()).filter(|&at| borrows(&pieces[at])).collect();
+    let mut lent: BTreeMap<Key<'a>, Option<Excerpt<'a>>> = BTreeMap::new();
+    if unvisited.is_empty() {
+        return lent;
+    }
+    let mut users: BTreeMap<Key<'a>, SmallVec<[usize; 1]>> = BTreeMap::new();
+    for (at, piece) in pieces.iter().enumerate() {
+        piece.command.keys.iter().for_each(|&key| users.entry(key).or_default().push(at));
+    }
+    while let Some(at) = unvisited.pop() {
+        let Command { spec, args, keys, .. } = pieces[at].command.clone();
+        for (index, key) in keys.into_iter().enumerate().filter(|&(_, key)| is_foreign(key)) {
+            let Some(users) = users.remove(&key) else { continue };
+            lent.insert(key, if users.len() == 1 { (spec.excerpts)(args, index) } else { None });
+            for user in users {
+                if std::mem::replace(&mut pieces[user].partition, executor) != executor {
+                    unvisited.push(user);
+                }
+            }
+        }
+    }
+    lent
+}

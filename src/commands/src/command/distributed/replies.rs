@@ -1,0 +1,101 @@
+//! Combines the replies of a transaction's fragments into the reply for the client.
+
+use super::request::Form;
+use super::too_large;
+use crate::command::error::CommandError;
+use crate::command::gather::number_of;
+use crate::command::spec::Gathering;
+use ringdove_core::resp::{Proto, ReplyWriter, reply_len};
+use smallvec::SmallVec;
+
+/// For each command of a transaction, the fragments that have its reply.
+#[derive(Debug, Default)]
+pub struct Layout {
+    commands: Vec<Placement>,
+}
+
+#[derive(Debug)]
+struct Placement {
+    /// How the replies are combined if the command was split by key.
+    gathering: Option<Gathering>,
+    /// The index of the fragment of each piece.
+    fragments: SmallVec<[u16; 4]>,
+}
+
+/// Takes the first reply from `replies`.
+fn take<'a>(replies: &mut &'a [u8]) -> Result<&'a [u8], CommandError> {
+    let (reply, rest) = reply_len(replies)
+        .and_then(|len| replies.split_at_checked(len))
+        .ok_or(CommandError::UnexpectedReply)?;
+    *replies = rest;
+    Ok(reply)
+}
+
+impl Layout {
+    /// Notes that the next piece of the command at `position` is in this fragment.
+    pub(super) fn push(&mut self, position: usize, fragment: usize, gathering: Option<Gathering>) {
+        if position == self.commands.len() {
+            self.commands.push(Placement { gathering, fragments: SmallVec::new() });
+        }
+        self.commands[position].fragments.push(fragment as u16);
+    }
+
+    /// Takes the values of `count` lent keys from the front of a fragment's replies, and appends them to `records`.
+    ///
+    /// # Errors
+    /// If the values exceed the size limit.
+    pub fn take_lent(replies: &mut &[u8], count: usize, records: &mut Vec<u8>) -> Result<(), CommandError> {
+        for _ in 0..count {
+            match take(replies)? {
+                b"_\r\n" | b"$-1\r\n" => {}
+                [b':', ..] => return Err(too_large()),
+                [b'-', error @ ..] => {
+                    return Err(CommandError::Text(
+                        String::from_utf8_lossy(error.trim_ascii_end()).into_owned(),
+                    ));
+                }
+                reply => {
+                    let value = number_of(reply, b'$').and_then(|(_, rest)| rest.strip_suffix(b"\r\n"));
+                    records.extend_from_slice(value.ok_or(CommandError::UnexpectedReply)?);
+                }
+            }
+            if records.len() > super::BYTES_MAX {
+                return Err(too_large());
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the reply of the transaction. `replies` has the remaining replies of each fragment.
+    ///
+    /// # Errors
+    /// If a fragment has too few replies.
+    pub fn combine(&self, form: Form, proto: Proto, replies: &mut [&[u8]]) -> Result<Vec<u8>, CommandError> {
+        let mut out: Vec<u8> = Vec::new();
+        let mut writer = ReplyWriter::new(&mut out, proto);
+        if form == Form::All {
+            writer.array(self.commands.len());
+        }
+        for Placement { gathering, fragments } in &self.commands {
+            let parts = fragments.iter().map(|&index| take(&mut replies[usize::from(index)]));
+            let parts: SmallVec<[&[u8]; 4]> = parts.collect::<Result<_, _>>()?;
+            match (gathering, parts.iter().find(|part| part.starts_with(b"-"))) {
+                (_, Some(error)) => writer.out.extend_from_slice(error),
+                (Some(Gathering::Sum), None) => {
+                    writer
+                        .integer(parts.iter().filter_map(|part| number_of(part, b':')).map(|(n, _)| n).sum());
+                }
+                (Some(Gathering::Concat), None) => {
+                    writer.array(parts.len());
+                    for part in parts {
+                        writer
+                            .out
+                            .extend_from_slice(number_of(part, b'*').ok_or(CommandError::UnexpectedReply)?.1);
+                    }
+                }
+                (_, None) => writer.out.extend_from_slice(parts[0]),
+            }
+        }
+        Ok(out)
+    }
+}

@@ -1,0 +1,260 @@
+//! The encoding of a distributed transaction, and of each of its fragments.
+//!
+//! A transaction is the operation `RD.TX RUN form version user item…`. The form is `ALL` for the array reply of EXEC,
+//! and `ONE` for the reply of a single command. `version` and `user` apply to scripts, as in `RD.EVAL`. Each item begins
+//! with the number of its remaining words, and is either `WATCH map key version` or `map command argument…`. A map is
+//! given by its logical id, which SWAPDB does not change.
+
+use super::{BYTES_MAX, too_large};
+use crate::command::error::CommandError;
+use crate::command::script::ScriptCall;
+use crate::command::server::basic::is_answered_anywhere;
+use crate::command::spec::{CommandSpec, Flags, Group, Route};
+use crate::command::table::resolve;
+use crate::command::transaction::{CommandList, next_command};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, PartitionId, Slot, TableVersion, Version};
+use ringdove_core::number::parse_integer;
+use ringdove_core::table::Table;
+use smallvec::SmallVec;
+
+const WATCH: &[u8] = b"WATCH";
+
+/// A key, with the map that currently stores it.
+pub(super) type Key<'a> = (MapId, &'a [u8]);
+
+/// The form of a transaction's reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// An array with the replies of all commands, or null if a watched key has changed.
+    All,
+    /// The reply of the only command.
+    One,
+}
+
+impl Form {
+    /// The word that stands for the form.
+    pub fn word(self) -> &'static [u8] {
+        match self {
+            Form::All => b"ALL",
+            Form::One => b"ONE",
+        }
+    }
+
+    /// The inverse of [`Form::word`].
+    pub fn parse(word: &[u8]) -> Option<Form> {
+        [Form::All, Form::One].into_iter().find(|form| form.word() == word)
+    }
+}
+
+/// Builds the words of a transaction or a fragment from `version` on.
+#[derive(Debug, Default)]
+pub struct RequestWriter {
+    /// The partition table that a primary needs for the transaction's scripts and user.
+    pub version: TableVersion,
+    /// The user whose permissions limit the scripts; empty if the scripts may do everything.
+    pub user: Vec<u8>,
+    items: CommandList,
+}
+
+impl RequestWriter {
+    /// Creates a request without items.
+    pub fn new(version: TableVersion, user: &[u8]) -> RequestWriter {
+        RequestWriter { version, user: user.to_vec(), items: CommandList::default() }
+    }
+
+    /// Adds a key that must still have this version. `name` is the logical id of its map.
+    pub fn watch(&mut self, name: MapId, key: &[u8], version: Version) {
+        let (mut map, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
+        self.items.push(&[WATCH, map.format(name.0).as_bytes(), key, number.format(version.0).as_bytes()]);
+    }
+
+    /// Adds a command on the map with the logical id `name`.
+    pub fn command(&mut self, name: MapId, args: &[&[u8]]) {
+        let mut map = itoa::Buffer::new();
+        let mut words = SmallVec::<[&[u8]; 8]>::from_slice(&[map.format(name.0).as_bytes()]);
+        words.extend_from_slice(args);
+        self.items.push(&words);
+    }
+
+    /// Fails if the request exceeds the size limit.
+    ///
+    /// # Errors
+    /// The error names the limit and the remedies.
+    pub fn check_size(&self) -> Result<(), CommandError> {
+        if self.items.bytes() > BYTES_MAX { Err(too_large()) } else { Ok(()) }
+    }
+
+    /// Calls `send` with `head`, followed by the words of the request.
+    pub fn with_words<R>(&self, head: &[&[u8]], send: impl FnOnce(&[&[u8]]) -> R) -> R {
+        let mut version = itoa::Buffer::new();
+        let mut words = SmallVec::<[&[u8]; 32]>::from_slice(head);
+        words.extend([version.format(self.version.0).as_bytes(), &self.user]);
+        words.extend(self.items.words());
+        send(&words)
+    }
+}
+
+/// A decoded transaction or fragment.
+#[derive(Debug)]
+pub struct Request<'a> {
+    /// The partition table that a primary needs for the scripts and the user.
+    pub version: TableVersion,
+    pub(super) user: &'a [u8],
+    pub(super) watched: Vec<(Key<'a>, Version)>,
+    pub(super) commands: Vec<Command<'a>>,
+    pub(super) partitions: u16,
+}
+
+/// A command of a request.
+#[derive(Clone, Debug)]
+pub(super) struct Command<'a> {
+    pub spec: &'static CommandSpec,
+    pub map: MapId,
+    pub args: &'a [&'a [u8]],
+    /// All keys that the command names, including the destination in another database.
+    pub keys: SmallVec<[Key<'a>; 2]>,
+    /// The slot in which the command may use keys that it does not name.
+    pub open_slot: Option<Slot>,
+}
+
+/// The keys that a fragment locks in its partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LockSet<'a> {
+    /// The keys, with their maps.
+    pub keys: Vec<(MapId, &'a [u8])>,
+    /// True if the fragment may use keys that it does not name, and therefore locks the whole partition.
+    pub is_whole: bool,
+}
+
+fn number<T: TryFrom<i64>>(word: &[u8]) -> Result<T, CommandError> {
+    parse_integer(word).and_then(|number| T::try_from(number).ok()).ok_or(CommandError::NotInteger)
+}
+
+impl<'a> Request<'a> {
+    /// Decodes and validates the words from `version` on, which may come from a client.
+    ///
+    /// # Errors
+    /// If the words are malformed or too long, or if a command cannot be part of a distributed transaction.
+    pub fn parse(words: &'a [&'a [u8]], table: &Table) -> Result<Request<'a>, CommandError> {
+        let [version, user, rest @ ..] = words else { return Err(CommandError::Syntax) };
+        let (version, partitions) = (TableVersion(number(version)?), table.settings.partitions);
+        let mut request = Request { version, user, watched: Vec::new(), commands: Vec::new(), partitions };
+        let map_of = |word: &[u8]| match table.places.named(MapId(number(word)?)) {
+            map if table.is_destroyed(map) => Err(CommandError::Text(crate::op::MAP_DESTROYED.to_owned())),
+            map if map.database().is_none() && map.slot().is_none() => Err(CommandError::err("no such map")),
+            map => Ok(map),
+        };
+        let mut rest: &[&[u8]] = rest;
+        while let Some(item) = next_command(&mut rest)? {
+            match *item {
+                [WATCH, map, key, version] => {
+                    request.watched.push(((map_of(map)?, key), Version(number(version)?)));
+                }
+                [map, _, ..] => request.commands.push(Command::new(map_of(map)?, &item[1..], table)?),
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(request)
+    }
+
+    pub(super) fn partition_of(&self, (map, key): Key<'_>) -> PartitionId {
+        Spread { map, partitions: self.partitions }.partition(key)
+    }
+
+    /// The only partition that the request uses; `None` if it uses several. A request without keys gets `default`.
+    pub fn only_partition(&self, default: PartitionId) -> Option<PartitionId> {
+        let mut partitions = self.used_partitions();
+        let first: PartitionId = partitions.next().unwrap_or(default);
+        partitions.all(|other| other == first).then_some(first)
+    }
+
+    /// The partition of each key and of each open slot.
+    pub(super) fn used_partitions(&self) -> impl Iterator<Item = PartitionId> {
+        let slots = self.commands.iter().filter_map(|command| command.open_slot);
+        self.keys().map(|key| self.partition_of(key)).chain(slots.map(|slot| slot.partition(self.partitions)))
+    }
+
+    /// The map and the partition to which a client's node sends the request: those of its first key. A retry therefore
+    /// reaches the partition that remembers the first attempt.
+    pub fn home(&self) -> (MapId, PartitionId) {
+        let open = self.commands.iter().find_map(|command| Some((command.map, command.open_slot?)));
+        let of_slot = || open.map(|(map, slot)| (map, slot.partition(self.partitions)));
+        let of_key = self.keys().next().map(|key| (key.0, self.partition_of(key)));
+        of_key.or_else(of_slot).unwrap_or((MapId(0), PartitionId(0)))
+    }
+
+    fn keys(&self) -> impl Iterator<Item = Key<'a>> {
+        let named = self.commands.iter().flat_map(|command| command.keys.iter().copied());
+        named.chain(self.watched.iter().map(|&(key, _)| key))
+    }
+
+    /// The locks that the request needs in `partition`.
+    pub fn lock_set(&self, partition: PartitionId) -> LockSet<'a> {
+        let mut keys: Vec<Key<'a>> = self.keys().filter(|&key| self.partition_of(key) == partition).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let is_here = |slot: Slot| slot.partition(self.partitions) == partition;
+        LockSet { keys, is_whole: self.commands.iter().any(|command| command.open_slot.is_some_and(is_here)) }
+    }
+}
+
+impl<'a> Command<'a> {
+    fn new(map: MapId, args: &'a [&'a [u8]], table: &Table) -> Result<Command<'a>, CommandError> {
+        let spec: &'static CommandSpec = resolve(args)?;
+        let spread = Spread { map, partitions: table.settings.partitions };
+        let mut keys: SmallVec<[Key<'a>; 2]> = match spec.route {
+            Route::Session(op) if is_answered_anywhere(op) => SmallVec::new(),
+            Route::Session(_) | Route::Slot => return Err(not_allowed(spec)),
+            _ if spec.flags.has(Flags::FENCED) => return Err(not_allowed(spec)),
+            // These commands return versions and fencing tokens, which are only final once a transaction has committed.
+            _ if spec.group == Group::RINGDOVE && spec.is_write() => return Err(not_allowed(spec)),
+            Route::Script(source) => {
+                let declared = ScriptCall::parse(source, args).map(|call| call.keys).unwrap_or_default();
+                declared.iter().map(|&key| (map, key)).collect()
+            }
+            _ => spec.keys.of(args).map(|key| (map, key)).collect(),
+        };
+        if let Some(number) = spec.target_database(args).filter(|_| map.database().is_some()) {
+            let target: MapId = table.places.map_of(number);
+            match &mut keys[..] {
+                [_, destination] => destination.0 = target,
+                &mut [(_, key)] => keys.push((target, key)),
+                _ => {}
+            }
+        }
+        let mut command = Command { spec, map, args, keys, open_slot: None };
+        command.open_slot = match spec.route {
+            Route::PerPartition(_) => {
+                let is_local = !spec.flags.has(Flags::ALL_DATABASES) || spread.partitions == 1;
+                Some(spread.together().filter(|_| is_local).ok_or_else(|| on_all_slots(spec))?)
+            }
+            Route::Script(_) => spread.together().or_else(|| command.common_slot(spread.partitions)),
+            _ if spec.flags.has(Flags::ANY_KEY) => command.common_slot(spread.partitions),
+            _ => None,
+        };
+        Ok(command)
+    }
+
+    /// The slot of all keys, if they are in one slot of one map.
+    pub fn common_slot(&self, partitions: u16) -> Option<Slot> {
+        let mut places = self.keys.iter().map(|&(map, key)| (map, Spread { map, partitions }.slot(key)));
+        let first: (MapId, Slot) = places.next()?;
+        places.all(|other| other == first).then_some(first.1)
+    }
+}
+
+pub(super) fn not_allowed(spec: &CommandSpec) -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT {} is not allowed in a transaction on keys of several slots: send it without MULTI and EXEC, or give \
+         the keys a common hash tag",
+        spec.name.to_ascii_uppercase()
+    ))
+}
+
+fn on_all_slots(spec: &CommandSpec) -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT {} works on the keys of all slots, not of one: send it without MULTI and EXEC",
+        spec.name.to_ascii_uppercase()
+    ))
+}

@@ -1,0 +1,227 @@
+//! Runs a fragment of a distributed transaction on trial: the result has its replies and effects, and the partition is
+//! unchanged.
+
+use super::request::{Command, Request};
+use super::{BYTES_MAX, too_large};
+use crate::command::error::CommandError;
+use crate::command::script::{Environment, ScriptRun};
+use crate::command::spec::{Flags, Route};
+use crate::op::Op;
+use ringdove_core::ids::PartitionId;
+use ringdove_core::key::KeyRef;
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::notifications::Notice;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_store::Keyspace;
+use ringdove_store::elements::{Change, packed};
+use ringdove_store::record::{self, Effect};
+use std::collections::BTreeMap;
+
+/// What a transaction changes in one partition when it commits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The effects, as records.
+    pub records: Vec<u8>,
+    /// The keyspace events and the messages of scripts.
+    pub notices: Vec<Notice>,
+}
+
+impl Changes {
+    /// Whether committing the changes would do nothing.
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.notices.is_empty()
+    }
+
+    /// Whether an effect stores a value or an element.
+    pub fn adds_data(&self) -> bool {
+        let mut rest: &[u8] = &self.records;
+        std::iter::from_fn(|| record::decode(&mut rest).ok()).any(|effect| match effect {
+            Effect::Put { .. } => true,
+            Effect::Change { changes, .. } => {
+                packed::changes(changes).any(|change| matches!(change, Change::Put(_)))
+            }
+            _ => false,
+        })
+    }
+}
+
+/// The result of a trial.
+#[derive(Debug, Default)]
+pub struct Trial {
+    /// The replies of the commands, one after the other.
+    pub replies: Vec<u8>,
+    /// The changes to the keys of this partition.
+    pub own: Changes,
+    /// The changes to borrowed keys, by partition.
+    pub foreign: BTreeMap<PartitionId, Changes>,
+    /// The lines of MONITOR for the commands that scripts have called.
+    pub monitored: Vec<Vec<u8>>,
+}
+
+/// The state of the node that limits a trial.
+#[derive(Clone, Debug, Default)]
+pub struct TrialLimits {
+    /// The error for commands that need memory, if memory is full.
+    pub out_of_memory: Option<String>,
+    /// Whether a client has sent MONITOR.
+    pub is_monitored: bool,
+}
+
+/// Why a trial has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TrialError {
+    /// A watched key has changed.
+    Changed,
+    /// The commands have exceeded the time or the steps that the environment allows.
+    Long,
+    /// The transaction fails with this error.
+    Refused(CommandError),
+}
+
+impl From<CommandError> for TrialError {
+    fn from(error: CommandError) -> TrialError {
+        TrialError::Refused(error)
+    }
+}
+
+impl Request<'_> {
+    /// The number of commands.
+    pub fn command_count(&self) -> usize {
+        self.commands.len()
+    }
+
+    /// Whether a command runs a script, so that the trial needs an interpreter.
+    pub fn has_scripts(&self) -> bool {
+        self.commands.iter().any(|command| matches!(command.spec.route, Route::Script(_)))
+    }
+
+    /// Runs the commands on trial. `borrowed` holds the records that create the values of other partitions' keys.
+    ///
+    /// # Errors
+    /// See [`TrialError`]. An error of a single command is only that command's reply, as in Redis.
+    pub fn run_trial(
+        &self,
+        env: &mut Environment<'_>,
+        limits: TrialLimits,
+        (borrowed, proto): (&[u8], Proto),
+        keys: &mut Keyspace<'_>,
+    ) -> Result<Trial, TrialError> {
+        for &((map, key), version) in &self.watched {
+            if keys.look(KeyRef::new(map, key)).map_or(0, |view| view.version.0) != version.0 {
+                return Err(TrialError::Changed);
+            }
+        }
+        let needs_memory = |command: &Command<'_>| command.spec.flags.has(Flags::DENYOOM);
+        if let Some(error) = limits.out_of_memory.as_ref().filter(|_| self.commands.iter().any(needs_memory))
+        {
+            return Err(CommandError::Text(error.clone()).into());
+        }
+        let mut run = ScriptRun::of_trial(limits.out_of_memory.clone(), self.user, env);
+        run.monitor(limits.is_monitored);
+        let mut trial = Trial::default();
+        keys.begin_trial();
+        let borrowing = keys.borrow(borrowed).map_err(|_| TrialError::Refused(CommandError::UnexpectedReply));
+        let (first, mut reply) = (keys.logged(), ReplyWriter::new(&mut trial.replies, proto));
+        let ran = borrowing.and_then(|()| self.run_commands(&mut run, env, keys, &mut reply));
+        let counted: (u64, u64) = keys.lookups_and_hits();
+        let (log, events) = keys.end_trial();
+        ran?;
+
+        self.count_uses(keys);
+        keys.set_lookups_and_hits(counted);
+        let here: PartitionId = keys.context().partition;
+        let mut records: &[u8] = log.records_since(first);
+        while let before @ [_, ..] = records {
+            let effect: Effect<'_> = record::decode(&mut records).map_err(|_| too_large())?;
+            let partition = effect.key().map_or(here, |key| self.partition_of((effect.map(), key)));
+            trial
+                .changes_of(partition, here)
+                .records
+                .extend_from_slice(&before[..before.len() - records.len()]);
+        }
+        for notice in events.into_iter().chain(run.take_publications().into_iter().map(Notice::Publication)) {
+            let partition: PartitionId = match &notice {
+                Notice::Event(event) => self.partition_of((event.map, &event.key)),
+                Notice::Publication(_) => here,
+            };
+            trial.changes_of(partition, here).notices.push(notice);
+        }
+        trial.monitored = run.monitor(false);
+        match limits.out_of_memory {
+            // A command such as RENAME needs no memory within a partition, but may bring a value from another node.
+            Some(error) if !borrowed.is_empty() && trial.own.adds_data() => {
+                Err(CommandError::Text(error).into())
+            }
+            _ => Ok(trial),
+        }
+    }
+
+    fn run_commands(
+        &self,
+        run: &mut ScriptRun,
+        env: &mut Environment<'_>,
+        keys: &mut Keyspace<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), TrialError> {
+        let (here, bytes_before) = (keys.context().partition, keys.logged_bytes());
+        for (position, command) in self.commands.iter().enumerate() {
+            if position > 0 && env.stopwatch.now_us() >= env.pause_at_us {
+                return Err(TrialError::Long);
+            }
+            let is_foreign: bool = command.keys.iter().any(|&key| self.partition_of(key) != here);
+            let spans_slots: bool =
+                is_foreign || (command.keys.len() > 1 && command.common_slot(self.partitions).is_none());
+            check_copied_bytes(command, spans_slots, keys)?;
+            let op = Op::new(super::SPEC, here, command.map, reply.proto, command.args);
+            let open_slot = command.open_slot.filter(|_| !is_foreign);
+            keys.spans_slots = spans_slots && !matches!(command.spec.route, Route::Script(_));
+            let has_ended = run.run_in_trial(env, &op, command.spec, open_slot, keys, reply);
+            keys.spans_slots = false;
+            if !has_ended? {
+                return Err(TrialError::Long);
+            }
+            if keys.logged_bytes() - bytes_before + run.published_bytes() > BYTES_MAX {
+                return Err(too_large().into());
+            }
+            // The vote that carries the replies also carries the effects on borrowed keys.
+            if reply.out.len() > OPERATION_BYTES_MAX - 2 * BYTES_MAX {
+                return Err(too_large().into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the reads of the commands as uses of their keys, because the rollback has undone that.
+    fn count_uses(&self, keys: &mut Keyspace<'_>) {
+        let reads = self.commands.iter().filter(|command| command.spec.flags.has(Flags::RETURNS_VALUES));
+        for &(map, key) in reads.flat_map(|command| &command.keys) {
+            let key = KeyRef::new(map, key);
+            if keys.look(key).is_some() {
+                keys.get(key);
+            }
+        }
+    }
+}
+
+/// Refuses a command before it copies a value that exceeds the size limit. The limit thus applies to the executor's own
+/// values too, and does not depend on which partition is the executor.
+fn check_copied_bytes(
+    command: &Command<'_>,
+    spans_slots: bool,
+    keys: &Keyspace<'_>,
+) -> Result<(), CommandError> {
+    let Command { spec, args, .. } = *command;
+    let rewrites_value: bool = spec.group.element.is_none() && spec.extends(args);
+    if !(spans_slots || rewrites_value) || matches!(spec.route, Route::Script(_) | Route::PerKey(_)) {
+        return Ok(());
+    }
+    let whole = command.keys.iter().enumerate().filter(|&(index, _)| (spec.excerpts)(args, index).is_none());
+    let mut values = whole.filter_map(|(_, &(map, key))| keys.look(KeyRef::new(map, key)));
+    if values.any(|view| view.value.len() > BYTES_MAX) { Err(too_large()) } else { Ok(()) }
+}
+
+impl Trial {
+    fn changes_of(&mut self, partition: PartitionId, here: PartitionId) -> &mut Changes {
+        if partition == here { &mut self.own } else { self.foreign.entry(partition).or_default() }
+    }
+}

@@ -1,0 +1,45 @@
+//! Carries the steps of distributed transactions, and their answers, between the partitions of this node and the router.
+//! `partition/primary/transactions/` has the protocol.
+
+use super::Engine;
+use crate::lane::LaneInput;
+use ringdove_commands::op::EncodedOp;
+use ringdove_core::mutants::Mutant;
+
+/// The most rounds of steps and answers per call. A transaction whose partitions have no other replicas needs six.
+const ROUNDS_MAX: usize = 8;
+
+impl Engine {
+    /// Sends the queued steps, and passes the queued answers to their partitions.
+    #[inline(never)]
+    pub(super) fn run_steps(&mut self) {
+        for _ in 0..ROUNDS_MAX {
+            // A step may depend on a write in another lane, so it must follow that write in the journal.
+            self.lanes.journal();
+            let (steps, answers) = self.node.queues.take_steps();
+            for (call, reply) in answers {
+                if let Some(lane) = self.lanes.lane_id(call.partition()) {
+                    self.tell_lane(lane, LaneInput::StepAnswered(call, reply));
+                }
+            }
+            for step in steps {
+                match self.must_queue(step.op.encoded()) {
+                    true => self.park_or_refuse(step),
+                    false => self.run(step),
+                }
+            }
+            self.collect();
+            if !self.node.queues.has_steps() {
+                return;
+            }
+        }
+    }
+
+    /// Whether an operation has to wait behind the parked operations of its partition. The steps that release locks do
+    /// not, because those operations may be waiting for the locks.
+    #[inline]
+    pub(super) fn must_queue(&self, op: EncodedOp<'_>) -> bool {
+        self.node.router.has_parked(op.partition())
+            && (!op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
+    }
+}

@@ -1,0 +1,159 @@
+//! The state of transactions that survives a primary. It consists of ordinary entries in [`MapId::TRANSACTIONS`], so
+//! replication, snapshots and the journal carry it like any key.
+//!
+//! | key | value |
+//! |---|---|
+//! | `p` and the transaction's id | The locked keys, and the changes that `COMMIT` applies |
+//! | `d` and the transaction's id | The participants, each with the changes to the keys that it has lent |
+
+use super::locks::Held;
+use super::step::{TransactionId, encode};
+use crate::partition::primary::Context;
+use ringdove_commands::command::distributed::{Changes, LockSet};
+use ringdove_core::ids::{MapId, PartitionId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::notifications::Notice;
+use ringdove_store::record::Effect;
+use ringdove_store::{EntryKind, Keyspace};
+use std::collections::BTreeMap;
+
+/// The participants that have yet to commit, each with the encoded changes to the keys that it has lent.
+pub(super) type Participants = BTreeMap<PartitionId, Vec<u8>>;
+
+/// The kinds of entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(super) enum Kind {
+    Prepared = b'p',
+    Decided = b'd',
+}
+
+/// What a new primary needs from an entry.
+pub(super) enum Entry {
+    Prepared(Held),
+    Decided(Participants),
+}
+
+fn key_of(kind: Kind, id: TransactionId) -> Vec<u8> {
+    encode(&(kind as u8, id))
+}
+
+/// The value of an entry, if it exists.
+pub(super) fn get<'a>(cx: &'a Context<'_>, kind: Kind, id: TransactionId) -> Option<&'a [u8]> {
+    let key: Vec<u8> = key_of(kind, id);
+    Some(
+        cx.replica
+            .shard
+            .get(&cx.lane.memory.arena, KeyRef::new(MapId::TRANSACTIONS, &key))?
+            .value
+            .as_string()?
+            .bytes,
+    )
+}
+
+/// Stores an entry.
+pub(super) fn put(keys: &mut Keyspace<'_>, kind: Kind, id: TransactionId, value: &[u8]) {
+    let (map, key) = (MapId::TRANSACTIONS, &key_of(kind, id));
+    keys.apply_stored(Effect::Put {
+        map,
+        key,
+        value,
+        kind: EntryKind::String,
+        expire_at_ms: 0,
+        version: Version(0),
+    });
+}
+
+/// Deletes an entry. A record is logged even if there is no entry, so that the step is a write. That record also removes
+/// an entry that only a former primary has, if the partition is ever recovered from that primary's replica.
+pub(super) fn delete(keys: &mut Keyspace<'_>, kind: Kind, id: TransactionId) {
+    keys.apply_stored(Effect::Delete {
+        map: MapId::TRANSACTIONS,
+        key: &key_of(kind, id),
+        version: Version(0),
+    });
+}
+
+/// Encodes changes as their notices, followed by their records. Empty changes may also be encoded as no bytes.
+pub(super) fn encode_changes(changes: &Changes) -> Vec<u8> {
+    [&encode(&changes.notices)[..], &changes.records].concat()
+}
+
+/// Returns the notices and the records of encoded changes.
+pub(super) fn decode_changes(bytes: &[u8]) -> (Vec<Notice>, &[u8]) {
+    postcard::take_from_bytes(bytes).unwrap_or_default()
+}
+
+/// The value of a prepared transaction's entry.
+pub(super) fn encode_prepared(locks: &LockSet<'_>, changes: &Changes) -> Vec<u8> {
+    [&encode(&(&locks.keys, locks.is_whole, &changes.notices))[..], &changes.records].concat()
+}
+
+/// Returns the locks and the encoded changes of a prepared transaction.
+pub(super) fn decode_prepared(value: &[u8]) -> Option<(LockSet<'_>, &[u8])> {
+    let ((keys, is_whole), changes) = postcard::take_from_bytes(value).ok()?;
+    Some((LockSet { keys, is_whole }, changes))
+}
+
+/// The value of a decision's entry.
+pub(super) fn encode_decided(participants: &Participants) -> Vec<u8> {
+    let lengths: Vec<(PartitionId, usize)> =
+        participants.iter().map(|(&to, changes)| (to, changes.len())).collect();
+    let mut value: Vec<u8> = encode(&lengths);
+    participants.values().for_each(|changes| value.extend_from_slice(changes));
+    value
+}
+
+fn decode_decided(value: &[u8]) -> Option<Participants> {
+    let (lengths, mut rest): (Vec<(PartitionId, usize)>, &[u8]) = postcard::take_from_bytes(value).ok()?;
+    lengths.into_iter().map(|(to, len)| Some((to, rest.split_off(..len)?.to_vec()))).collect()
+}
+
+/// Decodes all entries of the partition.
+pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
+    let (mut entries, mut invalid, now_us) = (Vec::new(), 0, cx.lane.view.now.mono_us);
+    cx.replica.shard.each_transaction_entry(&cx.lane.memory.arena, |view| {
+        let decoded = postcard::from_bytes::<(u8, TransactionId)>(view.key).ok().and_then(|(kind, id)| {
+            Some(match kind == Kind::Prepared as u8 {
+                true => (
+                    id,
+                    Entry::Prepared(Held::new(&decode_prepared(view.value.as_string()?.bytes)?.0, now_us)),
+                ),
+                false => (id, Entry::Decided(decode_decided(view.value.as_string()?.bytes)?)),
+            })
+        });
+        invalid += u64::from(decoded.is_none());
+        entries.extend(decoded);
+    });
+    if invalid > 0 {
+        tracing::error!(partition = %cx.id, invalid, "the stored state of some transactions cannot be decoded; ignoring it");
+        cx.lane.stats.invariant_alarms += 1;
+    }
+    entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_decode_to_what_was_stored() {
+        let locks = LockSet { keys: vec![(MapId(0), b"a"), (MapId(7), b"")], is_whole: true };
+        let changes = Changes { records: b"records".to_vec(), notices: Vec::new() };
+        let value = encode_prepared(&locks, &changes);
+        assert_eq!(decode_prepared(&value), Some((locks, &encode_changes(&changes)[..])));
+        assert_eq!(decode_changes(&encode_changes(&changes)), (Vec::new(), &b"records"[..]));
+
+        let participants =
+            Participants::from([(PartitionId(1), Vec::new()), (PartitionId(300), b"abc".to_vec())]);
+        assert_eq!(decode_decided(&encode_decided(&participants)), Some(participants));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+            let _ = (decode_prepared(&bytes), decode_decided(&bytes), decode_changes(&bytes));
+            let _ = super::super::step::Vote::parse(&[b"+", &bytes[..]].concat());
+        }
+    }
+}

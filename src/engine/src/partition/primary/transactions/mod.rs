@@ -1,0 +1,187 @@
+//! Distributed transactions: two-phase commit between replicated partitions.
+//!
+//! The primary that receives a transaction is its *coordinator*. Each partition with keys of the transaction is a
+//! *participant*, including the coordinator's own partition. The coordinator sends them [steps](step::Step), which are
+//! forwarded, parked and answered like the operations of a client.
+//!
+//! 1. `PREPARE`: a participant runs its commands on trial, stores their effects, locks its keys and votes.
+//! 2. The coordinator stores its decision, and answers the client.
+//! 3. `COMMIT`: a participant applies the stored effects and releases its locks.
+//!
+//! **Invariant:** a node only acts on another partition's step once that step is an *acknowledged write* there. This
+//! holds for a vote, the decision, the answer to `COMMIT`, and the answer that a transaction has aborted. No failover
+//! loses an acknowledged write, so the protocol needs no clocks and no rules about epochs. Everything else, such as an
+//! undecided transaction, exists only in the memory of a primary and ends with its term.
+//!
+//! **Invariant:** a transaction only waits for locks in a partition if it holds none in a higher partition. Operations
+//! wait in the order of their arrival, so transactions neither deadlock nor starve other operations.
+//!
+//! - `step.rs`: the steps and their answers.
+//! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`](ringdove_core::ids::MapId).
+//! - `locks.rs`: the locks of the prepared transactions.
+//! - `participant.rs`: `PREPARE`, `COMMIT` and `ABORT`, and asking for the outcome.
+//! - `attempts.rs`: the coordinator until it decides.
+//! - `decisions.rs`: the coordinator from its decision on.
+
+mod attempts;
+mod decisions;
+mod entries;
+mod locks;
+mod participant;
+mod step;
+
+pub use locks::LockFigures;
+pub(super) use locks::Locks;
+pub use step::{CallId, TransactionId};
+
+use super::{Context, Executed, Primary, ReplyTo};
+use crate::lane::LaneState;
+use crate::partition::Partition;
+use attempts::Attempt;
+use decisions::Decision;
+use ringdove_commands::command::CommandError;
+use ringdove_commands::op::{Op, ReplyBytes};
+use ringdove_core::ids::Level;
+use ringdove_core::outcome::Unavailable;
+use ringdove_core::resp::ReplyWriter;
+use std::collections::BTreeMap;
+use step::Step;
+
+const WAIT: Executed = Executed::NotNow(Unavailable::TryAgain);
+
+/// The pause before a failed step is sent again, and before a participant asks for the outcome of a transaction.
+const AGAIN_US: u64 = 100_000;
+
+/// The transactions that a primary coordinates.
+#[derive(Default)]
+pub(super) struct Coordinator {
+    attempts: BTreeMap<TransactionId, Attempt>,
+    decisions: BTreeMap<TransactionId, Decision>,
+    /// The transaction of each step that awaits its answer.
+    calls: BTreeMap<CallId, (TransactionId, Awaited)>,
+}
+
+/// What the answer to a step means to the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    /// The vote of the fragment with this index.
+    Vote(usize),
+    /// The partition that made an attempt fail can run operations again.
+    Probe,
+    /// The decision is acknowledged.
+    Confirmation,
+    /// This participant has committed.
+    Commit(ringdove_core::ids::PartitionId),
+}
+
+/// Appends the error for a transaction that has changed nothing.
+fn refuse(op: &Op<'_>, error: &CommandError, out: &mut Vec<u8>) -> Executed {
+    ReplyWriter::new(out, op.proto).error(&error.to_string());
+    Executed::Done
+}
+
+impl Partition {
+    /// Executes a step of a distributed transaction.
+    #[inline(never)]
+    pub(super) fn execute_step(
+        &mut self,
+        lane: &mut LaneState,
+        op: &Op<'_>,
+        (reply_to, deadline_us): (ReplyTo, u64),
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let is_sealed: bool = self.promised > self.epoch;
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return WAIT };
+        if is_sealed || primary.has_paused_script() || cx.lane.view.table.level < Level::TRANSACTIONS {
+            return WAIT;
+        }
+        if let Some(reason) = primary.obstacle_to(&cx, op) {
+            return Executed::NotNow(reason);
+        }
+        if op.spec.may_be_long(op.args) && cx.steps_of(op) > cx.lane.short_steps_max() {
+            return Executed::Long;
+        }
+        let cx = &mut cx;
+        let executed: Executed = match Step::parse(op.args) {
+            None => refuse(op, &CommandError::Syntax, out),
+            Some(Step::Run { form, words }) => {
+                primary.run_transaction(cx, op, (form, words), (reply_to, deadline_us), out)
+            }
+            Some(Step::Prepare(prepare)) => primary.prepare(cx, op, &prepare, reply_to, out),
+            Some(Step::Commit { id, changes }) => primary.settle(cx, op, (id, Some(changes)), reply_to, out),
+            Some(Step::Abort { id }) => primary.settle(cx, op, (id, None), reply_to, out),
+            Some(Step::Outcome { id }) => primary.report_outcome(cx, op, id, reply_to, out),
+            Some(Step::Probe) => primary.conclude_step(cx, op, reply_to, 0, step::DONE, out),
+        };
+        if primary.has_to_serve() {
+            primary.serve(cx);
+        }
+        executed
+    }
+
+    /// Handles the answer to a step that this partition has sent. An earlier primary's steps are ignored.
+    pub fn step_answered(&mut self, lane: &mut LaneState, call: CallId, reply: &ReplyBytes) {
+        let is_sealed: bool = self.promised > self.epoch;
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        match primary.coordinator.as_mut().and_then(|coordinator| coordinator.calls.remove(&call)) {
+            Some((id, Awaited::Vote(index))) => primary.count_vote(&mut cx, id, index, reply, is_sealed),
+            Some((id, Awaited::Probe)) => primary.probe_answered(&mut cx, id, reply),
+            Some((id, awaited)) => primary.decision_step_answered(&mut cx, id, awaited, reply),
+            None => primary.outcome_answered(&mut cx, call, reply),
+        }
+    }
+
+    /// Runs the timers of the transactions that this partition coordinates or has prepared.
+    pub(super) fn tick_transactions(&mut self, lane: &mut LaneState) {
+        let is_sealed: bool = self.promised > self.epoch;
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        primary.ask_for_outcomes(&mut cx);
+        primary.expire_attempts(&mut cx);
+        if !is_sealed {
+            primary.tick_decisions(&mut cx);
+        }
+        primary.coordinator.take_if(|it| it.attempts.is_empty() && it.decisions.is_empty());
+    }
+
+    /// Begins a term: rebuilds the locks and the decisions from the replica. Undecided transactions start again.
+    pub(super) fn restore_transactions(&mut self, lane: &mut LaneState) {
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        primary.hand_over_attempts(cx.lane);
+        primary.locks = None;
+        for (id, entry) in entries::read_all(&mut cx) {
+            match entry {
+                entries::Entry::Prepared(locks) => primary.restore_locks(&mut cx, id, locks),
+                entries::Entry::Decided(changes) => primary.restore_decision(&mut cx, id, changes),
+            }
+        }
+    }
+}
+
+impl Primary {
+    fn coordinator(&mut self) -> &mut Coordinator {
+        self.coordinator.get_or_insert_default()
+    }
+
+    /// Whether a write may run now, apart from locks.
+    fn may_write(&self, cx: &Context<'_>) -> bool {
+        let op =
+            Op::new(step::SPEC, cx.id, ringdove_core::ids::MapId(0), ringdove_core::resp::Proto::Resp3, &[]);
+        !self.has_paused_script() && self.obstacle_to(cx, &op).is_none()
+    }
+
+    /// Ends a step that has logged `logged` records. If it has logged any, `reply` is only released once they are
+    /// acknowledged. Otherwise `reply` waits like the reply to a read of all keys.
+    fn conclude_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        logged: usize,
+        reply: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let start: usize = out.len();
+        out.extend_from_slice(reply);
+        self.conclude(cx, op, reply_to, logged, out, start)
+    }
+}

@@ -1,0 +1,182 @@
+//! Nodes fail at each step of a transaction.
+
+use super::{HOP_US, NODES, Place, Stage};
+use crate::disks::node_spec;
+use ringdove_commands::command::distributed::SPEC;
+use ringdove_commands::op::Op;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::resp::Proto;
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, arrived};
+
+const TRANSACTION: &str = "MULTI; APPEND $a x; APPEND $b x; EXEC";
+/// The number of message delays from a client's EXEC until all participants have acknowledged their commits.
+const HOPS: u64 = 12;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Victim {
+    Coordinator,
+    Participant,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    Kill,
+    /// The primary cannot reach its follower, and dies a moment later.
+    KillUnreplicated,
+    /// The pause is long enough for a failover.
+    Pause,
+}
+
+impl Stage {
+    fn place(&self, victim: Victim) -> Place {
+        match victim {
+            Victim::Coordinator => self.a.clone(),
+            Victim::Participant => self.b.clone(),
+        }
+    }
+
+    /// Checks that [`TRANSACTION`] has changed both keys or neither, in accordance with its reply. Returns whether it has.
+    fn check_atomic(&mut self, reply: Option<&str>, case: &str) -> bool {
+        let has_changed: [bool; 2] = ["GET $a", "GET $b"].map(|command| {
+            let value: String = self.ask(command);
+            assert!(value.starts_with('$') && value.matches('x').count() <= 1, "{case}: {value}");
+            value.contains('x')
+        });
+        let expected: bool = match reply {
+            Some(reply) if !reply.starts_with("-INDOUBT") => reply.starts_with("*2"),
+            _ => has_changed[0],
+        };
+        assert_eq!(has_changed, [expected; 2], "{case}: {reply:?}");
+        expected
+    }
+}
+
+/// Injects the fault after each message delay of a transaction, while another client writes to the victim's key.
+pub(super) fn sweep(mutation: Mutation, victim: Victim, fault: Fault) {
+    let mut is_committed: bool = false;
+    for hops in 0..HOPS {
+        let (mut stage, case) =
+            (Stage::new(mutation), format!("{fault:?} of the {victim:?} after {hops} hops"));
+        let Place { key, primary, follower, .. } = stage.place(victim);
+        let client: ConnectionId = stage.send(stage.entry, TRANSACTION);
+        stage.pass(hops * HOP_US + HOP_US / 2);
+        match fault {
+            Fault::Kill => stage.cluster.crash(primary),
+            Fault::Pause => stage.cluster.pause(primary, 6 * SECOND_US),
+            Fault::KillUnreplicated => {
+                stage.cluster.network.cut(primary, follower);
+                stage.pass(2 * HOPS * HOP_US);
+                stage.cluster.crash(primary);
+            }
+        }
+        let writer: ConnectionId = stage.send(follower, &format!("APPEND {key} y"));
+        let (reply, written): (String, String) = (stage.wait(client), stage.wait(writer));
+        stage.settle();
+        is_committed = stage.check_atomic(Some(&reply), &case);
+        assert!(!written.starts_with(':') || stage.ask(&format!("GET {key}")).contains('y'), "{case}");
+    }
+    assert!(is_committed, "the sweep ends before the transaction");
+}
+
+#[test]
+fn a_transaction_is_atomic_whenever_its_coordinator_fails() {
+    for fault in [Fault::Kill, Fault::KillUnreplicated, Fault::Pause] {
+        sweep(Mutation::default(), Victim::Coordinator, fault);
+    }
+}
+
+#[test]
+fn a_transaction_is_atomic_whenever_a_participant_fails() {
+    for fault in [Fault::Kill, Fault::KillUnreplicated, Fault::Pause] {
+        sweep(Mutation::default(), Victim::Participant, fault);
+    }
+}
+
+/// Transactions follow each other without a pause, so the handover meets a different step for each delay.
+#[test]
+fn no_transaction_fails_during_a_handover() {
+    for (victim, hops) in [Victim::Coordinator, Victim::Participant]
+        .into_iter()
+        .flat_map(|it| (0..HOPS).map(move |hops| (it, hops)))
+    {
+        let mut stage = Stage::new(Mutation::default());
+        let (leaves, mut count): (NodeId, u64) = (stage.place(victim).primary, 0);
+        while stage.cluster.lives(leaves) {
+            let client: ConnectionId = stage.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
+            count += 1;
+            if count == 2 {
+                stage.pass(hops * HOP_US);
+                stage.cluster.leave(leaves);
+            }
+            assert_eq!(stage.wait(client), format!("*2 :{count} :{count}"), "{victim:?} after {hops} hops");
+            assert!(count < 5_000, "the {victim:?} never leaves");
+        }
+        stage.settle();
+    }
+}
+
+/// Stops all nodes after each message delay of a transaction, and starts them again.
+fn restart_all(cuts_power: bool) {
+    // Syncs make a transaction take longer.
+    let (step_us, mut has_replied) = (if cuts_power { 3 * HOP_US } else { HOP_US }, 0);
+    for steps in 0.. {
+        let mut stage = Stage::prepared(Mutation::default(), |cluster| {
+            (cluster.sync_us, cluster.proves_deaths, cluster.always_syncs) =
+                (Some(SECOND_US), true, cuts_power);
+        });
+        let client: ConnectionId = stage.send(stage.entry, TRANSACTION);
+        stage.pass(steps * step_us + HOP_US / 2);
+        let reply: Option<String> = stage.reply(client);
+        for node in stage.cluster.live() {
+            if cuts_power { stage.cluster.cut_power(node) } else { stage.cluster.crash(node) }
+        }
+        (0..NODES).for_each(|machine| stage.entry = stage.cluster.start_on(node_spec(machine)));
+        stage.settle();
+        stage.check_atomic(reply.as_deref(), &format!("step {steps}"));
+        // The participants commit after the reply.
+        has_replied += u64::from(reply.is_some());
+        if has_replied == 5 {
+            return;
+        }
+        assert!(steps < 100, "the transaction never ends");
+    }
+}
+
+#[test]
+fn a_transaction_is_atomic_whenever_all_nodes_are_killed() {
+    restart_all(false);
+}
+
+#[test]
+fn a_transaction_is_atomic_whenever_nodes_that_always_sync_lose_power() {
+    restart_all(true);
+}
+
+#[test]
+fn an_isolated_coordinator_reports_no_transaction_as_aborted() {
+    ask_isolated_coordinator(Mutation::default());
+}
+
+/// A primary that may have been deposed does not know the transactions of its successor.
+pub(super) fn ask_isolated_coordinator(mutation: Mutation) {
+    let mut stage = Stage::new(mutation);
+    let Place { partition, primary, .. } = stage.a;
+    let id: Vec<u8> = postcard::to_stdvec(&(partition, stage.a.follower, 1u64)).expect("an id");
+    let args: [&[u8]; 3] = [b"RD.TX", b"OUTCOME", &id];
+    let ask = |stage: &mut Stage, number: u64| {
+        let (op, mut out) = (Op::new(SPEC, partition, MapId::TRANSACTIONS, Proto::Resp3, &args), Vec::new());
+        let request_id = RequestId { sink: 1, number };
+        let outcome = stage
+            .cluster
+            .input(primary, |engine, now| engine.submit(now, request_id, &op, &mut out).outcome());
+        outcome.map(|_| out).or_else(|| arrived(&mut stage.cluster, number)).expect("a reply")
+    };
+    assert_eq!(ask(&mut stage, 1), b"+ABORTED\r\n");
+    let others: Vec<NodeId> = stage.cluster.live().into_iter().filter(|&node| node != primary).collect();
+    sever(&mut stage.cluster, &[primary], &others);
+    assert!(ask(&mut stage, 2).starts_with(b"-"));
+}

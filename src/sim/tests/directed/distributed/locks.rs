@@ -1,0 +1,129 @@
+//! Locks are fair, and protect their keys from expiry and eviction.
+
+use super::{HOP_US, Stage};
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::testing::SECOND_US;
+use ringdove_store::EvictionPolicy;
+
+/// How long [`Stage::hold`] keeps keys locked at least.
+const HELD_US: u64 = 4 * SECOND_US;
+
+impl Stage {
+    /// Begins a transaction, and pauses the replicas of the coordinator's partition once the decision is written.
+    fn hold(&mut self, transaction: &str) {
+        self.send(self.entry, transaction);
+        let entries = |stage: &Stage| {
+            let partition = &stage.cluster.engine(stage.a.primary).partitions()[stage.a.partition.index()];
+            partition.replica.as_ref().map_or(0, |replica| replica.shard.len() - replica.shard.key_count())
+        };
+        let is_decided: bool = (0..100).any(|_| {
+            self.pass(HOP_US / 2);
+            entries(self) == 2
+        });
+        assert!(is_decided);
+        self.pass(HOP_US / 2);
+        self.cluster.pause(self.a.primary, HELD_US);
+        // The follower stores the decision first.
+        self.pass(HOP_US);
+        self.cluster.pause(self.a.follower, HELD_US);
+    }
+
+    fn is_locked(&self) -> bool {
+        self.cluster.engine(self.b.primary).partitions()[self.b.partition.index()].lock_figures().is_some()
+    }
+}
+
+#[test]
+fn transactions_neither_deadlock_nor_starve_single_commands() {
+    contend(Mutation::default());
+}
+
+/// Transactions name two keys in opposite orders, while single commands use the same keys. Every client repeats its
+/// request, and must never wait much longer than it takes to serve all other clients once.
+pub(super) fn contend(mutation: Mutation) {
+    let mut stage = Stage::new(mutation);
+    let (forward, backward) = ("MULTI; INCR $a; INCR $b; EXEC", "MULTI; INCR $b; INCR $a; EXEC");
+    let (a, b, entry): (NodeId, NodeId, NodeId) = (stage.a.primary, stage.b.primary, stage.entry);
+    let requests: [(NodeId, &str); 8] = [
+        (a, forward),
+        (b, backward),
+        (entry, forward),
+        (entry, backward),
+        (a, "INCR $a"),
+        (a, "INCR $b"),
+        (b, "INCR $a"),
+        (b, "INCR $b"),
+    ];
+    let mut clients: [(ConnectionId, u64); 8] =
+        requests.map(|(node, request)| (stage.send(node, request), 0));
+    for now in 1..2_000 {
+        stage.pass(HOP_US);
+        for ((id, sent), (node, request)) in clients.iter_mut().zip(requests) {
+            assert!(now - *sent < 200, "{request} has waited since hop {sent}");
+            if let Some(reply) = stage.reply(*id) {
+                assert!(!reply.starts_with('-'), "{request}: {reply}");
+                (*id, *sent) = (stage.send(node, request), now);
+            }
+        }
+    }
+    assert!(stage.cluster.engine(a).stats().transaction_conflicts > 0);
+    stage.settle();
+}
+
+#[test]
+fn a_locked_key_does_not_expire() {
+    expire_locked_key(Mutation::default());
+}
+
+pub(super) fn expire_locked_key(mutation: Mutation) {
+    let mut stage = Stage::new(mutation);
+    assert_eq!((stage.ask("RPUSH $b x"), stage.ask("PEXPIRE $b 200")), (":1".into(), ":1".into()));
+    stage.hold("MULTI; SET $a x; RPUSH $b y; PERSIST $b; EXEC");
+    stage.pass(HELD_US - SECOND_US);
+    assert!(stage.is_locked());
+    assert_eq!(stage.cluster.engine(stage.b.primary).stats().expired, 0);
+    stage.settle();
+    assert_eq!(stage.ask("LRANGE $b 0 -1"), "*2 $1 x $1 y");
+}
+
+#[test]
+fn a_locked_key_is_not_evicted() {
+    let mut stage = Stage::new(Mutation::default());
+    assert_eq!((stage.ask("RPUSH $b x"), stage.ask("SET {$b}other x")), (":1".into(), "+OK".into()));
+    stage.hold("MULTI; SET $a x; RPUSH $b y; EXEC");
+    let limit = |stage: &mut Stage, bytes_max: u64| {
+        stage.cluster.input(stage.b.primary, |engine, _| {
+            engine.configure(|config| {
+                (config.bytes_max, config.eviction) = (bytes_max, EvictionPolicy::AllKeysRandom)
+            });
+        });
+    };
+    limit(&mut stage, 1);
+    stage.send(stage.b.primary, "SET {$b}new x");
+    stage.pass(SECOND_US);
+    assert!(stage.is_locked());
+    limit(&mut stage, 0);
+    stage.settle();
+    assert_eq!(stage.ask("EXISTS {$b}other"), ":0");
+    assert_eq!(stage.ask("LRANGE $b 0 -1"), "*2 $1 x $1 y");
+}
+
+#[test]
+fn a_commit_gets_a_later_version_than_the_writes_before_it() {
+    compare_versions(Mutation::default());
+}
+
+/// Recovery and resynchronization assume that the versions in a partition's log increase.
+pub(super) fn compare_versions(mutation: Mutation) {
+    let mut stage = Stage::new(mutation);
+    stage.hold("MULTI; SET $a x; SET $b x; EXEC");
+    stage.send(stage.b.primary, "SET {$b}other x");
+    stage.settle();
+    let [other, committed] = ["RD.GETV {$b}other", "RD.GETV $b"].map(|command| {
+        let reply: String = stage.ask(command);
+        reply.rsplit([' ', ':']).next().and_then(|digits| digits.parse::<u64>().ok()).expect(&reply)
+    });
+    assert!(other < committed);
+}

@@ -1,0 +1,151 @@
+//! Tests transactions and commands on keys of several partitions.
+
+mod failures;
+mod locks;
+mod pops;
+
+use crate::disks::node_spec;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{Level, NodeId, PartitionId, Slot};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::checks::unfinished_transaction;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::workload::Connections;
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
+const NODES: u16 = 4;
+/// The delay of every message, which gives each step of a transaction a known time.
+const HOP_US: u64 = 1_000;
+
+/// A key, and the nodes that have its partition at the start.
+#[derive(Clone)]
+struct Place {
+    key: String,
+    partition: PartitionId,
+    primary: NodeId,
+    follower: NodeId,
+}
+
+/// A cluster with two keys. The primary of either key has no replica of the other key.
+struct Stage {
+    cluster: Cluster,
+    connections: Connections,
+    /// The first key of transactions, whose primary coordinates them.
+    a: Place,
+    b: Place,
+    /// A node that is the primary of neither key.
+    entry: NodeId,
+}
+
+impl Stage {
+    fn new(mutation: Mutation) -> Stage {
+        Stage::prepared(mutation, |_| {})
+    }
+
+    /// Lets `prepare` change the cluster before its nodes start.
+    fn prepared(mutation: Mutation, prepare: impl FnOnce(&mut Cluster)) -> Stage {
+        let network =
+            NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
+        let mut cluster =
+            Cluster::new(1, network, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS);
+        prepare(&mut cluster);
+        let nodes: Vec<NodeId> = (0..NODES).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let is_ready = |cluster: &Cluster| {
+            let has_voters: bool = cluster.latest_log().is_some_and(|log| log.voters.len() >= 3);
+            has_voters && cluster.level() >= Level::TRANSACTIONS && whole(cluster)
+        };
+        assert!(cluster.run_until(60 * SECOND_US, is_ready));
+        cluster.run(3 * SECOND_US);
+        let places: Vec<Place> = (0..40).map(|number| place_of(&cluster, format!("k{number}"))).collect();
+        let mut pairs = places.iter().flat_map(|a| places.iter().map(move |b| (a, b)));
+        let are_apart = |(a, b): &(&Place, &Place)| {
+            a.primary != b.primary && a.primary != b.follower && a.follower != b.primary
+        };
+        let (a, b) = pairs.find(are_apart).expect("two partitions are apart");
+        let entry =
+            nodes.into_iter().find(|node| ![a.primary, b.primary].contains(node)).expect("a third node");
+        Stage { cluster, connections: Connections::default(), a: a.clone(), b: b.clone(), entry }
+    }
+
+    /// Sends commands on a new connection. They are separated by `; `, and `$a` and `$b` stand for the keys.
+    fn send(&mut self, node: NodeId, commands: &str) -> ConnectionId {
+        let id: ConnectionId = self.connections.connect(&self.cluster, node);
+        for command in commands.replace("$a", &self.a.key).replace("$b", &self.b.key).split("; ") {
+            self.connections.send(&mut self.cluster, id, command);
+        }
+        id
+    }
+
+    fn pass(&mut self, us: u64) {
+        let end_us: u64 = self.cluster.now().mono_us + us;
+        while self.cluster.step(end_us) != ringdove_sim::cluster::Step::Idle {
+            self.connections.serve(&mut self.cluster);
+        }
+    }
+
+    /// Takes a connection's reply to its last command, if that reply has arrived.
+    fn reply(&mut self, id: ConnectionId) -> Option<String> {
+        self.connections.serve(&mut self.cluster);
+        self.connections.take(id).pop().filter(|reply| reply != "+QUEUED")
+    }
+
+    fn wait(&mut self, id: ConnectionId) -> String {
+        for _ in 0..20 * SECOND_US / HOP_US {
+            match self.reply(id) {
+                Some(reply) => return reply,
+                None => self.pass(HOP_US),
+            }
+        }
+        panic!("no reply has arrived");
+    }
+
+    fn ask(&mut self, commands: &str) -> String {
+        let id: ConnectionId = self.send(self.entry, commands);
+        self.wait(id)
+    }
+
+    /// Waits until all partitions are complete, and then until no transaction is left.
+    fn settle(&mut self) {
+        let conditions: [(u64, fn(&Cluster) -> bool); 2] =
+            [(60, whole), (10, |cluster| unfinished_transaction(cluster).is_none())];
+        for (seconds, holds) in conditions {
+            let end_us: u64 = self.cluster.now().mono_us + seconds * SECOND_US;
+            while !holds(&self.cluster) {
+                assert!(self.cluster.now().mono_us < end_us, "{:?}", unfinished_transaction(&self.cluster));
+                self.pass(SECOND_US / 10);
+            }
+        }
+    }
+}
+
+fn place_of(cluster: &Cluster, key: String) -> Place {
+    let partition: PartitionId = Slot::of(key.as_bytes()).partition(SETTINGS.partitions);
+    let held = &cluster.agreed().expect("a table").partitions[partition.index()];
+    let follower: NodeId = *held.isr.iter().find(|&&node| node != held.primary).expect("two replicas");
+    Place { key, partition, primary: held.primary, follower }
+}
+
+/// Random runs detect the other mutants of transactions.
+#[cfg(feature = "mutants")]
+#[test]
+fn the_tests_of_transactions_catch_their_mutants() {
+    use failures::{Fault, Victim, sweep};
+    use ringdove_core::mutants::Mutant;
+    let tests: [(Mutant, fn(Mutation)); 7] = [
+        (Mutant::VoteUncommitted, |mutation| sweep(mutation, Victim::Participant, Fault::KillUnreplicated)),
+        (Mutant::CommitUnconfirmed, |mutation| sweep(mutation, Victim::Coordinator, Fault::KillUnreplicated)),
+        (Mutant::AbortWithoutWrite, failures::ask_isolated_coordinator),
+        (Mutant::KeepTrialVersions, locks::compare_versions),
+        (Mutant::SweepLockedKeys, locks::expire_locked_key),
+        (Mutant::LockInAnyOrder, locks::contend),
+        (Mutant::ParkCommit, locks::contend),
+    ];
+    for (mutant, test) in tests {
+        assert!(std::panic::catch_unwind(|| test(Mutation::of(mutant))).is_err(), "{mutant:?}");
+    }
+}

@@ -1,0 +1,48 @@
+//! Blocking pops and moves on keys of several slots.
+
+use super::Stage;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::testing::SECOND_US;
+
+/// Each command waits for `$b`. After it has been served, `$a` has this length.
+const POPS: [(&str, &str); 2] = [("BLPOP $a $b 0", ":0"), ("BLMOVE $b $a LEFT RIGHT 0", ":1")];
+
+#[test]
+fn a_pop_keeps_waiting_across_a_failover_and_takes_one_element() {
+    for ((pop, moved), kills_source) in POPS.into_iter().flat_map(|pop| [(pop, false), (pop, true)]) {
+        let mut stage = Stage::new(Mutation::default());
+        let client: ConnectionId = stage.send(stage.entry, pop);
+        stage.pass(SECOND_US);
+        stage.cluster.crash(if kills_source { stage.b.primary } else { stage.a.primary });
+        stage.settle();
+        assert_eq!(stage.reply(client), None, "{pop}");
+        assert_eq!(stage.ask("RPUSH $b x y"), ":2");
+        let reply: String = stage.wait(client);
+        assert!(reply.ends_with("$1 x"), "{pop}: {reply}");
+        stage.settle();
+        assert_eq!(
+            (stage.ask("LRANGE $b 0 -1"), stage.ask("LLEN $a")),
+            ("*1 $1 y".into(), moved.into()),
+            "{pop}"
+        );
+    }
+}
+
+#[test]
+fn nothing_is_popped_for_a_client_that_has_gone() {
+    for ((pop, _), kills_node) in POPS.into_iter().flat_map(|pop| [(pop, false), (pop, true)]) {
+        let mut stage = Stage::new(Mutation::default());
+        let client: ConnectionId = stage.send(stage.entry, pop);
+        stage.pass(SECOND_US);
+        match kills_node {
+            true => stage.cluster.crash(stage.entry),
+            false => stage.connections.close(&mut stage.cluster, client),
+        }
+        stage.entry = stage.b.primary;
+        assert_eq!(stage.ask("RPUSH $b x"), ":1");
+        stage.pass(SECOND_US);
+        stage.settle();
+        assert_eq!((stage.ask("LLEN $b"), stage.ask("LLEN $a")), (":1".into(), ":0".into()), "{pop}");
+    }
+}
