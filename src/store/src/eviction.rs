@@ -92,8 +92,9 @@ impl Keyspace<'_> {
     }
 
     /// Evicts from named maps that exceed their memory limit on this node, a bounded number of entries at a time. The
-    /// least recently used entries go first, whatever the node's policy is.
-    pub fn trim_maps(&mut self) {
+    /// least recently used entries go first, whatever the node's policy is. `is_locked` tells whether a transaction has
+    /// locked a key.
+    pub fn trim_maps(&mut self, is_locked: impl Fn(&[u8]) -> bool) {
         const VICTIMS_MAX: u64 = 256;
         if self.shard.is_paused() {
             return;
@@ -111,7 +112,9 @@ impl Keyspace<'_> {
                 }
                 let entropy = mix(self.context.entropy ^ u64::from(map.0), round);
                 let Some(victim) = self.least_recent(entropy, map) else { break };
-                self.remove_victim(victim);
+                if !is_locked(self.arena.view(self.shard.id(victim)).key) {
+                    self.remove_victim(victim);
+                }
             }
         }
     }

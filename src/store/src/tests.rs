@@ -433,7 +433,7 @@ fn maps_over_their_budget_are_trimmed() {
         let name = format!("key:{i}");
         primary.keyspace().put(KeyRef::new(BOUNDED, name.as_bytes()), Value::string(&[0; 64]), 0);
         primary.put(name.as_bytes(), b"other");
-        primary.keyspace().trim_maps();
+        primary.keyspace().trim_maps(|_| false);
     }
     let bytes = primary.arena.map_bytes(BOUNDED);
     assert!(bytes <= 50_000 && bytes > 49_000, "{bytes}");

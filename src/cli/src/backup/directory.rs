@@ -113,7 +113,7 @@ pub async fn write<W: Write>(export: &mut Export, out: W) -> Result<(Saved, W), 
 
 /// Describes how much of the cluster's data the directory contained.
 pub fn describe(coverage: Coverage) -> String {
-    let Coverage { partitions, held, stale, incomplete } = coverage;
+    let Coverage { partitions, held, stale, incomplete, unfinished } = coverage;
     let mut text = format!("the directory held {held} of the cluster's {partitions} partitions");
     if held < partitions {
         text += ": the keys of the other partitions are not in this backup. Back up the directories of other \
@@ -124,6 +124,12 @@ pub fn describe(coverage: Coverage) -> String {
     }
     if incomplete > 0 {
         text += &format!(". {incomplete} more were still being copied from other nodes, and are left out");
+    }
+    if unfinished > 0 {
+        text += &format!(
+            ". Transactions on several partitions were in progress in {unfinished} of its replicas, and may be \
+             included only in part"
+        );
     }
     text
 }

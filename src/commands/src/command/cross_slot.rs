@@ -237,7 +237,7 @@ mod tests {
             ZUNION 2 y z WRONG => -ERR syntax error
             MULTI => +OK
             SINTER a b => +QUEUED
-            EXEC => -CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, like {user1}, use a database from 1 to 15, or let transactions run one command after the other, not atomically, with CONFIG SET split-transactions yes
+            EXEC => *1 *0
             ",
         );
     }

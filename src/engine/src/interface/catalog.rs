@@ -74,14 +74,10 @@ impl Engine {
 
     /// See [`Backend::find_script`](ringdove_commands::session::Backend::find_script).
     pub(crate) fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
-        let Node { catalog, view, peers, .. } = &mut self.node;
-        let (location, is_stored) =
-            (catalog.find_script(view, peers, hash), view.table.catalog.script(hash).is_some());
-        match location {
-            ScriptLocation::Catalog(_) if !is_stored && self.is_cut_off_from_voters() => {
-                ScriptLocation::Unknown
-            }
-            location => location,
+        match self.node.catalog.find_script(&self.node.view, hash) {
+            Some(location) => location,
+            None if self.is_cut_off_from_voters() => ScriptLocation::Unknown,
+            None => ScriptLocation::Catalog(latest_version(&self.node.view, &self.node.peers)),
         }
     }
 
@@ -89,10 +85,9 @@ impl Engine {
     /// of the members answers, because the voters mark those members as down and stop waiting for them.
     fn is_cut_off_from_voters(&self) -> bool {
         let node = &self.node;
-        let voters = node.voting.voters(&node.view).all();
         node.view.table.requires_majority()
             && !node.has_working_leader()
-            && 2 * voters.iter().filter(|&&voter| node.answers(voter)).count() <= voters.len()
+            && !node.voting.voters(&node.view).have_majority(|voter| node.answers(voter))
     }
 
     /// See [`Backend::find_function`](ringdove_commands::session::Backend::find_function).

@@ -33,6 +33,8 @@ pub struct Coverage {
     pub stale: usize,
     /// Replicas that were still being copied from another node. They are left out.
     pub incomplete: usize,
+    /// The number of complete replicas in which a distributed transaction had not finished. Its writes may be missing.
+    pub unfinished: usize,
 }
 
 /// Writes the complete replicas of a journal, step by step.
@@ -89,6 +91,7 @@ impl ExportBuilder {
                 let in_sync = table.assignment(id).map(|assignment| &assignment.isr[..]).unwrap_or_default();
                 coverage.held += 1;
                 coverage.stale += usize::from(!in_sync.iter().any(|node| processes.contains(node)));
+                coverage.unfinished += usize::from(replica.shard.len() > replica.shard.key_count());
                 shards.push((id, replica.shard));
             } else {
                 coverage.incomplete += usize::from(!replica.shard.is_empty());

@@ -158,30 +158,24 @@ impl CatalogClient {
         level.filter(|&level| self.has_acl_file() && level < Level::USERS)
     }
 
-    /// Finds the script of an EVALSHA. A script from the cache is queued for the catalog.
-    pub(crate) fn find_script(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        hash: &ScriptHash,
-    ) -> ScriptLocation {
+    /// Finds the script of an EVALSHA. A script from the cache is queued for the catalog. Returns `None` if this node
+    /// does not have the script.
+    pub(crate) fn find_script(&mut self, view: &NodeView, hash: &ScriptHash) -> Option<ScriptLocation> {
         let catalog = &view.table.catalog;
         if catalog.script(hash).is_some() {
-            return ScriptLocation::Catalog(catalog.version());
+            return Some(ScriptLocation::Catalog(catalog.version()));
         }
         if let Some(body) = self.waiters.loading(hash) {
-            return ScriptLocation::Local(body.clone());
+            return Some(ScriptLocation::Local(body.clone()));
         }
-        let Some(body) = self.cache.get(hash) else {
-            return ScriptLocation::Catalog(latest_version(view, peers));
-        };
+        let body = self.cache.get(hash)?;
         // Sharing is optional, so it must not build a backlog behind which the updates of clients would wait.
         if self.waiters.bytes() < BATCH_BYTES_MAX
             && let Some(change) = self.cache.share(catalog, hash, view.now.mono_us)
         {
             self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
         }
-        ScriptLocation::Local(body)
+        Some(ScriptLocation::Local(body))
     }
 
     /// Answers a query, after fetching any later table that a member has announced.

@@ -118,6 +118,6 @@ fn a_deleted_range_does_not_count_against_the_budget_of_its_map() {
     let (mut primary, key) = (Primary::new(), KeyRef::new(BOUNDED, b"key"));
     put(&mut primary, key, EntryKind::SortedSet, &numbered(0..20_000));
     assert!(primary.keyspace().delete_range(key, 100..20_000));
-    primary.keyspace().trim_maps();
+    primary.keyspace().trim_maps(|_| false);
     assert_eq!(elements_of(&primary.shard, &primary.arena, key).len(), 100);
 }

@@ -159,7 +159,7 @@ fn a_paused_shard_is_left_alone_while_another_shard_defragments_the_arena() {
     primary.arena.set_needs_lazy_free(false);
     let mut keys = primary.keyspace();
     let logged = keys.logged();
-    keys.trim_maps();
+    keys.trim_maps(|_| false);
     assert_eq!((keys.sweep_expired(100), keys.logged()), (0, logged));
     keys.resume_transaction(undo_log);
     keys.roll_back();

@@ -72,7 +72,7 @@ fn points_around_another_one_are_found() {
 fn found_points_are_stored() {
     script_in_sicily(
         "
-        GEOSEARCHSTORE h g FROMLONLAT 15 37 BYRADIUS 200 km => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        GEOSEARCHSTORE h g FROMLONLAT 15 37 BYRADIUS 200 km => :2
         GEOSEARCHSTORE {g}to {g}none FROMLONLAT 15 37 BYRADIUS 200 km => :0
         GEOSEARCHSTORE g g FROMLONLAT 15 37 BYRADIUS 100 km => :1
         ZRANGE g 0 -1 WITHSCORES => *2 $7 Catania $16 3479447370796909

@@ -29,7 +29,7 @@ fn elements_are_sorted() {
         LRANGE {s}to 0 -1 => *3 $1 a $1 b $1 c
         SORT {s}none STORE {s}to => :0
         EXISTS {s}to => :0
-        SORT s STORE other => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        SORT s ALPHA STORE other => :3
         HSET h f v => :1
         SORT h => -WRONGTYPE Operation against a key holding the wrong kind of value
         ",

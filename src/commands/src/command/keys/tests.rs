@@ -29,7 +29,7 @@ fn keys() {
         RENAMENX p{t} p{t} => :0
         RENAME p{t} o{t} => +OK
         GET o{t} => $1 v
-        RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        RENAME a b => -ERR no such key
         COPY o{t} q{t} => :1
         TTL q{t} => :100
         COPY o{t} q{t} => :0

@@ -49,7 +49,7 @@ fn an_error_keeps_earlier_writes_but_a_foreign_key_or_a_limit_undoes_them() {
         assert!(error.starts_with('-') && error.contains(expected), "{error}");
         assert_eq!(reply(&mut node, &["GET", "a"]), "$1 1");
     }
-    assert!(reply(&mut node, &["EVAL", "return 1", "2", "a", "b"]).starts_with("-CROSSSLOT"));
+    assert_eq!(reply(&mut node, &["EVAL", "return 1", "2", "a", "b"]), ":1");
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn sets_are_combined() {
         SET {s}to x => +OK
         SUNION {s}a {s}to => -WRONGTYPE Operation against a key holding the wrong kind of value
         SINTER {s}none {s}to => -WRONGTYPE Operation against a key holding the wrong kind of value
-        SINTERSTORE a b c => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        SINTERSTORE a b c => :0
         ",
     );
 }

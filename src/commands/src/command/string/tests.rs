@@ -93,7 +93,7 @@ fn relatives_of_set_and_get() {
         EXISTS d{t} => :0
         MSETNX e{t} 5 d{t} 6 => :1
         MSETNX e{t} 5 d{t} => -ERR wrong number of arguments for 'msetnx' command
-        MSETNX x 1 y 2 => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        MSETNX x 1 y 2 => :1
         ",
     );
 }
@@ -256,7 +256,7 @@ fn msetex_sets_all_keys_or_none() {
         PTTL {t}a => :500
         PTTL {t}c => :-1
         MSETEX 2 {t}a 1 {t}b => -ERR wrong number of key-value pairs
-        MSETEX 2 a 1 b 2 => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
+        MSETEX 2 a 1 b 2 => :1
         ",
     );
 }

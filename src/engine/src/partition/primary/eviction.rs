@@ -17,18 +17,12 @@ impl Partition {
 
     /// Evicts a candidate that was drawn from this partition. Returns false if that is no longer possible.
     pub fn evict(&mut self, lane: &mut LaneState, candidate: &Candidate) -> bool {
-        self.evict_with(lane, |keys, locks| {
-            _ = keys.evict(candidate, |key| locks.is_some_and(|locks| locks.covers(key)))
-        }) > 0
+        self.evict_with(lane, |keys, is_locked| _ = keys.evict(candidate, is_locked)) > 0
     }
 
     /// Evicts some entries of the maps that exceed their own memory limits.
     pub fn trim_maps(&mut self, lane: &mut LaneState) {
-        self.evict_with(lane, |keys, locks| {
-            if locks.is_none() {
-                keys.trim_maps();
-            }
-        });
+        self.evict_with(lane, |keys, is_locked| keys.trim_maps(is_locked));
     }
 
     /// Deletes the entries that were written to a map while it was being destroyed.
@@ -46,17 +40,18 @@ impl Partition {
         }
     }
 
-    /// Runs `evict`, and returns the number of entries that it has deleted.
+    /// Runs `evict` with a function that tells whether a key is locked, and returns the number of entries that it has deleted.
     fn evict_with(
         &mut self,
         lane: &mut LaneState,
-        evict: impl FnOnce(&mut Keyspace<'_>, Option<&Locks>),
+        evict: impl FnOnce(&mut Keyspace<'_>, &dyn Fn(&[u8]) -> bool),
     ) -> usize {
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
         let locks: Option<Box<Locks>> = primary.locks.take();
         let respected: Option<&Locks> =
             locks.as_deref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
-        let (logged, ()) = primary.with_keyspace(&mut cx, |keys| evict(keys, respected));
+        let is_locked = |key: &[u8]| respected.is_some_and(|locks| locks.covers(key));
+        let (logged, ()) = primary.with_keyspace(&mut cx, |keys| evict(keys, &is_locked));
         primary.locks = locks;
         cx.lane.stats.evicted += logged as u64;
         primary.account(&mut cx, logged);

@@ -83,7 +83,7 @@ impl Transactions {
     /// `loses_writes` is true if the run may lose any acknowledged write, so that it cannot check transactions.
     pub(super) fn new(cluster: &mut Cluster, seed: u64, loses_writes: bool) -> Transactions {
         let mut random = Random::new(seed ^ TOKEN);
-        if !loses_writes && random.below(RUNS_PER_USE) == 0 && std::env::var_os("NO_TX").is_none() {
+        if !loses_writes && random.below(RUNS_PER_USE) == 0 {
             cluster.wake_after(0, TOKEN);
         }
         let (clients, calls, operations, ledger) = Default::default();
@@ -183,7 +183,9 @@ impl Transactions {
                 lines.push((read.text(), Awaited::WatchedRead(id, read)));
                 self.add_multi(&mut lines, commands, None, now_us);
             }
-            6 => {
+            // Only a transaction on several slots is a barrier. Otherwise a read that is repeated after a failover may see
+            // a later write that is in doubt.
+            6 if keys.len() > 1 => {
                 let before: TransactionId = self.add_single(&mut lines, &keys[0], None, now_us);
                 let multi: TransactionId = self.add_multi(&mut lines, commands, Some(before), now_us);
                 self.add_single(&mut lines, &keys[keys.len() - 1], Some(multi), now_us);

@@ -136,7 +136,7 @@ fn place_of(cluster: &Cluster, key: String) -> Place {
 fn the_tests_of_transactions_catch_their_mutants() {
     use failures::{Fault, Victim, sweep};
     use ringdove_core::mutants::Mutant;
-    let tests: [(Mutant, fn(Mutation)); 7] = [
+    let tests: [(Mutant, fn(Mutation)); 8] = [
         (Mutant::VoteUncommitted, |mutation| sweep(mutation, Victim::Participant, Fault::KillUnreplicated)),
         (Mutant::CommitUnconfirmed, |mutation| sweep(mutation, Victim::Coordinator, Fault::KillUnreplicated)),
         (Mutant::AbortWithoutWrite, failures::ask_isolated_coordinator),
@@ -144,6 +144,7 @@ fn the_tests_of_transactions_catch_their_mutants() {
         (Mutant::SweepLockedKeys, locks::expire_locked_key),
         (Mutant::LockInAnyOrder, locks::contend),
         (Mutant::ParkCommit, locks::contend),
+        (Mutant::AbortWakesNoPop, pops::pop_locked_key),
     ];
     for (mutant, test) in tests {
         assert!(std::panic::catch_unwind(|| test(Mutation::of(mutant))).is_err(), "{mutant:?}");

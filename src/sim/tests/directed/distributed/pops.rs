@@ -1,6 +1,6 @@
 //! Blocking pops and moves on keys of several slots.
 
-use super::Stage;
+use super::{HOP_US, Stage};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::testing::SECOND_US;
@@ -44,5 +44,25 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
         stage.pass(SECOND_US);
         stage.settle();
         assert_eq!((stage.ask("LLEN $b"), stage.ask("LLEN $a")), (":1".into(), ":0".into()), "{pop}");
+    }
+}
+
+#[test]
+fn a_pop_is_served_as_soon_as_its_key_is_unlocked() {
+    pop_locked_key(Mutation::default());
+}
+
+/// For some delay, a transaction locks the key after the push and before the pop's node has confirmed that its client
+/// still waits. The transaction only reads, so it ends with ABORT.
+pub(super) fn pop_locked_key(mutation: Mutation) {
+    let mut stage = Stage::new(mutation);
+    for delay in 0..10 {
+        let client: ConnectionId = stage.send(stage.entry, "BLPOP $b 0");
+        stage.pass(SECOND_US);
+        stage.send(stage.entry, "MULTI; LLEN $a; LLEN $b; EXEC");
+        stage.pass(delay * HOP_US / 2);
+        stage.send(stage.b.primary, "RPUSH $b x");
+        stage.pass(30 * HOP_US);
+        assert!(stage.reply(client).is_some_and(|reply| reply.ends_with("$1 x")), "after {delay} half hops");
     }
 }

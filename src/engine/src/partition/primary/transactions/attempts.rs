@@ -218,7 +218,7 @@ impl Primary {
             let to = (fragment.partition, &fragment.request);
             let call =
                 step::send_prepare(cx, to, (id, attempt.places), (borrowed, attempt.proto), patience_us);
-            self.coordinator().calls.insert(call, (id, Awaited::Vote(index)));
+            self.coordinator().calls.insert(call, (id, Awaited::Vote(fragment.partition, index)));
         }
         (attempt.unanswered, attempt.asked) = (end - attempt.asked, end);
         self.coordinator().attempts.insert(id, attempt);
@@ -229,11 +229,17 @@ impl Primary {
         &mut self,
         cx: &mut Context<'_>,
         id: TransactionId,
-        index: usize,
+        (from, index): (PartitionId, usize),
         reply: &ReplyBytes,
         is_sealed: bool,
     ) {
-        let Some(mut attempt) = self.coordinator().attempts.remove(&id) else { return };
+        let Some(mut attempt) = self.coordinator().attempts.remove(&id) else {
+            // The attempt has aborted. Its ABORT may have overtaken this PREPARE while the PREPARE was parked.
+            if matches!(Vote::parse(reply), Some((Vote::Yes { .. }, _))) {
+                step::send_abort(cx.lane, from, id);
+            }
+            return;
+        };
         if reply.outcome() != OpOutcome::Answered {
             return self.retry(cx, (id, attempt), index, reply.outcome());
         }
@@ -346,9 +352,13 @@ fn hand_over(lane: &mut LaneState, id: TransactionId, mut attempt: Attempt) {
     lane.outbox.to_retry(attempt.client);
 }
 
-/// Aborts an attempt, and tells the client that its transaction has not run.
+/// Aborts an attempt, and tells the client that its transaction has not run. The outcome is unknown instead if an earlier
+/// primary has received the same request.
 fn give_up(cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
     attempt.abort(cx.lane, id, None);
     cx.lane.stats.transactions_aborted += 1;
-    refuse_waiter(cx.lane, cx.id, attempt.client.reply_to, ReleaseCondition::Leases, attempt.client.reason);
+    let Parked { reply_to, op, reason, .. } = attempt.client;
+    let condition: ReleaseCondition =
+        if op.encoded().may_have_run() { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
+    refuse_waiter(cx.lane, cx.id, reply_to, condition, reason);
 }

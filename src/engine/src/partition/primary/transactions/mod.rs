@@ -11,13 +11,14 @@
 //! **Invariant:** a node only acts on another partition's step once that step is an *acknowledged write* there. This
 //! holds for a vote, the decision, the answer to `COMMIT`, and the answer that a transaction has aborted. No failover
 //! loses an acknowledged write, so the protocol needs no clocks and no rules about epochs. Everything else, such as an
-//! undecided transaction, exists only in the memory of a primary and ends with its term.
+//! undecided transaction, exists only in the memory of a primary and ends with its term. A coordinator therefore only
+//! counts votes that it has requested in its current term.
 //!
 //! **Invariant:** a transaction only waits for locks in a partition if it holds none in a higher partition. Operations
 //! wait in the order of their arrival, so transactions neither deadlock nor starve other operations.
 //!
 //! - `step.rs`: the steps and their answers.
-//! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`](ringdove_core::ids::MapId).
+//! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`].
 //! - `locks.rs`: the locks of the prepared transactions.
 //! - `participant.rs`: `PREPARE`, `COMMIT` and `ABORT`, and asking for the outcome.
 //! - `attempts.rs`: the coordinator until it decides.
@@ -41,9 +42,9 @@ use attempts::Attempt;
 use decisions::Decision;
 use ringdove_commands::command::CommandError;
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::Level;
+use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::outcome::Unavailable;
-use ringdove_core::resp::ReplyWriter;
+use ringdove_core::resp::{Proto, ReplyWriter};
 use std::collections::BTreeMap;
 use step::Step;
 
@@ -64,14 +65,14 @@ pub(super) struct Coordinator {
 /// What the answer to a step means to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// The vote of the fragment with this index.
-    Vote(usize),
+    /// The vote of this participant, whose fragment has this index.
+    Vote(PartitionId, usize),
     /// The partition that made an attempt fail can run operations again.
     Probe,
     /// The decision is acknowledged.
     Confirmation,
     /// This participant has committed.
-    Commit(ringdove_core::ids::PartitionId),
+    Commit(PartitionId),
 }
 
 /// Appends the error for a transaction that has changed nothing.
@@ -124,7 +125,9 @@ impl Partition {
         let is_sealed: bool = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         match primary.coordinator.as_mut().and_then(|coordinator| coordinator.calls.remove(&call)) {
-            Some((id, Awaited::Vote(index))) => primary.count_vote(&mut cx, id, index, reply, is_sealed),
+            Some((id, Awaited::Vote(from, index))) => {
+                primary.count_vote(&mut cx, id, (from, index), reply, is_sealed)
+            }
             Some((id, Awaited::Probe)) => primary.probe_answered(&mut cx, id, reply),
             Some((id, awaited)) => primary.decision_step_answered(&mut cx, id, awaited, reply),
             None => primary.outcome_answered(&mut cx, call, reply),
@@ -140,7 +143,9 @@ impl Partition {
         if !is_sealed {
             primary.tick_decisions(&mut cx);
         }
-        primary.coordinator.take_if(|it| it.attempts.is_empty() && it.decisions.is_empty());
+        primary
+            .coordinator
+            .take_if(|it| it.attempts.is_empty() && it.decisions.is_empty() && it.calls.is_empty());
     }
 
     /// Begins a term: rebuilds the locks and the decisions from the replica. Undecided transactions start again.
@@ -164,8 +169,7 @@ impl Primary {
 
     /// Whether a write may run now, apart from locks.
     fn may_write(&self, cx: &Context<'_>) -> bool {
-        let op =
-            Op::new(step::SPEC, cx.id, ringdove_core::ids::MapId(0), ringdove_core::resp::Proto::Resp3, &[]);
+        let op = Op::new(step::SPEC, cx.id, MapId(0), Proto::Resp3, &[]);
         !self.has_paused_script() && self.obstacle_to(cx, &op).is_none()
     }
 
