@@ -237,7 +237,7 @@ mod tests {
             ZUNION 2 y z WRONG => -ERR syntax error
             MULTI => +OK
             SINTER a b => +QUEUED
-            EXEC => *1 *0
+            EXEC => *1 *2 $1 3 $1 4
             ",
         );
     }

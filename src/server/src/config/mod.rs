@@ -132,7 +132,7 @@ pub struct NodeConfig {
     pub announce_mode: ServerMode,
     /// Whether to answer RESP clients with `MOVED` instead of forwarding their commands.
     pub resp_redirect: bool,
-    /// Whether to allow transactions that span several slots. Their commands run one after another, not atomically.
+    /// Whether transactions that span several slots run as pipelines, which is faster but not atomic.
     pub split_transactions: bool,
     /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
     /// be rolled back.

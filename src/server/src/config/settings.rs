@@ -323,7 +323,7 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         resp_redirect: Switch,
-        /// Allow transactions whose keys are in different slots. Their commands run one after another, not atomically
+        /// Run transactions whose keys are in different slots as pipelines, which is faster but not atomic
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         split_transactions: Switch,
