@@ -63,7 +63,9 @@ fn round(nodes: &[Node], clients: usize, push: fn(&mut Client)) -> io::Result<[f
 async fn bench() -> Result<(), Failure> {
     let nodes: Vec<Node> = Node::cluster(&[&[], &[], &[]]).await?;
     println!("three nodes, medians of {ROUNDS} alternating rounds\n");
-    println!("| request | clients | median latency | requests per second | CPU time |\n|---|---|---|---|---|");
+    println!(
+        "| request | clients | median latency | requests per second | CPU time |\n|---|---|---|---|---|"
+    );
     for clients in [1, 48] {
         let mut rounds: [Vec<[f64; 3]>; LOADS.len()] = Default::default();
         for _ in 0..ROUNDS {

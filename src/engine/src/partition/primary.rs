@@ -205,7 +205,7 @@ impl Partition {
                 return self.execute_step(lane, op, (reply_to, deadline_us), out);
             }
             if primary.is_locked(&mut cx, op) {
-                return Executed::NotNow(Unavailable::TryAgain);
+                return primary.meet_lock(&mut cx, op, reply_to);
             }
             if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
                 return self.execute_script(lane, op, reply_to, out);
@@ -434,14 +434,6 @@ impl Primary {
         lane.stats.operations += u64::from(is_answered);
         lane.stats.hits += u64::from(is_answered);
         is_answered
-    }
-
-    /// Whether an operation has to wait for the locks of a distributed transaction.
-    fn is_locked(&self, cx: &mut Context<'_>, op: &Op<'_>) -> bool {
-        let is_locked: bool = self.locks.as_ref().is_some_and(|locks| locks.hold_up(op))
-            && (op.spec.is_write() || !cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys));
-        cx.lane.stats.lock_waits += u64::from(is_locked);
-        is_locked
     }
 
     /// The reason why an operation can't run now, apart from locks.

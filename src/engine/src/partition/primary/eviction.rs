@@ -50,7 +50,7 @@ impl Partition {
         let locks: Option<Box<Locks>> = primary.locks.take();
         let respected: Option<&Locks> =
             locks.as_deref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
-        let is_locked = |key: &[u8]| respected.is_some_and(|locks| locks.covers(key));
+        let is_locked = |key: &[u8]| respected.is_some_and(|locks| locks.all.covers(key));
         let (logged, ()) = primary.with_keyspace(&mut cx, |keys| evict(keys, &is_locked));
         primary.locks = locks;
         cx.lane.stats.evicted += logged as u64;

@@ -13,6 +13,10 @@ const HELD_US: u64 = 4 * SECOND_US;
 impl Stage {
     /// Begins a transaction, and pauses the replicas of the coordinator's partition once the decision is written.
     fn hold(&mut self, transaction: &str) {
+        self.hold_for(transaction, HELD_US);
+    }
+
+    fn hold_for(&mut self, transaction: &str, held_us: u64) {
         self.send(self.entry, transaction);
         let entries = |stage: &Stage| {
             let partition = &stage.cluster.engine(stage.a.primary).partitions()[stage.a.partition.index()];
@@ -24,10 +28,10 @@ impl Stage {
         });
         assert!(is_decided);
         self.pass(HOP_US / 2);
-        self.cluster.pause(self.a.primary, HELD_US);
+        self.cluster.pause(self.a.primary, held_us);
         // The follower stores the decision first.
         self.pass(HOP_US);
-        self.cluster.pause(self.a.follower, HELD_US);
+        self.cluster.pause(self.a.follower, held_us);
     }
 
     fn is_locked(&self) -> bool {
@@ -126,4 +130,19 @@ pub(super) fn compare_versions(mutation: Mutation) {
         reply.rsplit([' ', ':']).next().and_then(|digits| digits.parse::<u64>().ok()).expect(&reply)
     });
     assert!(other < committed);
+}
+
+#[test]
+fn a_stuck_lock_holds_up_no_other_key() {
+    let mut stage = Stage::new(Mutation::default());
+    stage.hold_for("MULTI; SET $a x; SET $b x; EXEC", 20 * SECOND_US);
+    stage.pass(10 * SECOND_US);
+    assert!(stage.is_locked());
+    let node: NodeId = stage.b.primary;
+    let clients: [ConnectionId; 2] = ["GET $b", "GET {$b}other"].map(|command| stage.send(node, command));
+    stage.pass(10 * HOP_US);
+    let [locked, other] = clients.map(|client| stage.reply(client).unwrap_or_default());
+    assert!(locked.starts_with("-TRYAGAIN") && other == "$-1", "{locked}, {other}");
+    stage.settle();
+    assert_eq!(stage.ask("GET $b"), "$1 x");
 }

@@ -7,7 +7,7 @@
 
 use super::entries::Participants;
 use super::step::{self, TransactionId, Vote};
-use super::{Awaited, refuse};
+use super::{Awaited, refuse, refuse_unrun};
 use crate::lane::{LaneState, Parked};
 use crate::partition::primary::blocked::deliver;
 use crate::partition::primary::replies::{ReleaseCondition, refuse_waiter};
@@ -253,6 +253,7 @@ impl Primary {
                 ReplyWriter::new(&mut out, attempt.proto).null_array();
                 Ok(())
             }
+            Some((Vote::Stuck, _)) => return give_up(cx, id, attempt),
             Some((Vote::Swapped, _)) => return hand_over(cx.lane, id, attempt),
             Some((yes, rest)) => match attempt.note_yes(index, yes, rest) {
                 Ok(()) if attempt.unanswered > 0 => {
@@ -352,13 +353,10 @@ fn hand_over(lane: &mut LaneState, id: TransactionId, mut attempt: Attempt) {
     lane.outbox.to_retry(attempt.client);
 }
 
-/// Aborts an attempt, and tells the client that its transaction has not run. The outcome is unknown instead if an earlier
-/// primary has received the same request.
+/// Aborts an attempt, and tells the client that its transaction has not run.
 fn give_up(cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
     attempt.abort(cx.lane, id, None);
     cx.lane.stats.transactions_aborted += 1;
     let Parked { reply_to, op, reason, .. } = attempt.client;
-    let condition: ReleaseCondition =
-        if op.encoded().may_have_run() { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
-    refuse_waiter(cx.lane, cx.id, reply_to, condition, reason);
+    refuse_unrun(cx, reply_to, op.encoded().may_have_run(), reason);
 }

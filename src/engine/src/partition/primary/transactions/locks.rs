@@ -27,8 +27,8 @@ pub(super) struct Held {
     pub ask_at_us: u64,
     /// The question that awaits its answer.
     pub asking: Option<CallId>,
-    /// Whether the log has reported that the locks are old.
-    pub is_reported: bool,
+    /// Whether the locks are part of [`Locks::stuck`].
+    pub is_stuck: bool,
 }
 
 fn name_hash(key: &[u8]) -> u64 {
@@ -39,7 +39,7 @@ impl Held {
     pub fn new(set: &LockSet<'_>, now_us: u64) -> Held {
         let keys = set.keys.iter().map(|&(map, key)| (name_hash(key), KeyRef::new(map, key).hash)).collect();
         let ask_at_us: u64 = now_us + super::AGAIN_US;
-        Held { keys, is_whole: set.is_whole, since_us: now_us, ask_at_us, asking: None, is_reported: false }
+        Held { keys, is_whole: set.is_whole, since_us: now_us, ask_at_us, asking: None, is_stuck: false }
     }
 
     /// The [`KeyRef::hash`] of each locked key, or only `None` if all keys are locked.
@@ -49,10 +49,9 @@ impl Held {
     }
 }
 
-/// The locks of a partition. A primary without locks has no `Locks`.
+/// The keys that some transactions have locked.
 #[derive(Debug, Default)]
-pub(in crate::partition::primary) struct Locks {
-    pub(super) held: BTreeMap<TransactionId, Held>,
+pub(in crate::partition::primary) struct LockedKeys {
     /// The number of locks on each name. After a recovery from a former primary, a transaction that never voted may hold
     /// a lock together with another transaction.
     counts: HashedMap<usize>,
@@ -60,16 +59,13 @@ pub(in crate::partition::primary) struct Locks {
     whole: usize,
 }
 
-impl Locks {
-    pub(super) fn insert(&mut self, id: TransactionId, held: Held) {
-        self.remove(id);
+impl LockedKeys {
+    pub(super) fn add(&mut self, held: &Held) {
         held.keys.iter().for_each(|&(name, _)| *self.counts.entry(name).or_default() += 1);
         self.whole += usize::from(held.is_whole);
-        self.held.insert(id, held);
     }
 
-    pub(super) fn remove(&mut self, id: TransactionId) -> Option<Held> {
-        let held: Held = self.held.remove(&id)?;
+    fn remove(&mut self, held: &Held) {
         for (name, _) in &held.keys {
             match self.counts.get_mut(name) {
                 Some(count @ 2..) => *count -= 1,
@@ -77,7 +73,10 @@ impl Locks {
             }
         }
         self.whole -= usize::from(held.is_whole);
-        Some(held)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.whole == 0 && self.counts.is_empty()
     }
 
     /// Whether a key is locked.
@@ -87,13 +86,16 @@ impl Locks {
 
     /// Whether another transaction has to wait for these locks.
     pub(super) fn conflict_with(&self, set: &LockSet<'_>) -> bool {
-        set.is_whole || set.keys.iter().any(|(_, key)| self.covers(key))
+        (set.is_whole && !self.is_empty()) || set.keys.iter().any(|(_, key)| self.covers(key))
     }
 
     /// Whether an ordinary operation has to wait for these locks. An operation that may use keys without naming them,
     /// such as SCAN or a script, waits for all locks.
     #[cold]
     pub fn hold_up(&self, op: &Op<'_>) -> bool {
+        if self.is_empty() {
+            return false;
+        }
         let mut keys = op.spec.keys.of(op.args).peekable();
         match op.spec.flags.has(Flags::TRANSACTION) {
             true => {
@@ -105,11 +107,38 @@ impl Locks {
             }
         }
     }
+}
+
+/// The locks of a partition. A primary without locks has no `Locks`.
+#[derive(Debug, Default)]
+pub(in crate::partition::primary) struct Locks {
+    pub(super) held: BTreeMap<TransactionId, Held>,
+    pub all: LockedKeys,
+    /// The locks that are older than the timeout of operations, usually because another partition is offline. An operation
+    /// that needs one of them is refused at once, because it would hold up the other operations of the partition.
+    pub stuck: LockedKeys,
+}
+
+impl Locks {
+    pub(super) fn insert(&mut self, id: TransactionId, held: Held) {
+        self.remove(id);
+        self.all.add(&held);
+        self.held.insert(id, held);
+    }
+
+    pub(super) fn remove(&mut self, id: TransactionId) -> Option<Held> {
+        let held: Held = self.held.remove(&id)?;
+        self.all.remove(&held);
+        if held.is_stuck {
+            self.stuck.remove(&held);
+        }
+        Some(held)
+    }
 
     /// Whether a sweep of expired entries might change a locked key now.
     #[cold]
     pub fn may_expire(&self, cx: &Context<'_>) -> bool {
-        let (view, mut is_due) = (&cx.lane.view, self.whole > 0);
+        let (view, mut is_due) = (&cx.lane.view, self.all.whole > 0);
         for hash in self.held.values().flat_map(Held::hashes).flatten() {
             cx.replica.shard.with_hash(&cx.lane.memory.arena, hash, |entry| {
                 is_due |= entry.has_expired(view.now.wall_ms)

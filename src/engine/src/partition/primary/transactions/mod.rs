@@ -35,6 +35,7 @@ pub use locks::LockFigures;
 pub(super) use locks::Locks;
 pub use step::{CallId, TransactionId};
 
+use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary, ReplyTo};
 use crate::lane::LaneState;
 use crate::partition::Partition;
@@ -43,6 +44,7 @@ use decisions::Decision;
 use ringdove_commands::command::CommandError;
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use std::collections::BTreeMap;
@@ -79,6 +81,18 @@ enum Awaited {
 fn refuse(op: &Op<'_>, error: &CommandError, out: &mut Vec<u8>) -> Executed {
     ReplyWriter::new(out, op.proto).error(&error.to_string());
     Executed::Done
+}
+
+/// Tells a client that its operation has not run. The outcome is unknown instead if an earlier primary may have run it.
+fn refuse_unrun(cx: &mut Context<'_>, reply_to: ReplyTo, may_have_run: bool, reason: Unavailable) {
+    let condition = if may_have_run { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
+    refuse_waiter(cx.lane, cx.id, reply_to, condition, reason);
+}
+
+/// Refuses an operation that needs a [stuck](Locks::stuck) lock.
+fn refuse_stuck(cx: &mut Context<'_>, op: &Op<'_>, reply_to: ReplyTo) -> Executed {
+    refuse_unrun(cx, reply_to, op.may_have_run, Unavailable::TryAgain);
+    Executed::Waiting(0)
 }
 
 impl Partition {
@@ -165,6 +179,23 @@ impl Partition {
 impl Primary {
     fn coordinator(&mut self) -> &mut Coordinator {
         self.coordinator.get_or_insert_default()
+    }
+
+    /// Whether an operation has to wait for the locks of a distributed transaction.
+    pub(super) fn is_locked(&self, cx: &mut Context<'_>, op: &Op<'_>) -> bool {
+        let is_locked: bool = self.locks.as_ref().is_some_and(|locks| locks.all.hold_up(op))
+            && (op.spec.is_write() || !cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys));
+        cx.lane.stats.lock_waits += u64::from(is_locked);
+        is_locked
+    }
+
+    /// The result of an operation whose keys are locked.
+    #[cold]
+    pub(super) fn meet_lock(&self, cx: &mut Context<'_>, op: &Op<'_>, reply_to: ReplyTo) -> Executed {
+        match self.locks.as_ref().is_some_and(|locks| locks.stuck.hold_up(op)) {
+            true => refuse_stuck(cx, op, reply_to),
+            false => WAIT,
+        }
     }
 
     /// Whether a write may run now, apart from locks.

@@ -1,9 +1,9 @@
 //! A partition's own share in a transaction: it prepares its commands, and then commits or aborts them.
 
 use super::entries::{self, Kind};
-use super::locks::Held;
+use super::locks::{Held, Locks};
 use super::step::{self, CallId, Prepare, TransactionId, Vote};
-use super::{AGAIN_US, WAIT, refuse};
+use super::{AGAIN_US, WAIT, refuse, refuse_stuck};
 use crate::lane::{Activity, records_are_long};
 use crate::partition::primary::{Context, Executed, Primary, ReplyTo};
 use ringdove_commands::command::distributed::{Form, LockSet, Request, Trial, TrialError, TrialLimits};
@@ -18,8 +18,6 @@ use ringdove_store::{Keyspace, record};
 const SHORT_TRIAL_US: u64 = 2_000;
 /// No further command of a trial starts after this time, and a script is stopped.
 const TRIAL_US_MAX: u64 = 1_000_000;
-/// Locks of this age are reported in the log.
-const OLD_LOCK_US: u64 = 10_000_000;
 
 const TOO_SLOW: &str = "An operation on keys of several slots may run for at most 1 s, so nothing was written. Do less \
                         work at a time, or give the keys a common hash tag";
@@ -28,6 +26,8 @@ const TOO_SLOW: &str = "An operation on keys of several slots may run for at mos
 enum NoTrial {
     /// The operation has not run, with this result.
     NotRun(Executed),
+    /// A key has been locked for too long to wait for it.
+    Stuck,
     /// A watched key has changed.
     Changed,
     /// The transaction fails.
@@ -50,9 +50,9 @@ impl Primary {
         borrowed: &[u8],
         reply_to: ReplyTo,
     ) -> Result<(Trial, Option<String>), NoTrial> {
-        if self.locks.as_ref().is_some_and(|held| held.conflict_with(locks)) {
+        if let Some(held) = self.locks.as_ref().filter(|held| held.all.conflict_with(locks)) {
             cx.lane.stats.lock_waits += 1;
-            return Err(NoTrial::NotRun(WAIT));
+            return Err(if held.stuck.conflict_with(locks) { NoTrial::Stuck } else { NoTrial::NotRun(WAIT) });
         }
         if cx.lane.view.table.version < request.version {
             if let ReplyTo::Node(node, _) = reply_to {
@@ -141,6 +141,7 @@ impl Primary {
         let mut trial = Trial::default();
         match self.try_commands(cx, op, (request, &request.lock_set(cx.id)), &[], reply_to) {
             Err(NoTrial::NotRun(executed)) => return executed,
+            Err(NoTrial::Stuck) => return refuse_stuck(cx, op, reply_to),
             Err(NoTrial::Changed) => reply.null_array(),
             Err(NoTrial::Refused(error)) => reply.error(&error.to_string()),
             Ok((ran, _)) if form == Form::One => trial = ran,
@@ -179,6 +180,10 @@ impl Primary {
         let (trial, out_of_memory) = match self.try_commands(cx, op, (&request, &locks), borrowed, reply_to) {
             Ok(tried) => tried,
             Err(NoTrial::NotRun(executed)) => return executed,
+            Err(NoTrial::Stuck) => {
+                out.extend_from_slice(&Vote::Stuck.to_bytes());
+                return Executed::Done;
+            }
             Err(NoTrial::Changed) => {
                 return self.conclude_step(cx, op, reply_to, 0, &Vote::Changed.to_bytes(), out);
             }
@@ -248,19 +253,24 @@ impl Primary {
         }
     }
 
-    /// Asks the coordinators whether the transactions that have held locks for a while have aborted.
+    /// Asks the coordinators whether the transactions that have held locks for a while have aborted, and finds the
+    /// locks that are stuck.
     pub(super) fn ask_for_outcomes(&mut self, cx: &mut Context<'_>) {
         let now_us: u64 = cx.lane.view.now.mono_us;
-        for (&id, held) in self.locks.iter_mut().flat_map(|locks| &mut locks.held) {
+        let Some(Locks { held: all, stuck, .. }) = self.locks.as_deref_mut() else { return };
+        for (&id, held) in all {
             if held.asking.is_none() && now_us >= held.ask_at_us {
                 held.asking = Some(step::send_outcome(cx, id));
             }
-            if now_us >= held.since_us + OLD_LOCK_US && !std::mem::replace(&mut held.is_reported, true) {
+            if !held.is_stuck && now_us >= held.since_us + cx.lane.view.config.op_timeout_us {
+                held.is_stuck = true;
+                stuck.add(held);
+                cx.lane.outbox.wake(cx.id);
                 tracing::warn!(
                     partition = %cx.id,
                     coordinator = %id.home,
-                    "a transaction has kept keys locked for 10 s; they stay locked until the coordinator's partition is \
-                     available, so check `ringdove status`"
+                    "a transaction has kept keys locked for longer than --op-timeout; commands on those keys are refused \
+                     until all partitions of the transaction are available, so check `ringdove status`"
                 );
             }
         }

@@ -184,6 +184,8 @@ pub(super) enum Vote {
     Changed,
     /// The participant's table has other maps for the databases than the coordinator's.
     Swapped,
+    /// A key has been locked by another transaction for too long to wait for it.
+    Stuck,
     /// The participant has prepared the transaction.
     Yes {
         /// Whether committing changes the participant's partition.
