@@ -117,7 +117,8 @@ const HEALED_DELAY_US_MAX: u64 = 5_000;
 const FORMING_US: u64 = 5 * SECOND_US;
 /// The time after which every node refuses operations on an offline partition at once, instead of letting them wait.
 const GIVEN_UP_US: u64 = 15 * SECOND_US;
-/// The longest time by which the simulated jobs may extend the timeout of a forwarded operation.
+/// How much longer a run waits for the answers to forwarded operations, whose timeouts jobs can extend. The value is a
+/// choice, and not a bound that the engine guarantees.
 const JOB_EXTENSION_US: u64 = 10 * SECOND_US;
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;

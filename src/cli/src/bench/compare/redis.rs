@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
+const SERVER: &str = "redis-server";
 /// The programs of Redis that are needed.
-const TOOLS: [&str; 3] = ["redis-server", "redis-benchmark", "redis-cli"];
+const TOOLS: [&str; 3] = [SERVER, "redis-benchmark", "redis-cli"];
 /// How Redis keeps its data.
 pub const IN_MEMORY: &[&str] = &["--appendonly", "no"];
 pub const ON_DISK: &[&str] = &["--appendonly", "yes", "--appendfsync", "everysec"];
@@ -75,14 +76,28 @@ pub struct Redis {
 impl Redis {
     /// Starts a standalone server that keeps its data [`IN_MEMORY`] or [`ON_DISK`].
     pub async fn start(directory: &TempDirectory, storage: &[&str]) -> io::Result<Redis> {
-        Redis::start_on_a_free_port(directory, storage, None).await
+        Redis::start_program(SERVER, directory, storage).await
+    }
+
+    /// Starts a standalone server of any program that accepts the flags of `redis-server`, such as `valkey-server`.
+    pub async fn start_program(
+        program: &str,
+        directory: &TempDirectory,
+        flags: &[&str],
+    ) -> io::Result<Redis> {
+        Redis::start_on_a_free_port(program, directory, flags, None).await
     }
 
     /// Starts a Redis Cluster of three masters with one replica each.
     pub async fn cluster(directory: &TempDirectory) -> io::Result<Vec<Redis>> {
+        Redis::cluster_of_program(SERVER, directory).await
+    }
+
+    /// As [`Redis::cluster`], with any program that accepts the flags of `redis-server`.
+    pub async fn cluster_of_program(program: &str, directory: &TempDirectory) -> io::Result<Vec<Redis>> {
         let mut nodes = Vec::new();
         for _ in 0..6 {
-            nodes.push(Redis::start_on_a_free_port(directory, IN_CLUSTER, Some(BUS_OFFSET)).await?);
+            nodes.push(Redis::start_on_a_free_port(program, directory, IN_CLUSTER, Some(BUS_OFFSET)).await?);
         }
         let mut create = Command::new("redis-cli");
         create.args(["--cluster", "create"]).args(nodes.iter().map(|node| node.at.to_string()));
@@ -102,25 +117,31 @@ impl Redis {
     }
 
     async fn start_on_a_free_port(
+        program: &str,
         directory: &TempDirectory,
         flags: &[&str],
         above: Option<u16>,
     ) -> io::Result<Redis> {
         for _ in 0..PORTS_TRIED {
-            if let Some(redis) = Redis::start_at(free_port(above)?, &directory.0, flags).await? {
+            if let Some(redis) = Redis::start_at(program, free_port(above)?, &directory.0, flags).await? {
                 return Ok(redis);
             }
         }
         Err(io::Error::other(format!(
-            "redis-server exited immediately in all {PORTS_TRIED} attempts to start it"
+            "{program} exited immediately in all {PORTS_TRIED} attempts to start it"
         )))
     }
 
     /// Starts a server and waits until it serves; `None` if it ends because its port is taken.
-    async fn start_at(port: u16, directory: &Path, flags: &[&str]) -> io::Result<Option<Redis>> {
+    async fn start_at(
+        program: &str,
+        port: u16,
+        directory: &Path,
+        flags: &[&str],
+    ) -> io::Result<Option<Redis>> {
         let own = directory.join(port.to_string());
         std::fs::create_dir_all(&own)?;
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
         command.args(["--save", ""]).args(flags);
         command.arg("--dir").arg(&own).arg("--logfile").arg(own.join("log"));
@@ -136,7 +157,7 @@ impl Redis {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(io::Error::other(format!("redis-server is not ready after {START_TIMEOUT:?}")))
+        Err(io::Error::other(format!("{program} is not ready after {START_TIMEOUT:?}")))
     }
 
     /// Whether the server that answers at the port is the child process that was started for it.
