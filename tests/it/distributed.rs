@@ -27,13 +27,13 @@ fn say(resp: &mut Resp, commands: &[&str]) -> String {
 fn await_blocked(resp: &mut Resp, count: usize) {
     eventually("blocked clients", PATIENCE, || {
         let info = say(resp, &["INFO clients"]);
-        if info.contains(&format!(" blocked_clients:{count} ")) { Ok(()) } else { Err(info.into()) }
+        if info.contains(&format!(" blocked_clients:{count} ")) { Ok(()) } else { Err(info) }
     });
 }
 
 #[test]
 fn operations_span_the_nodes_of_a_cluster() {
-    let cluster = Cluster::with_flags(3, &["--threads", "2", "--notify-keyspace-events", "Eg"]);
+    let cluster = Cluster::with_flags(3, &["--threads", "2"]);
     pipelines_keep_their_order(&cluster);
     pops_wait_for_several_slots(&cluster);
     notifications_follow_the_commit(&cluster);
@@ -77,6 +77,13 @@ fn pops_wait_for_several_slots(cluster: &Cluster) {
 
 fn notifications_follow_the_commit(cluster: &Cluster) {
     let [mut subscriber, mut writer] = [1, 2].map(|node| cluster.connect(node));
+    assert_eq!(say(&mut writer, &["CONFIG SET notify-keyspace-events Eg"]), "+OK");
+    for node in 0..3 {
+        eventually("every node has the setting", PATIENCE, || {
+            let setting = say(&mut cluster.connect(node), &["CONFIG GET notify-keyspace-events"]);
+            if setting.ends_with("gE") { Ok(()) } else { Err(setting) }
+        });
+    }
     say(&mut subscriber, &["PSUBSCRIBE __keyevent@0__:rename_*"]);
     assert_eq!(say(&mut writer, &["SET old 1", "RENAME old new"]), "+OK, +OK");
     let mut events = [next(&mut subscriber), next(&mut subscriber)];

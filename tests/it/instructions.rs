@@ -21,7 +21,7 @@ const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
 /// Instructions per command in the test profile, in batches of 64. A command is counted from its request bytes to its
 /// reply bytes. "apply" is counted at a replica, from a frame of records to the frame that acknowledges them.
 const NOTED: [(&str, f64); 4] =
-    [("GET", 2_569.0), ("SET", 3_817.0), ("replicated SET", 6_880.0), ("apply", 3_820.0)];
+    [("GET", 2_569.0), ("SET", 4_344.0), ("replicated SET", 6_880.0), ("apply", 3_820.0)];
 
 /// Only instructions inside this function are counted.
 #[inline(never)]

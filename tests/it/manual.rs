@@ -133,8 +133,14 @@ fn commands_run() {
         return tools::missing("networks of one's own are not allowed here");
     }
     let _turn = turn();
-    let on_a_cluster =
-        ["README.md", "docs/redis.md", "docs/scripts.md", "docs/operate.md", "docs/performance.md"];
+    let on_a_cluster = [
+        "README.md",
+        "docs/redis.md",
+        "docs/scripts.md",
+        "docs/transactions.md",
+        "docs/operate.md",
+        "docs/performance.md",
+    ];
     for page in pages() {
         let page = page.strip_prefix(root()).expect("below it").to_str().expect("a text");
         if !blocks(&read(&root().join(page))).is_empty() {

@@ -122,7 +122,7 @@ fn a_transaction_that_always_conflicts_gives_up() {
     let _turn = turn();
     block_on(async {
         let node = Node::builder().ephemeral_ports().partitions(4).start().await?;
-        let numbers = node.unnamed::<str, u32>();
+        let numbers = node.map::<str, u32>("numbers").await?;
         let result = node.transaction(async |tx| {
             let runs: u32 = tx.get(&numbers, "runs").await?.unwrap_or(0);
             numbers.set("runs", &(runs + 1)).await?;

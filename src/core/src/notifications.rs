@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn events_are_read_as_they_were_written() {
-        let event = Event { map: MapId::of_database(3), name: "set", key: b"key"[..].into() };
+        let event = Event { map: MapId::of_database(3), name: "set".into(), key: b"key"[..].into() };
         let wire_event = event.to_wire(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED).expect("a database");
         let mut bytes = Vec::new();
         (0..2).for_each(|_| wire_event.encode(&mut bytes));

@@ -121,7 +121,8 @@ impl NodeBuilder {
     }
 
     /// Starts the node on its own thread, and returns once the node is listening. If seeds are configured, the node
-    /// joins the cluster in the background, and operations wait until it has joined.
+    /// joins the cluster in the background. [`Node::map`] waits until the node is in a cluster, while commands fail with
+    /// [`Error::ClusterDown`] before that.
     ///
     /// # Errors
     /// Returns a [`NodeError`] if the node can't start. In that case nothing is left running.

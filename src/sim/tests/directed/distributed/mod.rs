@@ -18,7 +18,8 @@ use ringdove_sim::workload::Connections;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
-const NODES: u16 = 4;
+/// A majority remains without the replicas of one partition.
+const NODES: u16 = 5;
 /// The delay of every message, which gives each step of a transaction a known time.
 const HOP_US: u64 = 1_000;
 
@@ -31,7 +32,7 @@ struct Place {
     follower: NodeId,
 }
 
-/// A cluster with two keys. The primary of either key has no replica of the other key.
+/// A cluster with two keys. No node has replicas of both keys.
 struct Stage {
     cluster: Cluster,
     connections: Connections,
@@ -64,7 +65,7 @@ impl Stage {
         let places: Vec<Place> = (0..40).map(|number| place_of(&cluster, format!("k{number}"))).collect();
         let mut pairs = places.iter().flat_map(|a| places.iter().map(move |b| (a, b)));
         let are_apart = |(a, b): &(&Place, &Place)| {
-            a.primary != b.primary && a.primary != b.follower && a.follower != b.primary
+            [a.primary, a.follower].iter().all(|node| ![b.primary, b.follower].contains(node))
         };
         let (a, b) = pairs.find(are_apart).expect("two partitions are apart");
         let entry =
@@ -111,7 +112,8 @@ impl Stage {
 
     /// Waits until all partitions are complete, and then until no transaction is left.
     fn settle(&mut self) {
-        let conditions: [(u64, fn(&Cluster) -> bool); 2] =
+        type Condition = fn(&Cluster) -> bool;
+        let conditions: [(u64, Condition); 2] =
             [(60, whole), (10, |cluster| unfinished_transaction(cluster).is_none())];
         for (seconds, holds) in conditions {
             let end_us: u64 = self.cluster.now().mono_us + seconds * SECOND_US;
