@@ -77,20 +77,13 @@ def transactions(client, prefix):
         pipe.set(tag + "a", "x").incr(tag + "a")
         replies = pipe.execute(raise_on_error=False)
         equal([replies[0], type(replies[1])], [True, redis.ResponseError])
-    # A transaction on several slots fails unless split-transactions is enabled.
+    # A transaction on several slots gives the same replies when split-transactions turns it into a pipeline.
     with client.pipeline() as pipe:
-        pipe.set(prefix + "a", 1).set(prefix + "b", 2)
-        try:
-            pipe.execute()
-        except redis.ResponseError as error:
-            assert "split-transactions" in str(error), error
-        else:
-            raise AssertionError("a transaction on several slots succeeded")
-        equal(client.get(prefix + "a"), None)
-        client.config_set("split-transactions", "yes")
-        for number in range(3000):
-            pipe.set(f"{prefix}split:{number}", number).get(f"{prefix}split:{number}")
-        equal(pipe.execute()[1::2], [str(number).encode() for number in range(3000)])
+        for splits in ["no", "yes"]:
+            client.config_set("split-transactions", splits)
+            for number in range(3000):
+                pipe.set(f"{prefix}split:{number}", f"{splits}{number}").get(f"{prefix}split:{number}")
+            equal(pipe.execute()[1::2], [f"{splits}{number}".encode() for number in range(3000)])
         client.config_set("split-transactions", "no")
 
 
