@@ -17,12 +17,13 @@ use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+mod named;
 mod prefetch;
 mod transaction;
 
+use named::NamedEntries;
 pub(crate) use transaction::TakenOut;
 
 /// The exclusive upper bound of scan cursors, which are 32-bit hash prefixes.
@@ -57,10 +58,7 @@ pub struct Shard {
     usage_known_since_ms: u64,
     /// The size in bytes of the entries in the arena, those in `trash` included.
     entry_bytes: u64,
-    /// The number of entries in each named map. All other entries belong to the unnamed map.
-    named: BTreeMap<MapId, usize>,
-    /// The key hashes of the entries in [`MapId::TRANSACTIONS`], so that a new primary finds them without a scan.
-    transaction_hashes: BTreeSet<u64>,
+    named: NamedEntries,
     trash: Option<Box<Trash>>,
     /// The number of bytes being freed, entries and index, as last reported to the arena.
     noted_freeing: u64,
@@ -124,24 +122,24 @@ impl Shard {
     /// The number of entries in one map.
     pub fn len_of(&self, map: MapId) -> usize {
         match map {
-            MapId(0) => self.len() - self.named.values().sum::<usize>(),
-            _ => self.named.get(&map).copied().unwrap_or(0),
+            MapId(0) => self.len() - self.named.maps().map(|(_, len)| len).sum::<usize>(),
+            _ => self.named.len_of(map),
         }
     }
 
     /// The number of entries that clients can see, which excludes the state of distributed transactions.
     pub fn key_count(&self) -> usize {
-        self.len() - self.transaction_hashes.len()
+        self.len() - self.named.len_of(MapId::TRANSACTIONS)
     }
 
     /// Visits the entries of [`MapId::TRANSACTIONS`].
     pub fn each_transaction_entry(&self, arena: &Arena, mut visit: impl FnMut(&EntryView<'_>)) {
-        self.transaction_hashes.iter().for_each(|&hash| self.with_hash(arena, hash, &mut visit));
+        self.named.transaction_hashes().for_each(|hash| self.with_hash(arena, hash, &mut visit));
     }
 
     /// The named maps that have entries here.
     pub fn named_maps(&self) -> impl Iterator<Item = MapId> + '_ {
-        self.named.keys().copied().filter(|&map| map != MapId::TRANSACTIONS)
+        self.named.maps().map(|(map, _)| map).filter(|&map| map != MapId::TRANSACTIONS)
     }
 
     /// The number of bytes taken: the entries, including the unused space in their slots, and the index. Cleared
@@ -657,7 +655,7 @@ impl Shard {
     ) -> IndexPosition {
         let position = self.index.insert((hash >> 32) as u32, id, due_s);
         if map != MapId(0) {
-            self.note_named(map, hash);
+            self.named.add(map, hash);
         }
         self.digest.add(entry::digest_with(arena.bytes(id), hash, value_hash));
         position
@@ -680,7 +678,7 @@ impl Shard {
         }
         let map = entry::map(bytes);
         if map != MapId(0) {
-            self.forget_named(map, hash);
+            self.named.remove(map, hash);
         }
         self.note_index(arena);
         id
@@ -773,8 +771,7 @@ impl Shard {
         let segments = self.index.take();
         self.add_trash(arena, segments, self.entry_bytes - self.trash_bytes());
         self.digest = Digest::default();
-        self.named.clear();
-        self.transaction_hashes.clear();
+        self.named = NamedEntries::default();
         self.tidy_from = 0;
     }
 
@@ -799,25 +796,6 @@ impl Shard {
         }
         self.trash = Some(trash).filter(|trash| !trash.segments.is_empty());
         self.note_index(arena);
-    }
-
-    fn note_named(&mut self, map: MapId, hash: u64) {
-        *self.named.entry(map).or_default() += 1;
-        if map == MapId::TRANSACTIONS {
-            self.transaction_hashes.insert(hash);
-        }
-    }
-
-    fn forget_named(&mut self, map: MapId, hash: u64) {
-        if map == MapId::TRANSACTIONS {
-            self.transaction_hashes.remove(&hash);
-        }
-        if let Some(len) = self.named.get_mut(&map) {
-            *len -= 1;
-            if *len == 0 {
-                self.named.remove(&map);
-            }
-        }
     }
 
     pub(crate) fn note_entry(&mut self, arena: &mut Arena, map: MapId, added: u64, removed: u64) {

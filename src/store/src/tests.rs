@@ -574,7 +574,7 @@ fn empty_shards_cost_next_to_nothing() {
     let arena = Arena::new();
     let shards: Vec<Shard> = (0..1_024).map(|_| Shard::new()).collect();
     assert!(shards.iter().all(|shard| shard.bytes() == 0));
-    assert!(size_of::<Shard>() <= 256);
+    assert!(size_of::<Shard>() <= 256, "{} bytes", size_of::<Shard>());
     assert_eq!(arena.bytes_resident(), arena.bytes_used());
 }
 

@@ -1,11 +1,9 @@
 //! The shard's part in [transactions](crate::undo_log): pausing, and restoring earlier states of the index.
 
-use super::Shard;
+use super::{NamedEntries, Shard};
 use crate::arena::Arena;
 use crate::digest::Digest;
 use crate::index::{Index, IndexShape};
-use ringdove_core::ids::MapId;
-use std::collections::BTreeMap;
 
 /// This many discarded entries are freed at once, so that many small indexes don't pile up in the trash.
 const FREED_PER_DISCARD: usize = 256;
@@ -16,7 +14,7 @@ const FREED_PER_DISCARD: usize = 256;
 pub(crate) struct TakenOut {
     index: Index,
     digest: Digest,
-    named: BTreeMap<MapId, usize>,
+    named: NamedEntries,
     /// The size in bytes of the entries.
     pub bytes: u64,
 }

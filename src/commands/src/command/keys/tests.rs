@@ -36,7 +36,7 @@ fn keys() {
         COPY o{t} q{t} REPLACE => :1
         COPY none{t} q{t} => :0
         COPY o{t} q{t} DB 0 REPLACE => :1
-        COPY o{t} q{t} DB 9 => -ERR COPY to another database is possible only where all databases are kept together (--together 0)
+        COPY o{t} q{t} DB 9 => :1
         COPY o{t} q{t} DB 16 => -ERR DB index is out of range
         COPY o{t} q{t} DB x => -ERR value is not an integer or out of range
         COPY o{t} q{t} FOO => -ERR syntax error
