@@ -68,6 +68,13 @@ impl Disk {
         }
     }
 
+    /// Starts a new segment.
+    pub fn begin_segment(&mut self, engine: &mut Engine, now: Now) {
+        self.segments.push(self.end());
+        engine.begin_segment(now);
+        self.write(engine);
+    }
+
     /// Does the driver's periodic work: saves replicas received from other nodes, compacts the journal, starts and
     /// deletes segments, and syncs once every `sync_us`.
     pub fn tick(&mut self, engine: &mut Engine, now: Now, sync_us: u64) {
@@ -76,9 +83,7 @@ impl Disk {
             self.write(engine);
         }
         if self.segments.last().is_none_or(|&begin| self.end() > begin + SEGMENT_BYTES) {
-            self.segments.push(self.end());
-            engine.begin_segment(now);
-            self.write(engine);
+            self.begin_segment(engine, now);
         }
         if now.mono_us < self.synced_us + sync_us {
             return;

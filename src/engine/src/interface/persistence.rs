@@ -5,7 +5,7 @@ use super::Engine;
 use crate::journal::{Buffer, Item, Position, ReplayError, tables};
 use crate::node::Marks;
 use crate::partition::Partition;
-use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -110,9 +110,11 @@ impl Engine {
             // Other threads may have added records since the last write, and a segment must begin with the table.
             self.journal_table_ahead(&table, since);
         }
-        let members = &self.node.view.table.members;
-        let earlier =
-            self.node.directories.processes().iter().filter(|process| members.contains_key(process));
+        // A node that has not rejoined its cluster yet has no table, and any of its processes may still be listed.
+        let table: &Table = self.table();
+        let may_be_listed =
+            |process: &&NodeId| table.incarnation.0 == 0 || table.members.contains_key(process);
+        let earlier = self.node.directories.processes().iter().filter(may_be_listed);
         for node in earlier.copied().collect::<Vec<_>>() {
             if let Some(journal) = self.journal() {
                 journal.push(&Item::Process { node });

@@ -4,6 +4,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::journal::Position;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::disk::Disk;
@@ -90,6 +91,37 @@ fn a_cluster_returns_with_everything_after_all_its_nodes_were_killed() {
             }
         }
     }
+}
+
+/// The table still names the first process as the holder of the replicas when compaction removes that process's segments.
+#[test]
+fn a_segment_that_begins_before_the_node_has_rejoined_names_the_earlier_processes() {
+    let (mut cluster, nodes) = cluster_with(1, 3, 1, Mutation::default());
+    cluster.run(3 * SECOND_US);
+    cluster.crash(nodes[2]);
+    let (second, now) = (cluster.start_on(node_spec(2)), cluster.now());
+    cluster.input(second, |_, _| {});
+    cluster
+        .disks
+        .get_mut(&2)
+        .unwrap()
+        .begin_segment(&mut cluster.nodes.get_mut(&second).unwrap().engine, now);
+    let begin = Position(cluster.disks[&2].end() as u64);
+    assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.engine(second).is_loading()));
+    cluster.log_config.unavailable_until_us = cluster.now().mono_us + 3 * SECOND_US;
+    let is_compacted = (0..100).any(|_| {
+        let end = Position(cluster.disks[&2].end() as u64);
+        cluster.input(second, |engine, _| engine.rewrite(end, 4_000));
+        cluster.engine(second).needed_from() >= begin
+    });
+    cluster.run(2 * SECOND_US);
+    assert!(is_compacted && cluster.agreed().unwrap().partitions.iter().any(|held| held.isr == [nodes[2]]));
+
+    cluster.crash(second);
+    cluster.start_on(node_spec(2));
+    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    assert_eq!(cluster.committed.guessed, 0, "the cluster has accepted a loss");
+    audit(&mut cluster, nodes[0], 0);
 }
 
 /// Bytes of snapshots that all nodes have sent.
