@@ -33,6 +33,9 @@ use std::sync::Arc;
 /// After a job that has delayed the records of other primaries, its lane starts no job for this long plus two round
 /// trips, so that those records can arrive.
 const REST_US: u64 = 2_000;
+/// The longest round trip that a rest allows for. A measured round trip can include a pause of either process, and is
+/// only corrected when this node sends further records to that peer.
+const ROUND_TRIP_US_MAX: u64 = 100_000;
 /// The engine runs the operations of other nodes and parked operations for at most this long per input.
 const INPUT_US_MAX: u64 = 50_000;
 /// Steps that need all lanes are postponed while a job has been running for longer than this.
@@ -306,13 +309,15 @@ impl Engine {
             if peers.level(primary) >= Level::JOBS {
                 peers.send(primary, &Message::Resume { partition });
             }
-            rest_us = rest_us.max(REST_US + 2 * peers.get(primary).map_or(0, |peer| peer.rtt_us));
+            let round_trip_us: u64 = peers.get(primary).map_or(0, |peer| peer.rtt_us);
+            rest_us = rest_us.max(REST_US + 2 * round_trip_us.min(ROUND_TRIP_US_MAX));
         }
         self.lane(id).into_iter().for_each(|lane| lane.tick());
         // Reads that a deposed primary has given back are older than the parked operations.
         self.collect_all();
         self.settle();
         self.run_parked_of(id);
+        tracing::trace!(lane = id.0, duration_us, rest_us, "job finished");
         self.set_rest(id, now.mono_us + rest_us);
         if let Some(table) = self.jobs.postponed.take_if(|_| !self.lanes.has_busy()) {
             self.table_committed(now, table);

@@ -166,6 +166,27 @@ fn writes_to_a_busy_backup_continue_as_soon_as_its_job_ends() {
 }
 
 #[test]
+fn earlier_pauses_of_a_primary_do_not_delay_the_jobs_of_its_backup() {
+    let mut stage = Stage::with_sets(1, 2, Mutation::default());
+    let (primary, backup) = (stage.primary("t"), stage.backup("t"));
+    let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) == backup).unwrap();
+    for round in 0..10 {
+        stage.cluster.pause(primary, SECOND_US * 6 / 10);
+        assert_eq!(stage.call(backup, &["SADD", &key, &format!("round{round}")]), ":1");
+        stage.cluster.run(SECOND_US);
+    }
+    let number = stage.start_union(primary, SECOND_US / 50);
+    assert_eq!(stage.wait(number, SECOND_US), format!(":{MEMBERS}"));
+
+    let members: Vec<String> = (0..MEMBERS).map(|n| n.to_string()).collect();
+    let args: Vec<&str> = ["SADD", &key].into_iter().chain(members.iter().map(String::as_str)).collect();
+    let began_us = stage.cluster.now().mono_us;
+    assert_eq!(stage.call(backup, &args), format!(":{MEMBERS}"));
+    assert_eq!(stage.cluster.engine(backup).stats().jobs, 2);
+    assert!(stage.cluster.now().mono_us < began_us + SECOND_US / 2);
+}
+
+#[test]
 fn a_lane_hangs_only_if_another_member_could_take_over() {
     for nodes in [1, 3] {
         let mut stage = Stage::with_sets(1, nodes, Mutation::default());
