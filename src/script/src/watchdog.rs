@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 
-/// How long a script may run without a pause.
+/// How long a script may keep running after its pause is due, or in total if no pause is scheduled.
 const SLICE_US_MAX: u64 = 200_000;
 /// The number of steps per reading of the stopwatch.
 const STEPS_PER_READING: u64 = 16;
@@ -141,13 +141,15 @@ impl Watchdog {
         }
         self.check_memory(lua)?;
         let now_us = self.stopwatch.now_us();
-        let gap_us = now_us.saturating_sub(self.last_reading_us.load(Relaxed));
+        let pause_at_us: u64 = self.pause_at_us.load(Relaxed);
+        let counted_from_us: u64 = if pause_at_us == NEVER { 0 } else { pause_at_us };
+        let gap_us = now_us.saturating_sub(self.last_reading_us.load(Relaxed).max(counted_from_us));
         let longest_gap_us = self.longest_gap_us.load(Relaxed);
         let spent_us = self.spent_us.load(Relaxed) + gap_us.min(longest_gap_us);
         self.last_reading_us.store(now_us, Relaxed);
         self.longest_gap_us.store(gap_us.max(longest_gap_us), Relaxed);
         self.spent_us.store(spent_us, Relaxed);
-        self.is_pause_due.store(now_us >= self.pause_at_us.load(Relaxed), Relaxed);
+        self.is_pause_due.store(now_us >= pause_at_us, Relaxed);
         if spent_us > SLICE_US_MAX { Err(self.abort(Cause::Time)) } else { Ok(()) }
     }
 

@@ -17,6 +17,17 @@ fn a_script_can_pause_after_every_command() {
 }
 
 #[test]
+fn a_script_may_use_all_of_a_long_slice() {
+    let stopwatch = CountingStopwatch::shared(1_000);
+    let mut harness = Harness::with(stopwatch.clone());
+    let step = harness.start(script("while true do end"), stopwatch.now_us() + 1_000_000);
+    assert!(matches!(step, Step::Paused(_)), "{step:?}");
+    let unpausable = script("coroutine.wrap(function() while true do end end)()");
+    let step = harness.start(unpausable, stopwatch.now_us() + 1_000_000);
+    assert!(harness.finish(step).contains("200 ms"));
+}
+
+#[test]
 fn a_pause_at_any_step_keeps_the_result() {
     let mut harness = Harness::new();
     for steps in 0..40 {
