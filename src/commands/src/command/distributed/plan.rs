@@ -6,8 +6,8 @@ use super::replies::Layout;
 use super::request::{Command, Key, Request, RequestWriter, not_allowed};
 use crate::command::error::CommandError;
 use crate::command::spec::{Gathering, Group, Route};
-use ringdove_core::database::DatabaseMaps;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::database::{DatabaseMaps, Spread};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
 use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ impl Plan {
     /// Plans a request that uses several partitions.
     ///
     /// # Errors
-    /// If a command needs more of a partition than its named keys, while the partition lends some keys.
+    /// If a command that cannot run on copies of values, such as `KEYS`, would have to run at the executor.
     pub fn of(request: &Request<'_>, places: &DatabaseMaps) -> Result<Plan, CommandError> {
         let partitions: Vec<PartitionId> =
             BTreeSet::from_iter(request.used_partitions()).into_iter().collect();
@@ -74,10 +74,11 @@ impl Plan {
         let mut layout = Layout::default();
         for Piece { position, command, part, partition } in pieces {
             let (index, name) = (index_of(partition), places.name_of(command.map));
-            let is_moved: bool = command.keys.iter().any(|&key| request.partition_of(key) != partition);
-            // The command might use a lent key without naming it, or would report the version of a copy.
-            if (command.open_slot.is_some() && fragments[index].lent > 0)
-                || (is_moved && command.spec.group == Group::RINGDOVE)
+            let is_moved: bool = request.partitions_of(&command).any(|other| other != partition);
+            // The command needs all keys of its database, or would report the version of a copy.
+            if is_moved
+                && (matches!(command.spec.route, Route::PerPartition(_))
+                    || command.spec.group == Group::RINGDOVE)
             {
                 return Err(not_allowed(command.spec));
             }
@@ -120,9 +121,9 @@ fn gathering_of(command: &Command<'_>) -> Option<Gathering> {
 fn split<'a>(request: &Request<'a>, executor: PartitionId) -> Vec<Piece<'a>> {
     let mut pieces: Vec<Piece<'a>> = Vec::with_capacity(request.commands.len());
     for (position, command) in request.commands.iter().enumerate() {
-        let mut partitions = command.keys.iter().map(|&key| request.partition_of(key));
-        let first = partitions.next().or(command.open_slot.map(|slot| slot.partition(request.partitions)));
-        let common: Option<PartitionId> = first.filter(|&first| partitions.all(|other| other == first));
+        let mut partitions = request.partitions_of(command);
+        let common: Option<PartitionId> =
+            partitions.next().filter(|&first| partitions.all(|other| other == first));
         let (step, Command { spec, map, args, .. }) = (usize::from(command.spec.keys.step.max(1)), command);
         if common.is_some() || gathering_of(command).is_none() || (args.len() - 1) % step != 0 {
             let partition: PartitionId = common.unwrap_or(executor);
@@ -138,7 +139,7 @@ fn split<'a>(request: &Request<'a>, executor: PartitionId) -> Vec<Piece<'a>> {
     pieces
 }
 
-/// Finds the keys that the executor needs from other partitions, and moves all pieces that use those keys to the
+/// Finds the keys that the executor needs from other partitions, and moves all pieces that may use those keys to the
 /// executor. Returns each key with the excerpt that suffices, which is only possible if the key is named once.
 fn lend<'a>(
     request: &Request<'a>,
@@ -155,7 +156,11 @@ fn lend<'a>(
         return lent;
     }
     let mut users: BTreeMap<Key<'a>, SmallVec<[usize; 1]>> = BTreeMap::new();
+    let mut slot_users: BTreeMap<(MapId, Slot), Vec<usize>> = BTreeMap::new();
     for (at, piece) in pieces.iter().enumerate() {
+        if let Some(slot) = piece.command.open_slot {
+            slot_users.entry((piece.command.map, slot)).or_default().push(at);
+        }
         piece.command.keys.iter().for_each(|&key| users.entry(key).or_default().push(at));
     }
     while let Some(at) = unvisited.pop() {
@@ -163,7 +168,8 @@ fn lend<'a>(
         for (index, key) in keys.into_iter().enumerate().filter(|&(_, key)| is_foreign(key)) {
             let Some(users) = users.remove(&key) else { continue };
             lent.insert(key, if users.len() == 1 { (spec.excerpts)(args, index) } else { None });
-            for user in users {
+            let slot: Slot = Spread { map: key.0, partitions: request.partitions }.slot(key.1);
+            for user in users.into_iter().chain(slot_users.remove(&(key.0, slot)).unwrap_or_default()) {
                 if std::mem::replace(&mut pieces[user].partition, executor) != executor {
                     unvisited.push(user);
                 }

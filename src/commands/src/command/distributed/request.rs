@@ -162,6 +162,12 @@ impl<'a> Request<'a> {
         Spread { map, partitions: self.partitions }.partition(key)
     }
 
+    /// The partitions of a command's keys and of its open slot.
+    pub(super) fn partitions_of(&self, command: &Command<'_>) -> impl Iterator<Item = PartitionId> {
+        let open: Option<PartitionId> = command.open_slot.map(|slot| slot.partition(self.partitions));
+        command.keys.iter().map(|&key| self.partition_of(key)).chain(open)
+    }
+
     /// The only partition that the request uses; `None` if it uses several. A request without keys gets `default`.
     pub fn only_partition(&self, default: PartitionId) -> Option<PartitionId> {
         let mut partitions = self.used_partitions();

@@ -143,6 +143,24 @@ fn a_script_on_several_slots_uses_its_declared_keys() {
 }
 
 #[test]
+fn scripts_and_sort_run_beside_a_key_that_their_partition_lends() {
+    for (from, to) in [("a", "b"), ("b", "a")] {
+        script(&format!(
+            r#"
+            SET {from} 5 => +OK
+            RPUSH {{{from}}}list 2 1 => :2
+            MULTI => +OK
+            EVAL "return redis.call('incr', KEYS[1])" 1 {{{from}}}count => +QUEUED
+            RENAME {from} {to} => +QUEUED
+            SORT {{{from}}}list => +QUEUED
+            EXEC => *3 :1 +OK *2 $1 1 $1 2
+            MGET {from} {to} {{{from}}}count => *3 $-1 $1 5 $1 1
+            "#
+        ));
+    }
+}
+
+#[test]
 fn versions_and_internal_steps_are_refused() {
     script(
         "

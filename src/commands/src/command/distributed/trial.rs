@@ -168,7 +168,7 @@ impl Request<'_> {
             if position > 0 && env.stopwatch.now_us() >= env.pause_at_us {
                 return Err(TrialError::Long);
             }
-            let is_foreign: bool = command.keys.iter().any(|&key| self.partition_of(key) != here);
+            let is_foreign: bool = self.partitions_of(command).any(|partition| partition != here);
             let spans_slots: bool =
                 is_foreign || (command.keys.len() > 1 && command.common_slot(self.partitions).is_none());
             check_copied_bytes(command, spans_slots, keys)?;
