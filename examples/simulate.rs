@@ -22,6 +22,7 @@
 
 use ringdove_sim::campaign::{self, Campaign};
 use ringdove_sim::scenario::Scenario;
+use ringdove_sim::trace::VirtualTime;
 use ringdove_sim::{fleet, operations};
 use std::process::ExitCode;
 
@@ -91,7 +92,11 @@ fn one(campaign: &Campaign, trace: bool) -> ExitCode {
     if trace {
         let filter = tracing_subscriber::EnvFilter::try_from_default_env()
             .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(campaign::TRACE_FILTER));
-        tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stdout).init();
+        tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_timer(VirtualTime)
+            .with_writer(std::io::stdout)
+            .init();
     }
     let scenario =
         Scenario { fault_s: campaign.fault_s, mutation: campaign.mutation, ..Scenario::new(campaign.start) };

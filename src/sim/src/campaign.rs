@@ -244,7 +244,7 @@ fn write_trace(scenario: &Scenario) -> Option<PathBuf> {
     let file = BufWriter::new(File::create(&path).ok()?);
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(TRACE_FILTER))
-        .without_time()
+        .with_timer(crate::trace::VirtualTime)
         .with_ansi(false)
         .with_writer(Mutex::new(file))
         .finish();

@@ -11,6 +11,7 @@ use crate::network::{Network, NetworkConfig};
 use crate::raft_log::{Committed, LogConfig, RaftLog};
 use crate::raft_voter::VoterState;
 use crate::random::Random;
+use crate::trace;
 use bytes::Bytes;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::frame::Class;
@@ -554,6 +555,7 @@ impl Cluster {
         let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up && !sim.left) else {
             return R::default();
         };
+        trace::set_place(true_us, Some(node));
         let now = sim.engine.clocks(sim.clock.read(true_us));
         let before = sim.engine.table().incarnation;
         let result = input(&mut sim.engine, now);
@@ -587,6 +589,7 @@ impl Cluster {
         self.schedule_scripts(node);
         self.schedule_jobs(node);
         self.nodes.get_mut(&node).into_iter().for_each(|sim| sim.engine.release_lanes());
+        trace::set_place(true_us, None);
         result
     }
 
@@ -604,6 +607,7 @@ impl Cluster {
         }
         let Some(Scheduled { at_us, event, .. }) = self.events.pop() else { return Step::Idle };
         self.now_us = self.now_us.max(at_us);
+        trace::set_place(self.now_us, None);
         self.handle_event(event)
     }
 

@@ -10,7 +10,8 @@
 //!   and, optionally, a [`rogue`] member that sends invalid messages. [`operations`] simulates supervisors, name
 //!   servers and operators. [`branches`] tracks which acknowledged operations each side of a split cluster must keep.
 //! - [`partial`] simulates lasting faults that affect only a part of the cluster. [`testing`] has helpers for tests.
-//! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data.
+//! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data. [`trace`] adds the
+//!   virtual time to log lines.
 //! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable, and
 //!   [`serializability`] whether a history of transactions is strictly serializable.
 //!
@@ -39,4 +40,5 @@ pub mod scenario;
 pub mod serializability;
 pub mod terms;
 pub mod testing;
+pub mod trace;
 pub mod workload;

@@ -1,6 +1,6 @@
 //! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
-use crate::checks::{Checks, Violation, lost, unfinished_transaction, unsettled};
+use crate::checks::{Checks, Violation, locked_partitions, lost, unfinished_transaction, unsettled};
 use crate::cluster::{Cluster, Step};
 use crate::counts::counts;
 use crate::faults::{FaultCounts, Faults};
@@ -284,8 +284,8 @@ impl Run {
         let dead = self.excused_partitions();
         self.workload.audit(&mut self.cluster, &dead)?;
         self.drive(2 * SECOND_US)?;
-        if !self.workload.is_idle() {
-            return Err(self.broken("liveness", "operations are still under way".into()));
+        if let Some(operation) = self.workload.unfinished() {
+            return Err(self.broken("liveness", operation));
         }
         // Jobs extend the timeout of a forwarded operation, so a client may have given up before its node does.
         if self.workload.all_answered(&self.cluster).is_err() {
@@ -415,10 +415,10 @@ impl Run {
         loop {
             self.drive(SECOND_US / 4)?;
             let dead = if self.dead == 0 { self.excused_partitions() } else { Vec::new() };
-            self.workload.give_up(&dead);
-            let Some(reason) = unsettled(&self.cluster, &dead)
-                .or_else(|| (!self.workload.is_idle()).then(|| "operations are still under way".to_owned()))
-            else {
+            // A lock can last as long as another partition of its transaction is offline, and it keeps scripts from running.
+            let locked = locked_partitions(&self.cluster).filter(|_| !dead.is_empty());
+            self.workload.give_up(dead.iter().copied().chain(locked).collect());
+            let Some(reason) = unsettled(&self.cluster, &dead).or_else(|| self.workload.unfinished()) else {
                 return Ok(());
             };
             // Allow extra time if a power cut and the loss of a directory both occurred. Partitions may then wait for

@@ -117,7 +117,10 @@ pub fn arrived(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
 pub(crate) fn log_if_asked() {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
         // Only the first call of a process has an effect.
-        let _ =
-            tracing_subscriber::fmt().with_env_filter(filter).without_time().with_test_writer().try_init();
+        let _ = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_timer(crate::trace::VirtualTime)
+            .with_test_writer()
+            .try_init();
     }
 }

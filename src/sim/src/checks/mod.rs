@@ -21,7 +21,7 @@ mod stand_ins;
 mod transactions;
 
 pub use settled::{lost, unsettled};
-pub use transactions::unfinished_transaction;
+pub use transactions::{locked_partitions, unfinished_transaction};
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};

@@ -1,17 +1,24 @@
 //! Liveness: once all partitions are served, distributed transactions leave no lock and no stored state behind.
 
 use crate::cluster::Cluster;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 
 /// Describes a lock or an entry of a distributed transaction at a live node, or returns `None` if there is none.
 pub fn unfinished_transaction(cluster: &Cluster) -> Option<String> {
     cluster.live().into_iter().find_map(|node: NodeId| {
         cluster.engine(node).partitions().iter().find_map(|partition| {
             let entries: usize =
-                partition.replica.as_ref().map_or(0, |it| it.shard.len() - it.shard.key_count());
+                partition.replica.as_ref().map_or(0, |it| it.shard.len_of(MapId::TRANSACTIONS));
             let locks = partition.lock_figures();
             (entries > 0 || locks.is_some())
                 .then(|| format!("{} at {node} has {entries} entries, and the locks {locks:?}", partition.id))
         })
     })
+}
+
+/// The partitions in which a transaction holds locks.
+pub fn locked_partitions(cluster: &Cluster) -> impl Iterator<Item = PartitionId> {
+    let partitions =
+        cluster.live().into_iter().flat_map(|node: NodeId| cluster.engine(node).partitions().iter());
+    partitions.filter(|partition| partition.lock_figures().is_some()).map(|partition| partition.id)
 }

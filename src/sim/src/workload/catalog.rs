@@ -6,6 +6,7 @@
 //!
 //! `users.rs` does the same for the users in the catalog.
 
+mod exclusions;
 mod users;
 
 use super::violation;
@@ -38,6 +39,8 @@ struct Code {
 enum Request {
     Load(Code),
     Call(Code),
+    /// A call of the function at a node that may still have an earlier version.
+    ExcusedCall(Code),
 }
 
 /// The client of the catalog.
@@ -72,9 +75,11 @@ impl CatalogWorkload {
         self.is_stopped = true;
     }
 
-    /// Whether all live nodes have answered.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.users.is_idle()
+    /// Describes a request that a live node has not answered, if there is one.
+    pub(crate) fn unfinished(&self) -> Option<String> {
+        let request =
+            self.pending.values().next().map(|(node, request)| format!("{request:?}, sent to {node}"));
+        request.or_else(|| (!self.users.is_idle()).then(|| "a change of users".to_owned()))
     }
 
     /// Sends the next requests. Call this ten times a second.
@@ -86,7 +91,7 @@ impl CatalogWorkload {
         };
         let loading = self.pending.values().find_map(|&(node, request)| match request {
             Request::Load(code) => Some((node, code)),
-            Request::Call(_) => None,
+            Request::Call(_) | Request::ExcusedCall(_) => None,
         });
         match loading {
             // A node with a held-back reply may already have given the load up.
@@ -140,7 +145,7 @@ impl CatalogWorkload {
     }
 
     fn send(&mut self, cluster: &mut Cluster, node: NodeId, request: Request) -> Result<(), Violation> {
-        let (Request::Load(code) | Request::Call(code)) = request;
+        let (Request::Load(code) | Request::Call(code) | Request::ExcusedCall(code)) = request;
         if !cluster.runs(node)
             || cluster.engine(node).table().level < Level::SCRIPTS
             || !self.must_have(cluster, node, code)
@@ -153,8 +158,14 @@ impl CatalogWorkload {
         let args: &[&str] = match (request, code.is_function) {
             (Request::Load(_), false) => &["SCRIPT", "LOAD", &body],
             (Request::Load(_), true) => &["FUNCTION", "LOAD", "REPLACE", &library],
-            (Request::Call(_), false) => &["EVALSHA", &hash, "1", &key],
-            (Request::Call(_), true) => &["FCALL", "f", "1", &key],
+            (_, false) => &["EVALSHA", &hash, "1", &key],
+            (_, true) => &["FCALL", "f", "1", &key],
+        };
+        let request: Request = match request {
+            Request::Call(code) if code.is_function && self.users.exclusions.excuse(cluster, node) => {
+                Request::ExcusedCall(code)
+            }
+            request => request,
         };
         self.next_number += 1;
         match submit_call(cluster, node, RequestId { sink: SINK, number: self.next_number }, args) {
@@ -183,6 +194,7 @@ impl CatalogWorkload {
                 self.acknowledged.push(code);
                 return self.call_everywhere(cluster, code);
             }
+            (Request::ExcusedCall(_), _) => true,
             (Request::Call(code), _) if !self.must_have(cluster, node, code) => true,
             // A version whose load was in doubt may be applied at any later time.
             (Request::Call(code), Some(result)) if code.is_function => {

@@ -221,7 +221,7 @@ pub struct Workload {
     marked: Vec<(lin::HistoryId, Mark)>,
     /// The number of unique keys lost in a split, for each primary that executed such writes.
     lost: BTreeMap<NodeId, u64>,
-    /// Offline partitions, for which nothing is retried.
+    /// Unavailable partitions, for which nothing is retried.
     given_up: Vec<PartitionId>,
     next_number: u64,
     stopping: bool,
@@ -288,18 +288,24 @@ impl Workload {
         }
     }
 
-    /// Stops the retries at offline partitions, as they would never succeed.
-    pub fn give_up(&mut self, dead: &[PartitionId]) {
-        self.given_up = dead.to_vec();
+    /// Stops the retries at these partitions, where they would never succeed.
+    pub fn give_up(&mut self, partitions: Vec<PartitionId>) {
+        self.given_up = partitions;
     }
 
-    /// Whether no operation is in progress.
-    pub fn is_idle(&self) -> bool {
-        self.audits.is_empty()
-            && self.streams.is_idle()
-            && self.catalog.is_idle()
-            && self.transactions.is_idle()
-            && self.clients.iter().all(|client| client.pending.is_none() && client.again.is_none())
+    /// Describes an operation that is in progress, if there is one.
+    pub fn unfinished(&self) -> Option<String> {
+        let of_clients = self.clients.iter().filter_map(|client| {
+            client.pending.as_ref().map(|(_, pending)| pending).or(client.again.as_ref())
+        });
+        let describe = |Pending { node, invoke_us, args, .. }: &Pending| {
+            format!("{}, sent to {node} at {invoke_us} us", args.join(&b' ').escape_ascii())
+        };
+        let operation: String = (self.audits.values().chain(of_clients).next().map(describe))
+            .or_else(|| self.streams.unfinished())
+            .or_else(|| self.catalog.unfinished())
+            .or_else(|| (!self.transactions.is_idle()).then(|| "a transaction".to_owned()))?;
+        Some(format!("still in progress: {operation}"))
     }
 
     /// Runs a client whose wake time has come. Returns the node that received the client's operation.

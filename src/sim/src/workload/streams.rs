@@ -103,9 +103,10 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Whether no command is in progress.
-    pub fn is_idle(&self) -> bool {
-        self.requests.is_empty()
+    /// Describes a command that is in progress, if there is one.
+    pub fn unfinished(&self) -> Option<String> {
+        let Request { command, node, sent_us, .. } = self.requests.values().next()?;
+        Some(format!("{command}, sent to {node} at {sent_us} us"))
     }
 
     /// Lets a random client send its next command. If `is_stopping`, cancels the blocked commands instead.

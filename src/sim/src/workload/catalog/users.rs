@@ -3,6 +3,7 @@
 //! Several nodes add passwords to one user at the same time, and every acknowledged password must work afterwards. A
 //! user whose deletion was acknowledged must never log in again. No user may read a forbidden key through `RD.EXEC`.
 
+use super::exclusions::Exclusions;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -12,7 +13,6 @@ use crate::workload::tracked_engine::TrackedEngine;
 use crate::workload::violation;
 use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits};
 use ringdove_core::ids::{Incarnation, Level, NodeId};
-use ringdove_core::table::Member;
 use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -46,12 +46,20 @@ pub(super) struct UsersWorkload {
     pending: BTreeMap<u64, (NodeId, Change)>,
     /// The changes that must be in effect, each with the incarnation that acknowledged it.
     acknowledged: Vec<(Change, Incarnation)>,
+    pub(super) exclusions: Exclusions,
 }
 
 impl UsersWorkload {
     pub(super) fn new(seed: u64, splits: bool) -> UsersWorkload {
-        let (pending, acknowledged) = Default::default();
-        UsersWorkload { random: Random::new(seed.rotate_left(32)), splits, sent: 0, pending, acknowledged }
+        let (pending, acknowledged, exclusions) = Default::default();
+        UsersWorkload {
+            random: Random::new(seed.rotate_left(32)),
+            splits,
+            sent: 0,
+            pending,
+            acknowledged,
+            exclusions,
+        }
     }
 
     /// Whether all live nodes have answered.
@@ -62,6 +70,7 @@ impl UsersWorkload {
     /// Sends the next changes unless the run is ending, and checks an earlier one.
     pub(super) fn step(&mut self, cluster: &mut Cluster, is_stopped: bool) -> Result<(), Violation> {
         self.pending.retain(|_, (node, _)| cluster.lives(*node));
+        self.exclusions.observe(cluster);
         if !is_stopped && self.random.below(STEPS_PER_CHANGE) == 0 {
             let created = self.acknowledged.iter().find_map(|&(change, _)| match change {
                 Change::Create(number) => Some(number),
@@ -94,6 +103,8 @@ impl UsersWorkload {
             let (_, request_id, reply) = cluster.replies.remove(at);
             if let Some((node, change)) = self.pending.remove(&request_id.sink)
                 && !reply.starts_with(b"-")
+                // One side of a split may never have learned of a user, and then deletes nothing.
+                && !(self.splits && reply.starts_with(b":0"))
                 && cluster.lives(node)
             {
                 let change = (change, cluster.engine(node).table().incarnation);
@@ -137,6 +148,7 @@ impl UsersWorkload {
         let commands = if matches!(change, Change::Delete(_)) { &commands[..1] } else { &commands[..] };
         for node in cluster.live() {
             if serves(cluster, node)
+                && !self.exclusions.excuse(cluster, node)
                 && (!self.splits || cluster.engine(node).table().incarnation == incarnation)
             {
                 let replies = self.ask(cluster, node, commands);
@@ -173,17 +185,12 @@ impl UsersWorkload {
 }
 
 /// Whether a node can serve keys, and is not about to fetch a partition table that a member has announced. In a cluster
-/// that needs no majority, a node that is cut off cannot know whether it has missed a table. Neither can the nodes of a
-/// majority of the members that is cut off from the majority of the voters, which has marked them as down.
+/// that needs no majority, a node that is cut off cannot know whether it has missed a table.
 fn serves(cluster: &Cluster, node: NodeId) -> bool {
     let engine = cluster.engine(node);
     let table = engine.table();
     let has_later_table = |other: NodeId| cluster.engine(other).table().version > table.version;
-    let is_down = |member: &&Member| cluster.agreed().is_some_and(|agreed| !agreed.is_live(member.node));
-    let is_excluded_majority =
-        2 * table.live_members().filter(is_down).count() > table.live_members().count();
     cluster.runs(node)
-        && !is_excluded_majority
         && (table.requires_majority() || !cluster.live().into_iter().any(has_later_table))
         && engine.is_ready()
         && engine.sees_majority()

@@ -2,7 +2,7 @@
 
 use super::{HOP_US, Stage};
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::testing::SECOND_US;
 use ringdove_store::EvictionPolicy;
@@ -20,7 +20,7 @@ impl Stage {
         self.send(self.entry, transaction);
         let entries = |stage: &Stage| {
             let partition = &stage.cluster.engine(stage.a.primary).partitions()[stage.a.partition.index()];
-            partition.replica.as_ref().map_or(0, |replica| replica.shard.len() - replica.shard.key_count())
+            partition.replica.as_ref().map_or(0, |replica| replica.shard.len_of(MapId::TRANSACTIONS))
         };
         let is_decided: bool = (0..100).any(|_| {
             self.pass(HOP_US / 2);

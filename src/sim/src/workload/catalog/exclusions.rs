@@ -1,0 +1,38 @@
+//! Finds the nodes that may serve with an outdated catalog, as `docs/scripts.md` and `docs/users.md` allow.
+//!
+//! Most members can be cut off together from most voters. The voters then mark some of those members as down, and change
+//! the catalog, while the excluded members still answer each other and keep serving.
+
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use ringdove_core::table::{Member, Table};
+use std::collections::BTreeMap;
+
+/// For each node, the last table that was committed while the voters excluded most of the members that the node knew.
+#[derive(Debug, Default)]
+pub(super) struct Exclusions(BTreeMap<NodeId, (Incarnation, TableVersion)>);
+
+impl Exclusions {
+    /// Notes the nodes that belong to an excluded majority now.
+    pub(super) fn observe(&mut self, cluster: &Cluster) {
+        let Some(agreed) = cluster.agreed() else { return };
+        let leader: Option<NodeId> = cluster.latest_log().and_then(|log| log.leader);
+        let is_excluded = |member: &&Member| {
+            !agreed.is_live(member.node)
+                || leader.is_some_and(|leader| !cluster.network.reaches(leader, member.node))
+        };
+        for node in cluster.live() {
+            let table: &Table = cluster.engine(node).table();
+            if 2 * table.live_members().filter(is_excluded).count() > table.live_members().count() {
+                self.0.insert(node, (agreed.incarnation, agreed.version));
+            }
+        }
+    }
+
+    /// Whether a node still lacks a table that was committed during its exclusion.
+    pub(super) fn excuse(&mut self, cluster: &Cluster, node: NodeId) -> bool {
+        self.observe(cluster);
+        let table: &Table = cluster.engine(node).table();
+        self.0.get(&node).is_some_and(|&missed| (table.incarnation, table.version) < missed)
+    }
+}
