@@ -117,8 +117,9 @@ fn a_segment_that_begins_before_the_node_has_rejoined_names_the_earlier_processe
     cluster.run(2 * SECOND_US);
     assert!(is_compacted && cluster.agreed().unwrap().partitions.iter().any(|held| held.isr == [nodes[2]]));
 
-    cluster.crash(second);
-    cluster.start_on(node_spec(2));
+    cluster.live().into_iter().for_each(|node| cluster.crash(node));
+    cluster.run(2 * SECOND_US);
+    let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
     assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
     assert_eq!(cluster.committed.guessed, 0, "the cluster has accepted a loss");
     audit(&mut cluster, nodes[0], 0);
