@@ -7,7 +7,7 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId};
+use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
@@ -33,6 +33,8 @@ pub struct NodeView {
     pub table: Arc<Table>,
     /// The time until which this node may assume that it is in contact with a quorum of the members.
     pub majority_until_us: u64,
+    /// The latest table version that members had announced when this node last regained its majority.
+    pub missed_version: TableVersion,
     /// When the set of live members last changed.
     pub live_since_us: u64,
     /// The other nodes whose memory is full.
@@ -72,6 +74,7 @@ impl NodeView {
             config,
             table: Arc::new(Table::new(Incarnation(0), settings)),
             majority_until_us: u64::MAX,
+            missed_version: TableVersion(0),
             live_since_us: 0,
             full: SmallVec::new(),
             outgrown: SmallVec::new(),
@@ -113,6 +116,7 @@ impl NodeView {
         self.reported = others.reported;
         self.stopwatch.clone_from(&others.stopwatch);
         self.majority_until_us = others.majority_until_us;
+        self.missed_version = others.missed_version;
         self.live_since_us = others.live_since_us;
         self.full.clone_from(&others.full);
         self.outgrown.clone_from(&others.outgrown);
@@ -169,6 +173,12 @@ impl NodeView {
     #[inline]
     pub fn sees_majority(&self) -> bool {
         self.now.mono_us < self.majority_until_us
+    }
+
+    /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0
+    /// for other code. A node that had lost its majority may have missed an acknowledged change when it made that choice.
+    pub fn lacks_catalog(&self, required: TableVersion) -> bool {
+        required > TableVersion(0) && self.table.version < required.max(self.missed_version)
     }
 
     /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change,

@@ -4,7 +4,7 @@
 use crate::config::EngineConfig;
 use crate::lane::NodeView;
 use crate::peers::Peers;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::table::{MemberStatus, Table};
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
@@ -85,6 +85,10 @@ impl SharedView {
     /// live members. There is no limit if the node needs no majority to keep serving.
     pub(crate) fn update_majority(&mut self, peers: &Peers) {
         self.version += 1;
+        let latest: TableVersion = super::catalog::latest_version(&self.view, peers);
+        // The versions of a new incarnation may be lower.
+        self.view.missed_version =
+            if self.sees_majority() { self.missed_version.min(latest) } else { latest };
         let NodeView { me, ref table, ref config, .. } = self.view;
         if !table.requires_majority() || !table.members.contains_key(&me) {
             self.view.majority_until_us = u64::MAX;

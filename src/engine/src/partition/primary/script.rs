@@ -142,8 +142,7 @@ impl Primary {
             return Executed::NotNow(reason);
         }
         let view = &cx.lane.view;
-        if view.table.version < required_version(op.args)
-            && !view.config.mutation.is(Mutant::ScriptOnOldTable)
+        if view.lacks_catalog(required_version(op.args)) && !view.config.mutation.is(Mutant::ScriptOnOldTable)
         {
             if let ReplyTo::Node(node, _) = reply_to {
                 cx.lane.outbox.pull_table(node);

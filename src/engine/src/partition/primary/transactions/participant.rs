@@ -54,7 +54,7 @@ impl Primary {
             cx.lane.stats.lock_waits += 1;
             return Err(if held.stuck.conflict_with(locks) { NoTrial::Stuck } else { NoTrial::NotRun(WAIT) });
         }
-        if cx.lane.view.table.version < request.version {
+        if cx.lane.view.lacks_catalog(request.version) {
             if let ReplyTo::Node(node, _) = reply_to {
                 cx.lane.outbox.pull_table(node);
             }
