@@ -98,7 +98,8 @@ impl Branches {
     /// Records that the primary and its in-sync followers have every operation acknowledged so far.
     fn share(&mut self, cluster: &Cluster, primary: NodeId, id: PartitionId) {
         let engine = cluster.engine(primary);
-        let Some(Role::Primary(role)) = engine.partitions().get(id.index()).map(|partition| &partition.role)
+        let Some(Role::Primary(role)) =
+            cluster.nodes[&primary].partition(id).map(|partition| &partition.role)
         else {
             return;
         };
@@ -130,7 +131,7 @@ impl Branches {
     /// all other nodes have moved on to the next incarnation.
     fn primary_of(&mut self, cluster: &Cluster, incarnation: Incarnation, id: PartitionId) -> Option<NodeId> {
         let known = cluster.nodes.iter().filter_map(|(&node, sim)| {
-            let partition = sim.engine.partitions().get(id.index())?;
+            let partition = sim.partition(id)?;
             let is_of_it = sim.up && sim.engine.table().incarnation == incarnation;
             is_of_it.then_some((partition.epoch, partition.is_primary(), node))
         });

@@ -121,6 +121,8 @@ pub struct SimNode {
     pub data_discards: u64,
     /// Outputs of the engine that are held back until the journal is synced, each with the position that it waits for.
     held: VecDeque<(usize, Vec<Output>)>,
+    /// The latest Raft term that has been reported to the engine.
+    reported_term: (Incarnation, u64),
     maintained: BTreeSet<NodeId>,
     seeds: Option<SimSeeds>,
     /// Whether an [`Event::ScriptTurn`] is scheduled.
@@ -359,6 +361,7 @@ impl Cluster {
             former: (Incarnation(0), 0),
             data_discards: 0,
             held: VecDeque::new(),
+            reported_term: (Incarnation(0), 0),
             maintained: BTreeSet::new(),
             seeds: None,
             has_script_turn: false,
@@ -840,7 +843,12 @@ impl Cluster {
                 }
             }
             Event::Lead(incarnation, node, term, leader) => {
-                if let Some(leadership) = self.leadership_at(node, incarnation, term, leader) {
+                if let Some(leadership) = self.leadership_at(node, incarnation, term, leader)
+                    && let Some(sim) = self.nodes.get_mut(&node)
+                    // Random delays can reorder these events, but Raft never reports an earlier term after a later one.
+                    && !(sim.reported_term.0 == incarnation && (1..sim.reported_term.1).contains(&term))
+                {
+                    sim.reported_term = (incarnation, term);
                     self.input(node, |engine, now| engine.leadership(now, leadership));
                 }
             }

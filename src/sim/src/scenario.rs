@@ -216,6 +216,7 @@ impl Run {
             // to a write at once, and only the real driver holds the reply until the sync.
             always_syncs &= terms.settings.replicas > 1 && terms.nodes > 2;
         }
+        crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         cluster.earlier_builds = is_mixed.then_some(builds);

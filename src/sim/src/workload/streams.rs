@@ -255,7 +255,10 @@ impl Streams {
         let is_last_id = reply.starts_with(b"*1\r\n$");
         let answered =
             self.with_calls(cluster, node, |calls, backend| calls.reply(id.number, reply, backend));
-        if is_last_id && answered.is_none() {
+        let is_probe: bool = answered.as_ref().is_some_and(|(number, _)| {
+            !matches!(self.requests.get(number), Some(Request { intent: Intent::Tail { .. }, .. }))
+        });
+        if is_last_id && !is_probe {
             // The node has only now resolved a `$`. If the network lost its first attempt, the probe has overtaken it.
             for request in self.requests.values_mut().filter(|request| request.node == node) {
                 if let Intent::Tail { since } = &mut request.intent {

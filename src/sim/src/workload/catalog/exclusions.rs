@@ -1,19 +1,20 @@
 //! Finds the nodes that may serve with an outdated catalog, as `docs/scripts.md` and `docs/users.md` allow.
 //!
 //! Most members can be cut off together from most voters. The voters then mark some of those members as down, and change
-//! the catalog, while the excluded members still answer each other and keep serving.
+//! the catalog, while the excluded members still answer each other and keep serving. In a cluster that needs no
+//! majority, a single excluded node keeps serving too.
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
 use ringdove_core::table::{Member, Table};
 use std::collections::BTreeMap;
 
-/// For each node, the last table that was committed while the voters excluded most of the members that the node knew.
+/// For each node, the last table that was committed while the node was excluded and could serve.
 #[derive(Debug, Default)]
 pub(super) struct Exclusions(BTreeMap<NodeId, (Incarnation, TableVersion)>);
 
 impl Exclusions {
-    /// Notes the nodes that belong to an excluded majority now.
+    /// Notes the nodes that are excluded now, and can still serve.
     pub(super) fn observe(&mut self, cluster: &Cluster) {
         let Some(agreed) = cluster.agreed() else { return };
         let leader: Option<NodeId> = cluster.latest_log().and_then(|log| log.leader);
@@ -23,7 +24,11 @@ impl Exclusions {
         };
         for node in cluster.live() {
             let table: &Table = cluster.engine(node).table();
-            if 2 * table.live_members().filter(is_excluded).count() > table.live_members().count() {
+            let serves_alone: bool =
+                !table.requires_majority() && table.members.get(&node).filter(is_excluded).is_some();
+            if serves_alone
+                || 2 * table.live_members().filter(is_excluded).count() > table.live_members().count()
+            {
                 self.0.insert(node, (agreed.incarnation, agreed.version));
             }
         }

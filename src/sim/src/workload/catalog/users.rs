@@ -103,8 +103,8 @@ impl UsersWorkload {
             let (_, request_id, reply) = cluster.replies.remove(at);
             if let Some((node, change)) = self.pending.remove(&request_id.sink)
                 && !reply.starts_with(b"-")
-                // One side of a split may never have learned of a user, and then deletes nothing.
-                && !(self.splits && reply.starts_with(b":0"))
+                // A node that is cut off may never have learned of a user, and then reports that it deleted none.
+                && !reply.starts_with(b":0")
                 && cluster.lives(node)
             {
                 let change = (change, cluster.engine(node).table().incarnation);
