@@ -76,18 +76,9 @@ impl Engine {
     pub(crate) fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
         match self.node.catalog.find_script(&self.node.view, hash) {
             Some(location) => location,
-            None if self.is_cut_off_from_voters() => ScriptLocation::Unknown,
+            None if self.node.is_cut_off_from_voters() => ScriptLocation::Unknown,
             None => ScriptLocation::Catalog(latest_version(&self.node.view, &self.node.peers)),
         }
-    }
-
-    /// Whether the voters may change the catalog without this node learning of it. That can happen even while a majority
-    /// of the members answers, because the voters mark those members as down and stop waiting for them.
-    fn is_cut_off_from_voters(&self) -> bool {
-        let node = &self.node;
-        node.view.table.requires_majority()
-            && !node.has_working_leader()
-            && !node.voting.voters(&node.view).have_majority(|voter| node.answers(voter))
     }
 
     /// See [`Backend::find_function`](ringdove_commands::session::Backend::find_function).

@@ -5,9 +5,9 @@
 //! node knows which keys a client has read, so a failover loses no tracking state.
 //!
 //! **Invariant:** a key stays registered only while its partition is *covered*. A partition is covered while its epoch
-//! is unchanged, this node sees a majority, and the primary is this node or has a feed that arrives without gaps. Every
-//! write to a covered partition reaches this node. When a partition stops being covered, its keys are invalidated, and a
-//! read from an uncovered partition is invalidated directly after its reply.
+//! is unchanged, this node is in contact with most members and with the voters, and the primary is this node or has a feed
+//! that arrives without gaps. Every write to a covered partition reaches this node. When a partition stops being covered,
+//! its keys are invalidated, and a read from an uncovered partition is invalidated directly after its reply.
 //!
 //! A primary reports a write when it executes the write, before the commit. That is safe, because a client that reads the
 //! key again waits for the commit. The report therefore precedes the write's reply on the same link.
@@ -226,8 +226,13 @@ impl Node {
     }
 
     fn update_coverage(&mut self) {
+        let view = &self.view;
+        let learns_of_failovers: bool =
+            view.sees_majority() && view.table.is_live(view.me) && !self.is_cut_off_from_voters();
         let Clients { tracking, subscriptions, .. } = &mut self.clients;
-        tracking.update_coverage(&self.view, |node| subscriptions.hears(&self.view, node));
+        tracking.update_coverage(view, |primary| {
+            learns_of_failovers && (primary == view.me || subscriptions.hears(view, primary))
+        });
     }
 
     /// Renews subscriptions, notices silent feeds and new epochs, and ends overdue queries and pauses.

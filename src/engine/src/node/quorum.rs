@@ -96,6 +96,14 @@ impl Node {
         }
     }
 
+    /// Whether the voters may change the partition table without this node learning of it. That can happen even while a
+    /// majority of the members answers, because the voters mark those members as down and stop waiting for them.
+    pub(crate) fn is_cut_off_from_voters(&self) -> bool {
+        self.view.table.requires_majority()
+            && !self.has_working_leader()
+            && !self.voting.voters(&self.view).have_majority(|voter| self.answers(voter))
+    }
+
     /// Checks whether there is a Raft leader that can commit entries.
     pub(crate) fn tick_quorum(&mut self, now: Now) {
         self.peers.is_quorate =

@@ -389,3 +389,28 @@ fn pubsub_counts_the_subscribers_of_all_nodes() {
     stage.cluster.crash(stage.nodes[1]);
     assert_eq!(stage.ask(client, "PUBSUB NUMSUB news"), ["*2 $4 news :1"]);
 }
+
+/// Four of seven members still answer each other, but the other three are most of the voters, and replace the primaries.
+#[test]
+fn a_majority_that_is_cut_off_from_the_voters_invalidates_its_caches() {
+    let mut stage = Stage::new(SETTINGS, 7);
+    let leader = stage.cluster.latest_log().and_then(|log| log.leader).unwrap();
+    let mut nodes = stage.nodes.clone();
+    nodes.sort_by_key(|&node| (node != leader, !stage.cluster.latest_log().unwrap().voters.contains(&node)));
+    let (voters, others) = nodes.split_at(3);
+    let table = stage.cluster.agreed().unwrap().clone();
+    let fails_over = |key: &String| {
+        let held = &table.partitions[Slot::of(key.as_bytes()).partition(SETTINGS.partitions).index()];
+        others.contains(&held.primary) && held.isr.iter().any(|node| voters.contains(node))
+    };
+    let key = (0..100).map(|number| format!("k{number}")).find(fails_over).unwrap();
+    let [at_other, at_voter] =
+        [others[3], leader].map(|node| stage.nodes.iter().position(|&it| it == node).unwrap());
+    let reader = stage.client(at_other, &["CLIENT TRACKING ON", &format!("GET {key}")]);
+    let writer = stage.client(at_voter, &[]);
+    assert_eq!(stage.received(reader, 100), NOTHING);
+    ringdove_sim::faults::sever(&mut stage.cluster, voters, others);
+    assert_eq!(stage.received(reader, 2_000), [invalidation(&key)]);
+    stage.pass(8_000);
+    assert_eq!(stage.ask(writer, &format!("SET {key} new")), ["+OK"]);
+}

@@ -200,7 +200,8 @@ impl Tracking {
     }
 
     /// Determines which partitions are covered now, and invalidates the partitions whose coverage was interrupted.
-    pub fn update_coverage(&mut self, view: &NodeView, hears: impl Fn(NodeId) -> bool) {
+    /// `is_covered` tells whether the partitions of a primary are covered.
+    pub fn update_coverage(&mut self, view: &NodeView, is_covered: impl Fn(NodeId) -> bool) {
         if self.clients.is_empty() {
             return;
         }
@@ -209,8 +210,6 @@ impl Tracking {
         if self.layout.replace(layout).is_some_and(|before| before != layout) {
             self.invalidate_all();
         }
-        let is_member = view.sees_majority() && table.is_live(view.me);
-        let is_covered = |primary: NodeId| is_member && (primary == view.me || hears(primary));
         let coverage: Vec<Option<Epoch>> =
             table.partitions.iter().map(|owned| is_covered(owned.primary).then_some(owned.epoch)).collect();
         let ignores_epochs = view.config.mutation.is(Mutant::KeepCacheInNewEpoch);
