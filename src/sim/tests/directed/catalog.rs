@@ -2,13 +2,15 @@
 
 use super::disks::{cluster, cluster_with, empty_cluster, node_spec, write};
 
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::{Level, NodeId, Slot};
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, submit_call, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed, formed_with, reply, submit_call, whole};
 
 const SCRIPT: &str = "return 7";
 
@@ -254,4 +256,46 @@ fn a_full_disk_refuses_only_large_catalogs() {
     cluster.input(nodes[0], |engine, _| engine.set_disk_full(true));
     load(&mut cluster, nodes[1]);
     assert!(ask(&mut cluster, nodes[1], &["SCRIPT", "LOAD", &" ".repeat(1 << 20)]).starts_with("-MISCONF"));
+}
+
+#[test]
+fn a_node_that_wakes_from_a_pause_runs_no_replaced_function() {
+    let settings = ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
+    let config = EngineConfig { lanes: 2, lane_lag_us_max: 400_000, ..EngineConfig::default() };
+    for seed in 0..6 {
+        let (mut cluster, nodes) = formed_with(seed, config, settings, 3);
+        cluster.run(5 * SECOND_US);
+        let table = cluster.agreed().unwrap().clone();
+        let primary_of = |key: &str| table.partitions[Slot::of(key.as_bytes()).partition(4).index()].primary;
+        let key =
+            (0..100).map(|number| format!("k{number}")).find(|key| primary_of(key) == nodes[2]).unwrap();
+        let ask = |cluster: &mut Cluster, node: NodeId, number: u64, args: &[&str]| {
+            let at_once = submit_call(cluster, node, RequestId { sink: 1, number }, args);
+            cluster.run(6 * SECOND_US);
+            String::from_utf8(at_once.map(|it| it.to_vec()).or_else(|| reply(cluster, number)).unwrap())
+                .unwrap()
+        };
+        for version in 1..=2 {
+            if version == 2 {
+                cluster.pause(nodes[2], 6 * SECOND_US);
+                // No table waits for the node when it wakes.
+                sever(&mut cluster, &nodes[2..], &nodes[..2]);
+            }
+            let library = format!(
+                "#!lua name=l\nredis.register_function{{function_name = 'f', flags = {{'no-writes'}}, callback = function() return {version} end}}"
+            );
+            assert_eq!(
+                ask(&mut cluster, nodes[0], version, &["FUNCTION", "LOAD", "REPLACE", &library]),
+                "$1\r\nl\r\n"
+            );
+        }
+        cluster.network.heal();
+        nodes[..2].iter().for_each(|&other| cluster.connect(nodes[2], other));
+        let answer =
+            ask(&mut cluster, nodes[2], 3, &[["FCALL", "FCALL_RO"][seed as usize % 2], "f", "1", &key]);
+        assert!(
+            answer == ":2\r\n" || answer.starts_with("-CLUSTERDOWN") || answer.starts_with("-TRYAGAIN"),
+            "seed {seed}: {answer}"
+        );
+    }
 }

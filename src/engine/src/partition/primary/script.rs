@@ -142,6 +142,10 @@ impl Primary {
             return Executed::NotNow(reason);
         }
         let view = &cx.lane.view;
+        // Other reads run without a majority, and only their replies wait. A function may have been replaced meanwhile.
+        if !view.sees_majority() {
+            return Executed::NotNow(Unavailable::NoPrimary);
+        }
         if view.lacks_catalog(required_version(op.args)) && !view.config.mutation.is(Mutant::ScriptOnOldTable)
         {
             if let ReplyTo::Node(node, _) = reply_to {
