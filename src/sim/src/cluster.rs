@@ -13,76 +13,24 @@ use crate::raft_voter::VoterState;
 use crate::random::Random;
 use crate::trace;
 use bytes::Bytes;
+pub(crate) use events::Event;
+use events::Scheduled;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::frame::Class;
-use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
+use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
-use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Table, TableEntry};
+use ringdove_core::table::{ClusterSettings, Member, MemberStatus};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::lane::Job;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::{DialResult, Engine, Output, Seeds};
 use ringdove_engine::partition::primary::ReplyBytes;
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-
-/// An event of the simulation.
-#[derive(Debug)]
-pub(crate) enum Event {
-    Frame(NodeId, NodeId, Bytes),
-    Datagram(NodeId, NodeId, Bytes),
-    LinkUp(NodeId, NodeId),
-    LinkDown(NodeId, NodeId),
-    Tick(NodeId),
-    ScriptTurn(NodeId),
-    /// The job with this number has ended.
-    JobDone(NodeId, u64),
-    Commit(Incarnation, u64, TableEntry),
-    Applied(NodeId, Arc<Table>),
-    Lead(Incarnation, NodeId, u64, Option<NodeId>),
-    /// The leader of this term ends a joint configuration.
-    Settle(Incarnation, u64),
-    /// The Raft log in a node's data directory has synced this many changes.
-    LogWritten(NodeId, VoterId, u64),
-    /// A disk has written a node's journal up to this position.
-    Synced(NodeId, usize),
-    Pulse,
-    Wake(u64),
-}
-
-/// An event and its time. The order is reversed so that `BinaryHeap` pops the earliest event first. Events with the
-/// same time are popped in the order in which they were scheduled.
-#[derive(Debug)]
-struct Scheduled {
-    at_us: u64,
-    number: u64,
-    event: Event,
-}
-
-impl Ord for Scheduled {
-    fn cmp(&self, other: &Scheduled) -> Ordering {
-        (other.at_us, other.number).cmp(&(self.at_us, self.number))
-    }
-}
-
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Scheduled) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Scheduled) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Scheduled {}
 
 /// The result of [`Cluster::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -897,6 +845,7 @@ impl Cluster {
     }
 }
 
+mod events;
 pub(crate) mod lanes;
 mod scripts;
 #[cfg(test)]
