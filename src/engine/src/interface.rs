@@ -390,7 +390,7 @@ impl Engine {
         }
         let overtakes = self.node.view.config.mutation.is(Mutant::ReadDuringScript)
             && self.lanes.get(op.partition.index()).and_then(Partition::paused_script).is_some();
-        let attempt = if self.node.router.has_parked(op.partition) && !overtakes {
+        let attempt = if self.node.router.is_held_up(op.partition) && !overtakes {
             Executed::NotNow(Unavailable::TryAgain)
         } else {
             self.attempt(op, ReplyTo::Local(request_id), deadline_us, out)

@@ -2,17 +2,20 @@
 //!
 //! An operation is forwarded to its partition's primary. A node without a link to the primary relays the operation
 //! through one other member. A node that is not the primary answers "stale" with the version of its partition table,
-//! unless it was asked to relay the operation. A relay never asks another node to relay, so there are no loops.
+//! unless it was asked to relay the operation. A relay never asks another node to relay, so there are no loops. `routes.rs`
+//! keeps later operations from overtaking an operation that has to be sent again.
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are retried. Other writes
 //! fail with an unknown outcome. `script_tags.rs` turns the scripts of Redis clients into exactly-once writes.
 
 mod relays;
+mod routes;
 pub(crate) mod script_tags;
 
 use crate::lane::Parked;
 use crate::partition::primary::ReplyTo;
 use crate::router::relays::Relays;
+use crate::router::routes::{Routes, Ticket};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -39,6 +42,8 @@ pub struct Forwarded {
     pub extension_us: u64,
     /// True if this is a blocking operation whose client is gone. It is not sent again.
     pub is_cancelled: bool,
+    /// The operation's position on its route; `None` if the operation need not keep its order.
+    pub(crate) ticket: Option<Ticket>,
 }
 
 impl Forwarded {
@@ -53,6 +58,8 @@ impl Forwarded {
 pub struct Router {
     /// The relays for primaries to which this node has no link.
     pub relays: Relays,
+    /// The order of the operations that are forwarded for local clients.
+    pub(crate) routes: Routes,
     /// The exactly-once tags of forwarded scripts.
     pub(crate) script_tags: script_tags::ScriptTags,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
@@ -71,7 +78,7 @@ pub struct Router {
 impl Router {
     /// How many operations are in flight, parked or held.
     pub fn len(&self) -> usize {
-        self.forwarded.len() + self.parked_count + self.held_count
+        self.forwarded.len() + self.routes.returned_count + self.parked_count + self.held_count
     }
 
     /// Whether no operation is in flight, parked or held.
@@ -113,9 +120,12 @@ impl Router {
         self.relayed.get(&partition).map(|&(over, _)| over)
     }
 
-    /// Updates the relay count for an operation that is no longer in flight.
+    /// Updates the counts for an operation that is no longer in flight.
     fn ended(&mut self, forwarded: &Forwarded) {
         let partition = forwarded.op.encoded().partition();
+        if forwarded.ticket.is_some() {
+            self.routes.ended(partition);
+        }
         if forwarded.to != forwarded.primary
             && let Some((_, count)) = self.relayed.get_mut(&partition)
         {
@@ -247,9 +257,37 @@ impl Router {
         self.parked_count
     }
 
-    /// Whether operations are parked at a partition: later ones must not overtake them.
-    pub fn has_parked(&self, partition: PartitionId) -> bool {
-        self.parked_count > 0 && self.parked.contains_key(&partition)
+    /// Whether a new operation on a partition has to be parked, because it would overtake earlier operations.
+    #[inline]
+    pub fn is_held_up(&self, partition: PartitionId) -> bool {
+        (self.parked_count | self.routes.closed.len()) != 0
+            && (self.parked.contains_key(&partition) || self.routes.is_closed(partition))
+    }
+
+    /// The partitions for which [`Router::is_held_up`] is true. A partition may appear twice.
+    pub fn held_up_partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.parked.keys().chain(self.routes.closed.keys()).copied()
+    }
+
+    /// Opens the routes that have drained, and parks their returned operations ahead of the later ones. Returns the
+    /// partitions that should be retried at once.
+    pub fn reopen_routes(&mut self) -> Vec<PartitionId> {
+        let mut runnable: Vec<PartitionId> = Vec::new();
+        if self.routes.closed.is_empty() {
+            return runnable;
+        }
+        for (partition, closure) in self.routes.reopen() {
+            closure.returned.into_values().rev().for_each(|parked| self.park_first(parked));
+            runnable.extend((!closure.should_pause).then_some(partition));
+        }
+        runnable
+    }
+
+    /// Moves the `count` operations that were parked last at a partition ahead of the others.
+    pub fn move_ahead(&mut self, partition: PartitionId, count: usize) {
+        if let Some(queue) = self.parked.get_mut(&partition) {
+            queue.rotate_right(count.min(queue.len()));
+        }
     }
 
     /// Takes everything parked at a partition, in order.
@@ -293,12 +331,7 @@ impl Router {
 
     /// The partitions with parked operations.
     pub fn parked_partitions(&self) -> Vec<PartitionId> {
-        self.partitions_with_parked().collect()
-    }
-
-    /// As [`Router::parked_partitions`], without a copy.
-    pub fn partitions_with_parked(&self) -> impl Iterator<Item = PartitionId> {
-        self.parked.keys().copied()
+        self.parked.keys().copied().collect()
     }
 
     /// The deadline of the first operation that is parked at a partition.

@@ -7,7 +7,7 @@ use crate::lane::Parked;
 use crate::message::Message;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 impl Engine {
     /// Does the follow-up work of an input. It runs in several rounds, because each step can cause more work.
@@ -26,6 +26,7 @@ impl Engine {
             if self.node.queues.has_steps() {
                 self.run_steps();
             }
+            self.node.queues.mark_all_runnable(self.node.router.reopen_routes());
             let (runnable, to_retry) = self.node.queues.take_operations();
             if runnable.is_empty() && to_retry.is_empty() && !self.node.queues.has_reports() {
                 break;
@@ -46,7 +47,7 @@ impl Engine {
         for parked in queue {
             if self.node.view.now.mono_us >= parked.deadline_us {
                 self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
-            } else if self.must_queue(parked.op.encoded()) {
+            } else if self.must_queue(parked.op.encoded(), parked.reply_to) {
                 // An earlier operation still waits: keep the order.
                 self.node.router.park(parked);
             } else {
@@ -56,17 +57,20 @@ impl Engine {
     }
 
     /// Retries operations in order. Once an operation is parked, all later operations for the same partition are parked too.
+    /// These operations had already left the queue, so they go ahead of the operations that are still parked.
     fn retry_in_order(&mut self, operations: impl IntoIterator<Item = Parked>) {
-        let mut waiting = BTreeSet::new();
+        let mut waiting: BTreeMap<PartitionId, usize> = BTreeMap::new();
         for parked in operations {
             let (id, parked_count) = (parked.op.encoded().partition(), self.node.router.parked_count());
-            if waiting.contains(&id) {
-                self.node.router.park(parked);
-            } else {
-                self.run(parked);
-                waiting.extend((self.node.router.parked_count() > parked_count).then_some(id));
+            match waiting.contains_key(&id) {
+                true => self.node.router.park(parked),
+                false => self.run(parked),
+            }
+            if self.node.router.parked_count() > parked_count {
+                *waiting.entry(id).or_default() += 1;
             }
         }
+        waiting.into_iter().for_each(|(id, count)| self.node.router.move_ahead(id, count));
     }
 
     fn drain_controller(&mut self) {

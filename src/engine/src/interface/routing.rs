@@ -9,6 +9,7 @@ use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
 use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes};
 use ringdove_core::ids::PartitionId;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// The largest reply buffer that is kept for reuse, in bytes.
@@ -100,7 +101,8 @@ impl Engine {
     /// Runs an operation that another node sent; answers or parks it.
     pub(super) fn run_forwarded(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
-        let has_to_wait = self.must_queue(op) && self.node.router.len() < self.node.view.config.waiting_max;
+        let has_to_wait =
+            self.must_queue(op, reply_to) && self.node.router.len() < self.node.view.config.waiting_max;
         if has_to_wait && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened)) {
             match self.node.view.now.mono_us < deadline_us {
                 true => self.node.router.park(parked(Unavailable::TryAgain)),
@@ -126,6 +128,18 @@ impl Engine {
                 }
             }
         }
+    }
+
+    /// Whether an operation has to wait behind the earlier operations of its partition. Two kinds of operations must not,
+    /// because those earlier operations may be waiting for them: the steps that release locks, and operations that this node
+    /// only returns or relays while its own route is closed.
+    #[inline]
+    pub(super) fn must_queue(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
+        let (router, partition) = (&self.node.router, op.partition());
+        let is_passed_on = || matches!(reply_to, ReplyTo::Node(..)) && !self.leads(partition);
+        router.is_held_up(partition)
+            && (!op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
+            && !(router.routes.is_closed(partition) && is_passed_on())
     }
 
     /// Whether this node is the primary of a partition. If the partition's lane is busy, that includes a role that the

@@ -3,8 +3,6 @@
 
 use super::Engine;
 use crate::lane::LaneInput;
-use ringdove_commands::op::EncodedOp;
-use ringdove_core::mutants::Mutant;
 
 /// The most rounds of steps and answers per call. A transaction whose partitions have no other replicas needs six.
 const ROUNDS_MAX: usize = 8;
@@ -23,7 +21,7 @@ impl Engine {
                 }
             }
             for step in steps {
-                match self.must_queue(step.op.encoded()) {
+                match self.must_queue(step.op.encoded(), step.reply_to) {
                     true => self.park_or_refuse(step),
                     false => self.run(step),
                 }
@@ -33,13 +31,5 @@ impl Engine {
                 return;
             }
         }
-    }
-
-    /// Whether an operation has to wait behind the parked operations of its partition. The steps that release locks do
-    /// not, because those operations may be waiting for the locks.
-    #[inline]
-    pub(super) fn must_queue(&self, op: EncodedOp<'_>) -> bool {
-        self.node.router.has_parked(op.partition())
-            && (!op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
     }
 }

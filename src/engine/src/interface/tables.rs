@@ -132,6 +132,7 @@ impl Engine {
         }
         self.update_lanes();
         if let Some((table, since, due)) = self.installer.take_due(until_us) {
+            self.node.router.routes.follow(&table);
             self.journal_table(&table, since);
             // A busy lane installs the node's table when it returns.
             due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));

@@ -44,7 +44,7 @@ impl Node {
         out: &mut Vec<u8>,
     ) -> Executed {
         let assignment = self.view.table.assignment(op.partition).filter(|owned| owned.epoch > Epoch(0));
-        let Some(&Assignment { primary, .. }) = assignment else {
+        let Some(&Assignment { primary, epoch, .. }) = assignment else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
         // The node's table may still name the local node as primary, although the partition has already received a
@@ -56,7 +56,9 @@ impl Node {
         let Some(to) = self.next_hop(primary, op.partition) else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
-        if !self.peers.has_capacity(to) {
+        let partition: PartitionId = op.partition;
+        let is_ordered: bool = op.wait_us() == 0 && !op.spec.flags.has(Flags::DISTRIBUTED);
+        if !self.peers.has_capacity(to) || (is_ordered && self.router.routes.is_closed(partition)) {
             return Executed::NotNow(Unavailable::TryAgain);
         }
         let mut op = if op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) && op.exactly_once.is_none() {
@@ -73,6 +75,9 @@ impl Node {
             return Executed::Done;
         }
         op.set_relay(to != primary);
+        let has_table =
+            || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
+        let ticket = is_ordered.then(|| self.router.routes.sent(partition, (epoch, primary), has_table));
         self.send_forward(Forwarded {
             reply_to,
             op,
@@ -81,6 +86,7 @@ impl Node {
             deadline_us,
             extension_us: 0,
             is_cancelled: false,
+            ticket,
         });
         Executed::Waiting(0)
     }
@@ -140,6 +146,7 @@ impl Node {
             deadline_us,
             extension_us: 0,
             is_cancelled: false,
+            ticket: None,
         });
         None
     }
@@ -262,12 +269,12 @@ impl Node {
             if writes {
                 forwarded.op.set_may_have_run();
             }
-            self.queues.retry(Parked {
-                reply_to: forwarded.reply_to,
-                op: forwarded.op,
-                deadline_us: forwarded.deadline_us,
-                reason: Unavailable::NoPrimary,
-            });
+            let Forwarded { reply_to, op, deadline_us, ticket, .. } = forwarded;
+            let parked = Parked { reply_to, op, deadline_us, reason: Unavailable::NoPrimary };
+            match ticket {
+                Some(ticket) => self.router.routes.give_back(ticket, parked, false),
+                None => self.queues.retry(parked),
+            }
         }
     }
 
@@ -293,6 +300,9 @@ impl Node {
         }
         match outcome {
             ForwardOutcome::Done => {
+                if forwarded.ticket.is_some() {
+                    self.router.routes.confirm(forwarded.op.encoded().partition());
+                }
                 self.router.script_tags.close(self.view.me, &forwarded.op);
                 // A release before this level calls an operation malformed if it does not know the command.
                 let is_unknown =
@@ -305,17 +315,22 @@ impl Node {
                 self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
             }
             ForwardOutcome::Stale(_) => {
-                let Forwarded { reply_to, op, deadline_us, primary, .. } = forwarded;
+                let Forwarded { reply_to, op, deadline_us, primary, ticket, .. } = forwarded;
                 let id = op.encoded().partition();
                 let moved = self.view.table.assignment(id).is_some_and(|owned| owned.primary != primary);
                 let is_swapped = op.encoded().moved_to(&self.view.table).is_some();
-                if moved || has_no_link || is_swapped {
-                    // Retry at once, because there is another node to ask: the table names a different primary by now,
-                    // or another relay may have a link.
+                // Retry at once if there is another node to ask: the table names a different primary by now, or another
+                // relay may have a link.
+                let has_other_node: bool = moved || has_no_link || is_swapped;
+                if has_other_node {
                     self.queues.mark_runnable(id);
                 }
                 self.stats.parked += 1;
-                self.router.park(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain });
+                let parked = Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain };
+                match ticket {
+                    Some(ticket) => self.router.routes.give_back(ticket, parked, !has_other_node),
+                    None => self.router.park(parked),
+                }
             }
             ForwardOutcome::Expired(reason) => self.refuse(request_id, forwarded.op.encoded(), reason),
             ForwardOutcome::InDoubt => {

@@ -28,6 +28,7 @@ mod notifications;
 mod offline;
 mod pair;
 mod pause;
+mod pipelines;
 mod pop;
 mod pubsub;
 mod recovery;

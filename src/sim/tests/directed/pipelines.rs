@@ -1,0 +1,65 @@
+//! The commands of a pipeline keep their order while partitions move.
+
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::{Cluster, Step};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::workload::Connections;
+
+const KEYS: usize = 4;
+const ROUNDS: usize = 700;
+/// The time between two commands on a key, which is less than a round trip.
+const ROUND_US: u64 = 2_000;
+
+fn pass(cluster: &mut Cluster, connections: &mut Connections, us: u64) {
+    let end_us = cluster.now().mono_us + us;
+    while cluster.step(end_us) != Step::Idle {
+        connections.serve(cluster);
+    }
+}
+
+#[test]
+fn pipelined_commands_keep_their_order_across_handovers() {
+    for seed in 0..8 {
+        let settings =
+            ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let network = NetworkConfig { delay_us_min: 500, delay_us_max: 8_000, ..NetworkConfig::default() };
+        let config = EngineConfig { lanes: 2, ..EngineConfig::default() };
+        let mut cluster = Cluster::new(seed, network, config, settings);
+        cluster.shares_lanes = seed % 2 == 0;
+        let nodes: Vec<NodeId> = (0..3).map(|_| cluster.start()).collect();
+        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.run(3 * SECOND_US);
+
+        let (mut connections, handovers) = (Connections::default(), cluster.committed.handovers);
+        let clients: Vec<(ConnectionId, String)> = (0..2 * KEYS)
+            .map(|at| (connections.connect(&cluster, nodes[at / KEYS]), format!("{{k{}}}{at}", at % KEYS)))
+            .collect();
+        cluster.leave(nodes[2]);
+        for round in 0..ROUNDS {
+            if round == ROUNDS / 3 {
+                cluster.start();
+            }
+            for (id, key) in &clients {
+                connections.send(
+                    &mut cluster,
+                    *id,
+                    &[format!("APPEND {key} x"), format!("STRLEN {key}")][round % 2],
+                );
+            }
+            pass(&mut cluster, &mut connections, ROUND_US);
+        }
+        assert!(cluster.committed.handovers >= handovers + 2, "seed {seed}");
+        pass(&mut cluster, &mut connections, 3 * SECOND_US);
+        for (id, key) in clients {
+            let replies = connections.take(id);
+            assert_eq!(replies.len(), ROUNDS, "seed {seed}, {key}: {:?}", replies.last());
+            for (round, reply) in replies.into_iter().enumerate() {
+                assert_eq!(reply, format!(":{}", round / 2 + 1), "seed {seed}, {key}, command {round}");
+            }
+        }
+    }
+}
