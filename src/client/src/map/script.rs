@@ -58,8 +58,10 @@ enum Program<'a> {
 /// A call of a script or a function, to which keys and arguments can be added. [`Map::script`] and [`Map::function`]
 /// create it.
 ///
-/// All keys that the call uses must be in one slot, so give them the same hash tag, as in `{user:1}:name`. A
-/// [`Client`](crate::Client) retries a call after a failover, and the cluster applies the call only once. A call that
+/// A call whose keys are in one slot may use every key of that slot. A call that names keys of several slots runs as a
+/// distributed transaction, and may use only the named keys.
+///
+/// A [`Client`](crate::Client) retries a call after a failover, and the cluster applies the call only once. A call that
 /// may write and names no key is not retried.
 #[must_use = "the call does nothing until `run` is awaited"]
 pub struct ScriptCall<'a, K: ?Sized, C> {

@@ -181,7 +181,7 @@ settings! {
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         partitions: PartitionCount,
         /// Keep all keys of this database in one partition, for applications written for a single Redis server.
-        /// Commands and transactions may then combine any keys, but all keys must fit on one node. The only valid value
+        /// Scripts may then use keys without declaring them, but all keys must fit on one node. The only valid value
         /// is 0, which forms a cluster with one partition and cannot be changed later
         #[arg(long, value_name = "DATABASE", help_heading = "Cluster")]
         together: SpreadDatabase,
