@@ -9,18 +9,17 @@ use ringdove_sim::campaign::Campaign;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 11] = [
-    (Mutant::IgnoreLease, 7),
-    (Mutant::PromoteLowest, 14),
-    (Mutant::ResurrectDeleted, 7),
-    (Mutant::CountStaleAcks, 65),
+const KNOWN_SEEDS: [(Mutant, u64); 10] = [
+    (Mutant::IgnoreLease, 11),
+    (Mutant::ForgetDecisionEarly, 8),
+    (Mutant::CountStaleAcks, 25),
     (Mutant::RaiseUnasked, 174),
     (Mutant::RelyOnLeavers, 6),
     (Mutant::TakeSilenceForDeath, 21),
     (Mutant::CountMembersForVoters, 53),
-    (Mutant::DeliverUncommitted, 27),
-    (Mutant::ScriptOnOldTable, 8),
-    (Mutant::ReplyUnsynced, 41),
+    (Mutant::DeliverUncommitted, 6),
+    (Mutant::ScriptOnOldTable, 5),
+    (Mutant::ReplyUnsynced, 44),
 ];
 
 #[test]

@@ -99,6 +99,10 @@ impl Rogue {
         let Some(to) = random.pick(&receivers) else { return Ok(()) };
         // Give the node an empty input first, because it may only now notice a clock step and drop its leases.
         cluster.input(to, |_, _| ());
+        if cluster.engine(to).partitions().has_busy() {
+            // That input has started a job.
+            return Ok(());
+        }
         let (frame, kind) = invalid_frame(cluster.engine(to), rogue, random);
         let (before, known) = (refusals(cluster.engine(to)), NodeState::of(cluster.engine(to), rogue));
         let frame = bytes::Bytes::from(frame);
