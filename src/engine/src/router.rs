@@ -70,6 +70,8 @@ pub struct Router {
     forwarded: HashedMap<Forwarded>,
     parked: BTreeMap<PartitionId, VecDeque<Parked>>,
     parked_count: usize,
+    /// The partitions at which an operation of another node has been parked since the last [`Router::unpark`].
+    parked_for_others: BTreeSet<PartitionId>,
     /// Operations of other nodes that wait until there is room for their replies.
     held: BTreeMap<NodeId, VecDeque<Parked>>,
     held_count: usize,
@@ -226,14 +228,22 @@ impl Router {
 
     /// Parks an operation until its partition can run it.
     pub fn park(&mut self, parked: Parked) {
-        self.parked_count += 1;
-        self.parked.entry(parked.op.encoded().partition()).or_default().push_back(parked);
+        self.queue_for(&parked).push_back(parked);
     }
 
     /// Parks an operation ahead of all others of its partition.
     pub fn park_first(&mut self, parked: Parked) {
+        self.queue_for(&parked).push_front(parked);
+    }
+
+    /// Counts an operation that is about to be parked, and returns its queue.
+    fn queue_for(&mut self, parked: &Parked) -> &mut VecDeque<Parked> {
+        let partition: PartitionId = parked.op.encoded().partition();
+        if let ReplyTo::Node(..) = parked.reply_to {
+            self.parked_for_others.insert(partition);
+        }
         self.parked_count += 1;
-        self.parked.entry(parked.op.encoded().partition()).or_default().push_front(parked);
+        self.parked.entry(partition).or_default()
     }
 
     /// The operation that is parked at a partition for `reply_to`.
@@ -257,11 +267,18 @@ impl Router {
         self.parked_count
     }
 
-    /// Whether a new operation on a partition has to be parked, because it would overtake earlier operations.
+    /// Whether a new operation of a local client has to be parked, because it would overtake earlier operations.
     #[inline]
     pub fn is_held_up(&self, partition: PartitionId) -> bool {
         (self.parked_count | self.routes.closed.len()) != 0
             && (self.parked.contains_key(&partition) || self.routes.is_closed(partition))
+    }
+
+    /// As [`Router::is_held_up`], for an operation of another node. Such an operation never waits for a closed route, nor
+    /// behind the local operations that do, because the route may be waiting for that very operation or for its sender.
+    pub fn holds_up_others(&self, partition: PartitionId) -> bool {
+        self.parked.contains_key(&partition)
+            && (!self.routes.is_closed(partition) || self.parked_for_others.contains(&partition))
     }
 
     /// The partitions for which [`Router::is_held_up`] is true. A partition may appear twice.
@@ -292,6 +309,7 @@ impl Router {
 
     /// Takes everything parked at a partition, in order.
     pub fn unpark(&mut self, partition: PartitionId) -> VecDeque<Parked> {
+        self.parked_for_others.remove(&partition);
         let queue = self.parked.remove(&partition).unwrap_or_default();
         self.parked_count -= queue.len();
         queue

@@ -130,16 +130,15 @@ impl Engine {
         }
     }
 
-    /// Whether an operation has to wait behind the earlier operations of its partition. Two kinds of operations must not,
-    /// because those earlier operations may be waiting for them: the steps that release locks, and operations that this node
-    /// only returns or relays while its own route is closed.
+    /// Whether an operation has to wait behind the earlier operations of its partition. The steps that release locks do
+    /// not, because those operations may be waiting for the locks.
     #[inline]
     pub(super) fn must_queue(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
-        let (router, partition) = (&self.node.router, op.partition());
-        let is_passed_on = || matches!(reply_to, ReplyTo::Node(..)) && !self.leads(partition);
-        router.is_held_up(partition)
-            && (!op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
-            && !(router.routes.is_closed(partition) && is_passed_on())
+        let is_held_up: bool = match reply_to {
+            ReplyTo::Node(..) => self.node.router.holds_up_others(op.partition()),
+            ReplyTo::Local(_) | ReplyTo::Nobody => self.node.router.is_held_up(op.partition()),
+        };
+        is_held_up && (!op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
     }
 
     /// Whether this node is the primary of a partition. If the partition's lane is busy, that includes a role that the

@@ -6,10 +6,11 @@
 //! **Invariant:** several operations of a partition are in flight only to the primary of one epoch, and only once that node
 //! is known to have learned of the epoch. Such a node returns all operations that follow a returned one. In every other
 //! case the partition's *route* is closed: later operations are parked until those in flight have been answered, and the
-//! returned operations then go first.
+//! returned operations then go first. A closed route never delays the operations of other nodes, so routes cannot deadlock.
 //!
 //! Blocking operations and distributed transactions are not counted. They can stay in flight for long, and their
-//! connections send nothing before the reply.
+//! connections send nothing before the reply. A relay chooses the primary by its own table, so relayed operations can still
+//! overtake each other.
 
 use crate::lane::Parked;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};

@@ -14,6 +14,19 @@ const ROUNDS: usize = 700;
 /// The time between two commands on a key, which is less than a round trip.
 const ROUND_US: u64 = 2_000;
 
+fn three_nodes(seed: u64) -> (Cluster, Vec<NodeId>) {
+    let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let network = NetworkConfig { delay_us_min: 500, delay_us_max: 8_000, ..NetworkConfig::default() };
+    let config = EngineConfig { lanes: 2, ..EngineConfig::default() };
+    let mut cluster = Cluster::new(seed, network, config, settings);
+    cluster.shares_lanes = seed % 2 == 0;
+    let nodes: Vec<NodeId> = (0..3).map(|_| cluster.start()).collect();
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.run(3 * SECOND_US);
+
+    (cluster, nodes)
+}
+
 fn pass(cluster: &mut Cluster, connections: &mut Connections, us: u64) {
     let end_us = cluster.now().mono_us + us;
     while cluster.step(end_us) != Step::Idle {
@@ -24,16 +37,7 @@ fn pass(cluster: &mut Cluster, connections: &mut Connections, us: u64) {
 #[test]
 fn pipelined_commands_keep_their_order_across_handovers() {
     for seed in 0..8 {
-        let settings =
-            ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
-        let network = NetworkConfig { delay_us_min: 500, delay_us_max: 8_000, ..NetworkConfig::default() };
-        let config = EngineConfig { lanes: 2, ..EngineConfig::default() };
-        let mut cluster = Cluster::new(seed, network, config, settings);
-        cluster.shares_lanes = seed % 2 == 0;
-        let nodes: Vec<NodeId> = (0..3).map(|_| cluster.start()).collect();
-        assert!(cluster.run_until(30 * SECOND_US, whole));
-        cluster.run(3 * SECOND_US);
-
+        let (mut cluster, nodes) = three_nodes(seed);
         let (mut connections, handovers) = (Connections::default(), cluster.committed.handovers);
         let clients: Vec<(ConnectionId, String)> = (0..2 * KEYS)
             .map(|at| (connections.connect(&cluster, nodes[at / KEYS]), format!("{{k{}}}{at}", at % KEYS)))
@@ -61,5 +65,27 @@ fn pipelined_commands_keep_their_order_across_handovers() {
                 assert_eq!(reply, format!(":{}", round / 2 + 1), "seed {seed}, {key}, command {round}");
             }
         }
+    }
+}
+
+/// A relay parks an operation until the failover, and then sends it back to its sender, which has become the primary.
+#[test]
+fn a_new_primary_runs_its_own_operation_when_a_relay_brings_it_back() {
+    for seed in 0..4 {
+        let (mut cluster, nodes) = three_nodes(seed);
+        let mut connections = Connections::default();
+        cluster.crash(nodes[2]);
+        // The links time out, and the failover begins just after the last command.
+        cluster.log_config.unavailable_until_us = cluster.now().mono_us + 4 * SECOND_US;
+        cluster.run(4 * SECOND_US - 160_000);
+        let clients: Vec<ConnectionId> = (0..2 * KEYS)
+            .map(|at| connections.connect(&cluster, nodes[(at / KEYS + seed as usize) % 2]))
+            .collect();
+        for (at, &id) in clients.iter().enumerate() {
+            connections.send(&mut cluster, id, &format!("GET k{}", at % KEYS));
+            pass(&mut cluster, &mut connections, 20_000);
+        }
+        pass(&mut cluster, &mut connections, 7 * SECOND_US);
+        clients.into_iter().for_each(|id| assert_eq!(connections.take(id), ["$-1"], "seed {seed}"));
     }
 }
