@@ -19,7 +19,7 @@ fn three_nodes(seed: u64) -> (Cluster, Vec<NodeId>) {
     let network = NetworkConfig { delay_us_min: 500, delay_us_max: 8_000, ..NetworkConfig::default() };
     let config = EngineConfig { lanes: 2, ..EngineConfig::default() };
     let mut cluster = Cluster::new(seed, network, config, settings);
-    cluster.shares_lanes = seed % 2 == 0;
+    cluster.shares_lanes = seed.is_multiple_of(2);
     let nodes: Vec<NodeId> = (0..3).map(|_| cluster.start()).collect();
     assert!(cluster.run_until(30 * SECOND_US, whole));
     cluster.run(3 * SECOND_US);
