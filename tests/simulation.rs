@@ -28,6 +28,7 @@ fn every_seed_keeps_every_promise() {
 /// - A stalled delta transfer never released its send window.
 /// - A learner of a partition with a single replica attached at a position before the commit point.
 /// - The last replies of a node that had been reset were attributed to its next incarnation.
+/// - A pair waited forever for its voter, which had been restored from a backup that was taken at another address.
 #[test]
 fn seeds_that_found_faults_pass() {
     for seed in [

@@ -435,6 +435,20 @@ impl Directories {
             || self.others.values().any(|other| other.returned.processes.contains(&node))
     }
 
+    /// Whether the node at a member's address has an outdated copy of that member's own data directory, and no node
+    /// has the original. The copy may date from a time when the member had another address.
+    pub(crate) fn is_restored(&self, peers: &Peers, table: &Table, node: NodeId) -> bool {
+        let Some(member) = table.members.get(&node).filter(|_| self.holder_of(peers, node).is_none()) else {
+            return false;
+        };
+        self.linked(peers).any(|(holder, other)| {
+            other.returned.is_void()
+                && (other.returned.incarnation, other.returned.version) <= (table.incarnation, table.version)
+                && other.store.is_some_and(|store| store.former == Some(table.voter_of(node)))
+                && peers.get(holder).is_some_and(|peer| peer.quic == Some(member.quic))
+        })
+    }
+
     /// The linked node that now uses the data directory of `process`, which has ended.
     pub(super) fn holder_of(&self, peers: &Peers, process: NodeId) -> Option<(NodeId, &PeerDirectory)> {
         let holds =

@@ -143,7 +143,8 @@ impl Node {
         let is_voted_on = |node| table.has_store(node) && table.stores.voters.len() >= 3;
         let is_gone = |node| {
             self.addresses.is_replaced(node)
-                && !self.directories.may_return(&self.peers, node)
+                && (!self.directories.may_return(&self.peers, node)
+                    || self.directories.is_restored(&self.peers, &table, node))
                 && !is_voted_on(node)
         };
         if gone.peek().is_none() || !gone.all(|node| silence || is_gone(node)) {
