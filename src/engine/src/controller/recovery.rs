@@ -16,6 +16,9 @@
 //! if no `last` is beyond that. Otherwise X is extended with the records of a learner that attached no later than
 //! the end of X's valid log. That step is repeated from the new end until no `last` is beyond it.
 //!
+//! **A complete learner** can take the place of X only if its log is known to reach as far as X's valid log. While X was
+//! in sync, P could acknowledge writes without that learner, for example after their link had broken.
+//!
 //! **Returning with a data directory.** The directory of an in-sync replica has every acknowledged write, because
 //! no write was acknowledged without that replica. A power cut may have lost its last seconds, though. Recovery
 //! therefore waits for the other in-sync replicas, and continues from the longest log.
@@ -200,11 +203,6 @@ impl RecoveryRound {
             Taken::Nothing | Taken::Lost => None,
         };
         let reach = taken.iter().filter_map(|(_, taken)| records(taken)).map(|(_, last)| last).max();
-        // A learner whose replica was already complete can also become the primary.
-        let became_complete = taken.iter().filter_map(|&(node, _)| {
-            let held = self.answers.get(&node).filter(|held| held.current)?;
-            held.replica.map(|(_, last)| (last, node, None))
-        });
         let eligible = assignment.eligible.iter().filter_map(|eligible| {
             let node = holder(table, observed, eligible.node).filter(|&node| counts(node))?;
             let (epoch, last) = self.answers.get(&node)?.replica?;
@@ -215,8 +213,16 @@ impl RecoveryRound {
             let needed = Some(eligible.shared_until).filter(|&until| has_store && until != Sequence::MAX);
             (epoch >= assignment.origin).then_some((last.min(eligible.shared_until), node, needed))
         });
-        let mut replicas: Vec<(Sequence, NodeId, Option<Sequence>)> =
-            eligible.chain(became_complete).collect();
+        let mut replicas: Vec<(Sequence, NodeId, Option<Sequence>)> = eligible.collect();
+        // A learner whose replica was already complete can also become the primary. It may have been detached while an
+        // eligible replica was still in sync, so it must reach the end of such a replica's valid log.
+        let reported = replicas.iter().map(|&(clean, _, needed)| needed.unwrap_or(clean));
+        let needed: Option<Sequence> =
+            assignment.eligible.iter().map(|eligible| eligible.shared_until).chain(reported).min();
+        replicas.extend(taken.iter().filter_map(|&(node, _)| {
+            let held = self.answers.get(&node).filter(|held| held.current)?;
+            held.replica.map(|(_, last)| (last, node, needed))
+        }));
         replicas.sort_unstable();
         for &(clean, node, needed) in replicas.iter().rev() {
             let mut reached = clean;
@@ -596,5 +602,14 @@ mod tests {
         assert_eq!(verdict(u64::MAX, &[L], &[(X, Some(10), Taken::Nothing), learner]), Verdict::Recover(L));
         let beyond = [(X, Some(10), Taken::Nothing), learner, (M, None, took(15, 16))];
         assert_eq!(verdict(u64::MAX, &[L, M], &beyond), Verdict::Merge { from: M, to: L });
+    }
+
+    /// Regression: the learner became the primary, although writes had been acknowledged while it was detached.
+    #[test]
+    fn a_complete_learner_must_reach_the_end_of_a_silent_eligible_replica() {
+        let learner = [(L, Some(15), took(15, 15))];
+        assert_eq!(verdict(15, &[L], &learner), Verdict::Recover(L));
+        assert_eq!(verdict(16, &[L], &learner), Verdict::Nothing);
+        assert_eq!(verdict(u64::MAX, &[L], &learner), Verdict::Nothing, "the end is unknown");
     }
 }
