@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 /// The maximum number of voters that a table records.
 pub(super) const VOTERS_MAX: usize = 16;
 
-/// The data directories of the members.
+/// The data directories of the members, and the voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stores {
     /// The voter id of each member that has a data directory. A restarted node is a new member with the same directory,
     /// so several members may have the same voter id. At most one of them is live.
     pub of: BTreeMap<NodeId, VoterId>,
-    /// The Raft voters after their last completed change. The list is empty until a leader records it. Leaders only do
-    /// so if some member has a data directory. Raft itself never reads this list.
+    /// The Raft voters after their last completed change. The list is empty until a leader records it. Raft itself
+    /// never reads this list.
     pub voters: Vec<VoterId>,
 }
 

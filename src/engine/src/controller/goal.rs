@@ -17,25 +17,26 @@ pub(super) struct Goal {
 }
 
 impl Goal {
-    /// Recomputes the owners if the members or the replica count in `table` have changed.
+    /// Recomputes the owners if the members or the replica count in `table` have changed. Returns true if so.
     ///
     /// `returned` maps ended processes to the nodes that now have their directories. A node that has returned with an
     /// eligible replica (one that has left the in-sync set, but may still be complete) counts as a holder of that
     /// partition.
-    pub(super) fn update(&mut self, table: &Table, returned: &BTreeMap<NodeId, NodeId>) {
+    pub(super) fn update(&mut self, table: &Table, returned: &BTreeMap<NodeId, NodeId>) -> bool {
         let candidates = candidates(table);
         let replicas = table.settings.replicas;
         if self.sets.len() == table.partitions.len()
             && self.candidates == candidates
             && self.replicas == replicas
         {
-            return;
+            return false;
         }
         let previous: Vec<Vec<NodeId>> =
             table.partitions.iter().map(|assignment| holders(assignment, returned)).collect();
         self.sets = desired(&candidates, table.partitions.len(), replicas.into(), &previous);
         self.replicas = replicas;
         self.candidates = candidates;
+        true
     }
 
     /// The desired owners of a partition, the primary first. Empty while no member can hold partitions.

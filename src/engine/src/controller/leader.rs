@@ -302,7 +302,9 @@ impl LeaderState {
             .joins
             .retain(|node, _| !observed.returns().contains_key(node) || observed.has_link(*node));
         self.requests.change_members(&observed.stores, &mut draft);
-        self.goal.update(&draft.table, observed.returns());
+        if self.goal.update(&draft.table, observed.returns()) {
+            self.pauses.correct_goal(&mut self.goal, &draft);
+        }
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
@@ -357,9 +359,7 @@ impl LeaderState {
         {
             draft.push(TableChange::RaiseLevel(*level));
         }
-        if let Some(voters) = &observed.settled_voters
-            && !(draft.table.stores.of.is_empty() && draft.table.stores.voters.is_empty())
-        {
+        if let Some(voters) = &observed.settled_voters {
             draft.push(TableChange::NoteVoters(voters.clone()));
         }
         self.catalog.conclude(now, &mut draft);

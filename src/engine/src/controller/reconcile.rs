@@ -54,7 +54,7 @@ pub(super) fn prune(should_delay: impl Fn(NodeId, NodeId) -> bool, draft: &mut D
 }
 
 /// The number of live members among the partition's in-sync replicas and learners.
-fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
+pub(super) fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.ack_set().filter(|&node| table.is_live(node)).count()
 }
 

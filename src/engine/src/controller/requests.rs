@@ -5,6 +5,7 @@
 use super::draft::Draft;
 use super::goal::Goal;
 use super::message::Report;
+use super::reconcile::live_replicas;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
@@ -279,6 +280,22 @@ impl Pauses {
 
     pub(super) fn is_paused(&self, partition: PartitionId, node: NodeId) -> bool {
         self.until_us.contains_key(&(partition, node))
+    }
+
+    /// Corrects a goal that has just been computed, so that no partition that lacks a replica waits for a paused node.
+    /// Another node takes the paused node's place. If there is no other node, the pause ends.
+    pub(super) fn correct_goal(&mut self, goal: &mut Goal, draft: &Draft) {
+        let table: &Table = &draft.table;
+        let lacks_replica = |held: &Assignment| live_replicas(table, held) < table.replicas_wanted();
+        let paused: Vec<(PartitionId, NodeId)> = self.until_us.keys().copied().collect();
+        for (partition, node) in paused {
+            if goal.of(partition).contains(&node)
+                && table.assignment(partition).is_some_and(lacks_replica)
+                && !goal.replace(draft, partition, node, |other| self.is_paused(partition, other))
+            {
+                self.until_us.remove(&(partition, node));
+            }
+        }
     }
 
     pub(super) fn expire(&mut self, now: Now) {

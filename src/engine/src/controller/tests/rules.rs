@@ -396,6 +396,25 @@ fn a_lagging_replica_without_substitute_is_attached_again_after_a_pause() {
 }
 
 #[test]
+fn a_partition_does_not_wait_for_a_lagging_replica_when_another_replica_dies() {
+    for (members, index) in (3..=4).flat_map(|members| (0..16).map(move |index| (members, index))) {
+        let mut cluster = Cluster::formed(settings(16, 2), members);
+        cluster.forgiving = true;
+        let before = cluster.table.partitions[index].clone();
+        let node = *before.isr.iter().find(|node| **node != before.primary).unwrap();
+        let (partition, epoch) = (PartitionId(index as u16), before.epoch);
+        cluster.report(before.primary.0, Report::Lagging { partition, epoch, node, sound: true });
+        cluster.run(1_000);
+        // Node 1 runs the controller.
+        let victim = cluster.table.partitions[index].ack_set().find(|node| node.0 != 1).unwrap();
+        cluster.kill(victim.0);
+        cluster.run(5_000);
+        let after = &cluster.table.partitions[index];
+        assert_eq!(after.ack_set().filter(|&node| node != victim).count(), 2, "{members} members: {after:?}");
+    }
+}
+
+#[test]
 fn only_the_primary_of_the_epoch_is_believed() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     let before = cluster.table.clone();
