@@ -36,6 +36,8 @@ pub struct Forwarded {
     pub primary: NodeId,
     /// The node that the operation was sent to: the primary, or a member that has a link to the primary.
     pub to: NodeId,
+    /// When the operation was sent.
+    pub sent_us: u64,
     /// When the operation times out at its primary. The answer may arrive a little later.
     pub deadline_us: u64,
     /// How much longer the answer is awaited, because the primary has reported a delay.
@@ -142,7 +144,8 @@ impl Router {
     /// retry would change the order of its connection's commands. `me` is the local node.
     pub fn lost(&mut self, me: NodeId, node: NodeId) -> Vec<(Forwarded, bool)> {
         let lost = self.take(|forwarded| forwarded.to == node);
-        let keeps_order = script_tags::keeps_order(me, &lost, self.parked.values().flatten());
+        let returned = self.routes.closed.values().flat_map(|closure| closure.returned.values());
+        let keeps_order = script_tags::keeps_order(me, &lost, self.parked.values().flatten().chain(returned));
         lost.into_iter().zip(keeps_order).collect()
     }
 
@@ -157,10 +160,11 @@ impl Router {
     }
 
     /// Waits `by_us` longer for the answers of `from` that concern these partitions, which are sorted. No answer is
-    /// awaited for more than `extension_us_max` beyond its deadline. Returns the nodes for which some of the operations
-    /// were relayed.
+    /// awaited for more than `extension_us_max` beyond its deadline. The part of a delay that passed before an operation
+    /// was sent does not count. Returns the nodes for which some of the operations were relayed.
     pub fn extend(
         &mut self,
+        now_us: u64,
         from: NodeId,
         partitions: &[PartitionId],
         by_us: u64,
@@ -169,7 +173,8 @@ impl Router {
         let mut origins = BTreeSet::new();
         for forwarded in self.forwarded.values_mut().filter(|forwarded| forwarded.to == from) {
             if partitions.binary_search(&forwarded.op.encoded().partition()).is_ok() {
-                forwarded.extension_us = (forwarded.extension_us + by_us).min(extension_us_max);
+                let age_us: u64 = now_us.saturating_sub(forwarded.sent_us);
+                forwarded.extension_us = (forwarded.extension_us + by_us).min(age_us).min(extension_us_max);
                 if let ReplyTo::Node(origin, _) = forwarded.reply_to {
                     origins.insert(origin);
                 }
@@ -355,5 +360,32 @@ impl Router {
     /// The deadline of the first operation that is parked at a partition.
     pub fn first_deadline_us(&self, partition: PartitionId) -> Option<u64> {
         Some(self.parked.get(&partition)?.front()?.deadline_us)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringdove_commands::op::EncodedOp;
+
+    #[test]
+    fn a_delay_before_an_operation_was_sent_does_not_extend_its_timeout() {
+        const SECOND_US: u64 = 1_000_000;
+        let (mut router, primary) = (Router::default(), NodeId(1));
+        let op = EncodedOp(&[0; 16]);
+        router.forward(Forwarded {
+            reply_to: ReplyTo::Nobody,
+            op: op.to_owned(),
+            primary,
+            to: primary,
+            sent_us: 60 * SECOND_US,
+            deadline_us: 68 * SECOND_US,
+            extension_us: 0,
+            is_cancelled: false,
+            ticket: None,
+        });
+        router.extend(62 * SECOND_US, primary, &[op.partition()], 30 * SECOND_US, u64::MAX);
+        assert!(router.expired(70 * SECOND_US + ANSWER_US - 1).is_empty());
+        assert_eq!(router.expired(70 * SECOND_US + ANSWER_US).len(), 1);
     }
 }

@@ -83,6 +83,7 @@ impl Node {
             op,
             primary,
             to,
+            sent_us: self.view.now.mono_us,
             deadline_us,
             extension_us: 0,
             is_cancelled: false,
@@ -143,6 +144,7 @@ impl Node {
             op,
             primary,
             to: primary,
+            sent_us: self.view.now.mono_us,
             deadline_us,
             extension_us: 0,
             is_cancelled: false,
@@ -155,7 +157,13 @@ impl Node {
     pub(crate) fn handle_delay(&mut self, from: NodeId, partitions: Vec<PartitionId>, by_ms: u32) {
         // The primary and then its followers may each need the time of one job.
         let extension_us_max = self.view.config.job_us_max.saturating_mul(2);
-        let origins = self.router.extend(from, &partitions, u64::from(by_ms) * 1_000, extension_us_max);
+        let origins = self.router.extend(
+            self.view.now.mono_us,
+            from,
+            &partitions,
+            u64::from(by_ms) * 1_000,
+            extension_us_max,
+        );
         let message = Message::Delayed { partitions, by_ms };
         origins.into_iter().for_each(|origin| self.peers.send_control(origin, &message));
     }
