@@ -144,6 +144,22 @@ impl PeerDirectory {
     pub fn is_refused(&self) -> bool {
         self.is_stale && self.store.is_some_and(|store| store.entry != Entry::Confirmed)
     }
+
+    /// Whether the directory is a copy from the cluster of `table`, and has given up the identity of its original.
+    pub fn is_copy(&self, table: &Table) -> bool {
+        self.returned.is_void() && self.returned.incarnation.same_lineage(table.incarnation)
+    }
+
+    /// Whether the directory is such a copy, and has no later table than `table`.
+    pub fn is_outdated_copy(&self, table: &Table) -> bool {
+        self.is_copy(table)
+            && (self.returned.incarnation, self.returned.version) <= (table.incarnation, table.version)
+    }
+
+    /// Whether the identity that the directory has given up is that of `voter`.
+    pub fn belonged_to(&self, voter: VoterId) -> bool {
+        self.store.is_some_and(|store| store.former == Some(voter))
+    }
 }
 
 impl Directories {
@@ -442,9 +458,8 @@ impl Directories {
             return false;
         };
         self.linked(peers).any(|(holder, other)| {
-            other.returned.is_void()
-                && (other.returned.incarnation, other.returned.version) <= (table.incarnation, table.version)
-                && other.store.is_some_and(|store| store.former == Some(table.voter_of(node)))
+            other.is_outdated_copy(table)
+                && other.belonged_to(table.voter_of(node))
                 && peers.get(holder).is_some_and(|peer| peer.quic == Some(member.quic))
         })
     }

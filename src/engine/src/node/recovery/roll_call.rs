@@ -112,15 +112,13 @@ impl Restart {
                 }
                 // A copied directory with a newer table than this node's may hold the latest state. Only an operator
                 // can tell.
-                incarnation => {
-                    let was_member = other.store.is_some_and(|store| store.former == Some(voter));
-                    returned.is_void()
-                        && incarnation.same_lineage(table.incarnation)
-                        && (was_member || (is_at_address && has_stayed(EMPTIED_US)))
-                        && ((incarnation, returned.version) <= (table.incarnation, table.version)
-                            || other.store.is_some_and(|store| {
-                                cx.directories.marks().finds_stale(node, &[], &Store { voter, ..store })
-                            }))
+                _ => {
+                    let is_stale = |store: Store| {
+                        cx.directories.marks().finds_stale(node, &[], &Store { voter, ..store })
+                    };
+                    (other.belonged_to(voter) || (is_at_address && has_stayed(EMPTIED_US)))
+                        && (other.is_outdated_copy(table)
+                            || (other.is_copy(table) && other.store.is_some_and(is_stale)))
                 }
             };
             if is_lost {
