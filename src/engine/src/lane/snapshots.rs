@@ -6,6 +6,7 @@
 use super::Lane;
 use crate::config::EngineConfig;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_store::EvictionPolicy;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The send windows, the state of the rate limit, and the queues of snapshots that wait for a turn.
@@ -112,7 +113,7 @@ impl SnapshotPace {
     pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
         self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
-        let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(self.sending_lanes.max(1) as u64);
+        let bytes_per_s = rate_limit(config).div_ceil(self.sending_lanes.max(1) as u64);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
         }
@@ -124,6 +125,17 @@ impl SnapshotPace {
             *in_flight = in_flight.saturating_sub(bytes);
         }
     }
+}
+
+/// The maximum bytes per second of all snapshots that this node sends; 0 is no limit.
+///
+/// To evict the coldest entries of the cluster, nodes need current load reports and offers, which take a few hundred
+/// milliseconds. Only a small part of a node's memory may arrive in that time, or the node has to evict whatever it can.
+/// A node that evicts therefore sends at most half of its memory limit per second.
+fn rate_limit(config: &EngineConfig) -> u64 {
+    let for_eviction: u64 =
+        if config.eviction == EvictionPolicy::NoEviction { 0 } else { config.bytes_max / 2 };
+    [config.snapshot_bytes_per_s, for_eviction].into_iter().filter(|&rate| rate > 0).min().unwrap_or(0)
 }
 
 #[cfg(test)]

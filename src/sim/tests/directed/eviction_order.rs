@@ -27,11 +27,15 @@ struct Cache {
 
 impl Cache {
     fn new(eviction: EvictionPolicy, nodes: usize) -> Cache {
+        Cache::with_seed(70, eviction, nodes)
+    }
+
+    fn with_seed(seed: u64, eviction: EvictionPolicy, nodes: usize) -> Cache {
         let config = EngineConfig { bytes_max: BYTES_MAX, eviction, ..EngineConfig::default() };
         let replicas = nodes.min(2) as u8;
         let settings =
             ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
-        let (cluster, nodes) = formed_with(70, config, settings, nodes);
+        let (cluster, nodes) = formed_with(seed, config, settings, nodes);
         Cache { cluster, nodes, requests: 0 }
     }
 
@@ -186,11 +190,13 @@ fn lfu_keeps_keys_that_are_written_often_through_a_scan() {
     assert_eq!(cache.use_sessions(), 0);
 }
 
-/// A backup sees no reads, so the sessions look like its oldest keys when it becomes the primary.
+/// A backup sees no reads, so the sessions look like its oldest keys when it becomes the primary. The outcome also
+/// depends on the order in which the replicas are rebuilt, so the test uses several seeds.
 #[test]
 fn keys_that_were_only_read_survive_a_failover() {
-    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
-        let mut cache = Cache::new(policy, 3);
+    use EvictionPolicy::{AllKeysLfu, AllKeysLru};
+    for (seed, policy) in (70..80).map(|seed| (seed, AllKeysLru)).chain([(70, AllKeysLfu)]) {
+        let mut cache = Cache::with_seed(seed, policy, 3);
         cache.write_sessions("");
         for turn in 0..20 {
             cache.cluster.run(10 * SECOND_US);
@@ -201,7 +207,7 @@ fn keys_that_were_only_read_survive_a_failover() {
         cache.cluster.run(10 * SECOND_US);
         assert!(cache.cluster.run_until(60 * SECOND_US, whole));
         assert!(cache.cluster.engine(cache.nodes[0]).stats().evicted > 0);
-        assert_eq!(cache.use_sessions(), 0, "{policy}");
+        assert_eq!(cache.use_sessions(), 0, "{policy}, seed {seed}");
     }
 }
 
