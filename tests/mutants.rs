@@ -9,16 +9,14 @@ use ringdove_sim::campaign::Campaign;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 10] = [
-    (Mutant::IgnoreLease, 11),
-    (Mutant::ForgetDecisionEarly, 8),
-    (Mutant::CountStaleAcks, 25),
+const KNOWN_SEEDS: [(Mutant, u64); 8] = [
+    (Mutant::ForgetDecisionEarly, 11),
+    (Mutant::CountStaleAcks, 172),
     (Mutant::RaiseUnasked, 174),
-    (Mutant::RelyOnLeavers, 6),
-    (Mutant::TakeSilenceForDeath, 21),
-    (Mutant::CountMembersForVoters, 53),
-    (Mutant::DeliverUncommitted, 6),
-    (Mutant::ScriptOnOldTable, 5),
+    (Mutant::TakeSilenceForDeath, 7),
+    (Mutant::CountMembersForVoters, 7),
+    (Mutant::DeliverUncommitted, 24),
+    (Mutant::ScriptOnOldTable, 17),
     (Mutant::ReplyUnsynced, 44),
 ];
 

@@ -29,11 +29,13 @@ fn every_seed_keeps_every_promise() {
 /// - A learner of a partition with a single replica attached at a position before the commit point.
 /// - The last replies of a node that had been reset were attributed to its next incarnation.
 /// - A pair waited forever for its voter, which had been restored from a backup that was taken at another address.
+/// - A partition was recovered from a complete learner that had missed acknowledged writes.
+/// - A node that was paused during a job extended the timeouts of later operations.
 #[test]
 fn seeds_that_found_faults_pass() {
     for seed in [
-        1_087, 1_251, 2_016, 2_539, 5_717, 6_313, 6_499, 8_477, 10_045, 10_773, 14_036, 20_869, 23_519,
-        24_438, 26_860, 40_380,
+        1_087, 1_251, 2_016, 2_539, 3_662, 5_717, 6_313, 6_499, 8_477, 10_045, 10_773, 14_036, 20_869,
+        23_519, 24_438, 26_860, 40_380, 46_770,
     ] {
         assert_eq!(Scenario::new(seed).run().err(), None, "seed {seed}");
     }

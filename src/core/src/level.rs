@@ -43,6 +43,8 @@ impl Level {
     pub const JOBS: Level = Level(4);
     /// From this level on, transactions, commands and scripts may use keys of several partitions.
     pub const TRANSACTIONS: Level = Level(4);
+    /// From this level on, the manifests of a snapshot list the digests of entries instead of their versions.
+    pub const DIGEST_MANIFESTS: Level = Level(4);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -264,14 +264,15 @@ pub enum Message<'a> {
     /// The sizes of the databases of which the sender is a primary.
     Databases(Vec<DatabaseLoad>),
     /// The learner asks for its snapshot at once. If sent before [`Message::Attached`], this also asks for manifests
-    /// (lists of key hashes and versions) instead of entries, because the learner may already have some of the entries.
+    /// instead of entries, because the learner may already have some of the entries.
     Base {
         /// The partition.
         partition: PartitionId,
         /// The `attempt` of the `Attach` message.
         attempt: u64,
     },
-    /// Part of a snapshot for a learner with an old replica. Lists the key hash and version of each entry.
+    /// Part of a snapshot for a learner with an old replica. Lists the key hash and version of each entry. From level 4
+    /// on, [`Message::DigestManifest`] takes its place.
     Manifest {
         /// The partition.
         partition: PartitionId,
@@ -285,7 +286,7 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         entries: &'a [u8],
     },
-    /// The answer to a [`Message::Manifest`].
+    /// The answer to a [`Message::Manifest`] or a [`Message::DigestManifest`].
     MissingKeys {
         /// The partition.
         partition: PartitionId,
@@ -381,6 +382,23 @@ pub enum Message<'a> {
         /// The delay since the last such message.
         by_ms: u32,
     },
+    /// Like [`Message::Manifest`], but lists the digest of each entry instead of its version.
+    DigestManifest {
+        /// The partition.
+        partition: PartitionId,
+        /// The `attempt` of the `Attach` message.
+        attempt: u64,
+        /// The chunk number. Manifests and chunks share one numbering.
+        number: u32,
+        /// As for [`Message::SnapshotChunk`].
+        as_of: Sequence,
+        /// Pairs of key hash and digest, each a little-endian `u64`.
+        #[serde(serialize_with = "at_once")]
+        entries: &'a [u8],
+    },
+    /// The sender is a voter whose Raft log names other voters than its partition table does. This message follows each
+    /// of the sender's heartbeats until the log and the table agree.
+    VotersChanging,
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -408,7 +426,8 @@ impl Message<'_> {
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
-            Message::Store(_) | Message::DiskFull(_) => Level(4),
+            Message::Store(_) | Message::DiskFull(_) | Message::VotersChanging => Level(4),
+            Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

@@ -54,6 +54,7 @@ pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
 pub(crate) use progress::Marks;
+pub(crate) use quorum::is_cut_off_from_voters;
 pub(crate) use routing::{MISDIRECTED, NO_LINK};
 pub use settings::SwapError;
 pub use upgrade::LevelObstacle;

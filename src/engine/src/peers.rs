@@ -113,6 +113,8 @@ pub struct Peer {
     pub began_by_us: Option<u64>,
     /// Whether the peer reports that it is the Raft leader and has a quorum.
     pub leads: bool,
+    /// Whether the peer's latest heartbeat came with [`Message::VotersChanging`].
+    pub is_changing_voters: bool,
     /// The incarnation (cluster identity and generation) in the peer's latest frame on this link. It is 0 if the peer
     /// belongs to no cluster.
     pub stated: Option<Incarnation>,
@@ -236,6 +238,8 @@ pub struct Peers {
     /// If this node is the Raft leader: whether a quorum of voters answers it. Without a quorum, it does not announce
     /// itself as leader.
     pub is_quorate: bool,
+    /// Whether this node's heartbeats include [`Message::VotersChanging`].
+    pub is_changing_voters: bool,
     /// This node's load, which is sent in heartbeats.
     pub load: Load,
     /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
@@ -258,6 +262,7 @@ impl Peers {
             term: 0,
             leader: None,
             is_quorate: true,
+            is_changing_voters: false,
             load: Load::default(),
             trusted_from_us: 0,
             outgoing: VecDeque::new(),
@@ -384,6 +389,13 @@ impl Peers {
     pub fn runs_for(&mut self, node: NodeId, now_us: u64, uptime_s: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.runs_for(now_us, uptime_s);
+        }
+    }
+
+    /// Notes whether the latest heartbeat of `node` came with [`Message::VotersChanging`].
+    pub fn set_changing_voters(&mut self, node: NodeId, is_changing: bool) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.is_changing_voters = is_changing;
         }
     }
 
@@ -552,6 +564,9 @@ impl Peers {
             }
             if heartbeat {
                 message::append(&head(0, Some(Box::new(self.load))), &mut frame);
+                if self.is_changing_voters && self.builds.level(node) >= Message::VotersChanging.since() {
+                    message::append(&Message::VotersChanging, &mut frame);
+                }
                 peer.batch_sent_us = now_us;
                 peer.heartbeat_sent_us = now_us;
             }

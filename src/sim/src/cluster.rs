@@ -131,6 +131,8 @@ pub struct Cluster {
     pub sync_us: Option<u64>,
     /// If true, a node's messages and replies wait until its journal is synced, as with `--sync always`.
     pub always_syncs: bool,
+    /// If true, a sync sometimes takes much longer than usual.
+    pub has_slow_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
     pub holds_level: bool,
     /// The random number generator that decides which new processes behave like version 0.1.0. Once the cluster has
@@ -198,6 +200,7 @@ impl Cluster {
             disks: BTreeMap::new(),
             sync_us: None,
             always_syncs: false,
+            has_slow_syncs: true,
             holds_level: config.holds_level,
             earlier_builds: None,
             shares_lanes: false,
@@ -444,7 +447,8 @@ impl Cluster {
 
     /// Starts an asynchronous sync of a node's journal up to position `end`.
     fn sync_later(&mut self, node: NodeId, end: usize) {
-        let takes_us = if self.random.per_million(10_000) { SLOW_SYNC_US } else { SYNC_US };
+        let takes_us =
+            if self.random.per_million(10_000) && self.has_slow_syncs { SLOW_SYNC_US } else { SYNC_US };
         let takes_us = self.random.below(takes_us);
         self.after(takes_us, Event::Synced(node, end));
     }
@@ -747,6 +751,8 @@ impl Cluster {
                 let delivered = self.network.linked(from, to) || self.lives(from);
                 if delivered && self.network.reaches(from, to) {
                     self.input(to, |engine, now| engine.frame(now, from, &frame));
+                } else {
+                    self.network.unordered_frames += u64::from(self.network.linked(from, to));
                 }
             }
             Event::Datagram(from, to, bytes) => {

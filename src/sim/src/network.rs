@@ -48,6 +48,8 @@ fn pair(a: NodeId, b: NodeId) -> Pair {
 pub struct Network {
     /// The network's behaviour, which may be changed at any time.
     pub config: NetworkConfig,
+    /// The number of frames that later frames of their link could overtake, because they were lost or reordered.
+    pub unordered_frames: u64,
     /// One-way cuts: nothing that the first node sends reaches the second.
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// The additional delay of everything to or from a node.
@@ -153,8 +155,10 @@ impl Network {
             || !self.reaches(from, to)
             || random.per_million(self.config.loss_per_million)
         {
+            self.unordered_frames += u64::from(self.linked(from, to));
             return arrivals;
         }
+        self.unordered_frames += u64::from(self.config.reorder);
         let deliveries = 1 + usize::from(random.per_million(self.config.duplicate_per_million));
         for delivery in 0..deliveries {
             let mut at_us = now_us + self.delay_between_us(random, from, to);

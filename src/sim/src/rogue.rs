@@ -215,7 +215,10 @@ fn invalid_frame(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u
         19 => Message::SnapshotDone { partition, attempt, verdict: SnapshotVerdict::Equal },
         20 => Message::DigestMismatch { partition, epoch: other_epoch, sequence: next },
         21 => {
-            Message::Delta { partition, epoch: other_epoch, number: 0, crc, records: &bytes, end: Some(end) }
+            // A delta is valid for the epoch that the receiver has promised, which may be ahead of the table's.
+            let promised: Epoch = to.partitions()[partition.index()].promised;
+            let epoch: Epoch = if other_epoch == promised { promised.next() } else { other_epoch };
+            Message::Delta { partition, epoch, number: 0, crc, records: &bytes, end: Some(end) }
         }
         22 => {
             match random.below(5) {

@@ -246,6 +246,13 @@ impl Shard {
         Some(arena.view(id))
     }
 
+    /// The hash that an entry contributes to the [digest](Shard::digest). It covers the entry's key, type, version, expiry
+    /// and value. Large values store their hash, so the cost is bounded.
+    pub fn digest_of(&self, arena: &Arena, key: KeyRef<'_>) -> Option<u64> {
+        let (_, id) = self.find(arena, &key)?;
+        Some(entry::digest(arena.bytes(id), key.hash))
+    }
+
     /// Moves an entry from `from`, another replica of the partition in the same arena. This shard must not have the
     /// key.
     pub fn adopt(&mut self, arena: &mut Arena, from: &mut Shard, key: &KeyRef<'_>) {
@@ -260,17 +267,17 @@ impl Shard {
         self.note_index(arena);
     }
 
-    /// The key of the entry that has this [hash](KeyRef::hash), if `wanted` accepts the entry's version.
+    /// The key and the version of the entry that has this [hash](KeyRef::hash), if `wanted` accepts the entry.
     pub fn key_of(
         &self,
         arena: &Arena,
         hash: u64,
-        wanted: impl Fn(Version) -> bool,
-    ) -> Option<(MapId, SmallVec<[u8; 64]>)> {
+        wanted: impl Fn(&EntryView<'_>) -> bool,
+    ) -> Option<(MapId, SmallVec<[u8; 64]>, Version)> {
         let mut found = None;
         self.with_hash(arena, hash, |entry| {
-            if wanted(entry.version) {
-                found = Some((entry.map, SmallVec::from_slice(entry.key)));
+            if wanted(entry) {
+                found = Some((entry.map, SmallVec::from_slice(entry.key), entry.version));
             }
         });
         found

@@ -1,7 +1,7 @@
 //! The engine's interface to the catalog of scripts, functions and users.
 
 use super::Engine;
-use crate::node::{Node, latest_version, refuse};
+use crate::node::{Node, is_cut_off_from_voters, latest_version, refuse};
 use ringdove_commands::op::{LOADING, Submitted};
 use ringdove_commands::session::{CatalogCommand, ScriptCache, ScriptLocation, UsersState};
 use ringdove_core::acl::User;
@@ -76,7 +76,7 @@ impl Engine {
     pub(crate) fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
         match self.node.catalog.find_script(&self.node.view, hash) {
             Some(location) => location,
-            None if self.node.is_cut_off_from_voters() => ScriptLocation::Unknown,
+            None if is_cut_off_from_voters(&self.node.view, &self.node.peers) => ScriptLocation::Unknown,
             None => ScriptLocation::Catalog(latest_version(&self.node.view, &self.node.peers)),
         }
     }

@@ -116,6 +116,10 @@ impl Engine {
                 {
                     self.evict_share(from, load.bytes, load.bytes_max);
                 }
+                if head.load.is_some() {
+                    // If the sender's voters are still changing, the next message of this frame says so.
+                    self.node.peers.set_changing_voters(from, false);
+                }
                 self.node.correct_leader(from, head.term, head.leader);
                 self.node.learn_leader(head.term, head.leader);
                 *batch = Some((head, Vec::new()));

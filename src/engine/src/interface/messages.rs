@@ -22,6 +22,7 @@ impl Engine {
             | Message::SnapshotDone { partition, .. }
             | Message::Base { partition, .. }
             | Message::Manifest { partition, .. }
+            | Message::DigestManifest { partition, .. }
             | Message::MissingKeys { partition, .. }
             | Message::Digest { partition, .. }
             | Message::DigestMismatch { partition, .. }
@@ -148,6 +149,7 @@ impl Engine {
             }
             Message::Store(news) => self.handle_directory_message(from, news),
             Message::Offers { policy, offers } => self.offers_received(from, policy, offers),
+            Message::VotersChanging => self.node.peers.set_changing_voters(from, true),
             Message::DiskFull(is_full) => self.handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
@@ -194,6 +196,7 @@ impl Engine {
             | Message::SnapshotDone { .. }
             | Message::Base { .. }
             | Message::Manifest { .. }
+            | Message::DigestManifest { .. }
             | Message::MissingKeys { .. }
             | Message::Digest { .. }
             | Message::DigestMismatch { .. }

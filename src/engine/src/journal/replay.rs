@@ -365,7 +365,7 @@ impl Replay {
             replaced.shard.prefetch_listed(arena, entries, at);
             let &[hash, version] = entry.as_chunks::<8>().0 else { continue };
             let (hash, version) = (u64::from_le_bytes(hash), Version(u64::from_le_bytes(version)));
-            if let Some((map, key)) = replaced.shard.key_of(arena, hash, |held| held == version) {
+            if let Some((map, key, _)) = replaced.shard.key_of(arena, hash, |held| held.version == version) {
                 replica.shard.adopt(arena, &mut replaced.shard, &KeyRef::new(map, &key));
                 replica.hlc.observe(version);
             }

@@ -26,9 +26,9 @@ impl Message<'_> {
             Message::Batch(batch) => batch.is_possible(),
             Message::Ack(ack) => ack.is_possible(),
             Message::Attach { epoch, attempt, after, .. } => all_in_range(&[epoch.0, *attempt, after.0]),
-            Message::SnapshotChunk { as_of, .. } | Message::Manifest { as_of, .. } => {
-                all_in_range(&[as_of.0])
-            }
+            Message::SnapshotChunk { as_of, .. }
+            | Message::Manifest { as_of, .. }
+            | Message::DigestManifest { as_of, .. } => all_in_range(&[as_of.0]),
             Message::SnapshotEnd { sequence, clock, .. } => all_in_range(&[sequence.0, clock.0]),
             Message::Delta { epoch, end, .. } => {
                 all_in_range(&[epoch.0]) && end.is_none_or(|end| all_in_range(&[end.last.0, end.clock.0]))
@@ -69,6 +69,7 @@ impl Message<'_> {
             Message::Records(_)
             | Message::Forward { .. }
             | Message::Cancel { .. }
+            | Message::VotersChanging
             | Message::Subscribe(_)
             | Message::RedirectBroken(_)
             | Message::Answer { .. }

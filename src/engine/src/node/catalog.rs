@@ -16,6 +16,7 @@ mod seeding;
 mod waiters;
 
 use super::queues::WorkQueues;
+use super::quorum::{hears_leader, learns_of_changes};
 use crate::controller::Report;
 use crate::interface::append_error;
 use crate::lane::NodeView;
@@ -104,7 +105,9 @@ fn decide_locally(
     change: &CatalogChange,
 ) -> Option<(TableVersion, Option<Refusal>)> {
     let table = &view.table;
-    let is_current = table.is_live(view.me) && view.sees_majority() && has_latest_table(view, peers);
+    // A client recovers from a script load that was wrongly skipped, but not from a skipped change of users or functions.
+    let is_safe: bool = matches!(change, CatalogChange::LoadScript(_)) || hears_leader(view, peers);
+    let is_current = is_safe && learns_of_changes(view, peers) && has_latest_table(view, peers);
     match is_current.then(|| table.catalog.satisfied_since(change))? {
         Ok(version) => Some((version?, None)),
         Err(refusal) => Some((table.catalog.version(), Some(refusal))),

@@ -227,8 +227,7 @@ impl Node {
 
     fn update_coverage(&mut self) {
         let view = &self.view;
-        let learns_of_failovers: bool =
-            view.sees_majority() && view.table.is_live(view.me) && !self.is_cut_off_from_voters();
+        let learns_of_failovers: bool = super::quorum::learns_of_changes(view, &self.peers);
         let Clients { tracking, subscriptions, .. } = &mut self.clients;
         tracking.update_coverage(view, |primary| {
             learns_of_failovers && (primary == view.me || subscriptions.hears(view, primary))

@@ -18,11 +18,16 @@ impl Node {
 
     /// Forgets that `from` is the Raft leader if its own message contradicts that, by reporting an earlier term and not
     /// naming `from` as the leader.
+    ///
+    /// Also adopts `from` if it names itself as the leader of the current term. A term has only one leader, but other
+    /// nodes may have named an earlier process of the same voter.
     pub(crate) fn correct_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if peers.leader == Some(from) && leader != Some(from) && term < peers.term {
             peers.term = term;
             peers.leader = None;
+        } else if leader == Some(from) && term > 0 && term == peers.term && !self.voting.is_leader() {
+            peers.leader = leader;
         }
     }
 

@@ -1,7 +1,18 @@
 //! Tracks whether Raft has a leader with a quorum. This differs from whether a majority of the members is reachable,
 //! because only a few members are voters.
+//!
+//! **Invariant:** a node that is [cut off from the voters](is_cut_off_from_voters) never tells a client that a script is
+//! missing, that a change of the catalog has no effect, or that a cached key is still valid. Only answers within the last
+//! lease count as contact, because each answer states a table version, which gossip does not. The voters come from the
+//! partition table, because Raft does not tell a former voter about later changes.
+//!
+//! The table records a change of the voters only after it has happened, so a voter does not count while its
+//! heartbeats say that its Raft log disagrees with its table. Raft cannot replace a set of voters before most of them have
+//! logged the change. Every majority of a replaced set therefore includes a voter that either stops counting with its next
+//! heartbeat, or announces the table that names the new voters.
 
 use super::Node;
+use super::voter::recorded_voters;
 use crate::lane::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
@@ -70,6 +81,37 @@ impl Quorum {
     }
 }
 
+fn answers(view: &NodeView, peers: &Peers, node: NodeId) -> bool {
+    let until_us: u64 = peers.answered_us(node).saturating_add(view.config.peers.lease_us);
+    node == view.me || (peers.linked(node) && view.now.mono_us < until_us)
+}
+
+/// Whether a leader that is in contact with a quorum has answered within the last lease, or the cluster needs no majority.
+/// This is stricter than contact with most voters, which may have logged a table without knowing that it is committed.
+pub(crate) fn hears_leader(view: &NodeView, peers: &Peers) -> bool {
+    let has_quorum = |leader: NodeId| match leader == view.me {
+        true => peers.is_quorate,
+        false => answers(view, peers, leader) && peers.get(leader).is_some_and(|peer| peer.leads),
+    };
+    !view.table.requires_majority() || peers.leader.is_some_and(has_quorum)
+}
+
+/// Whether the voters may change the partition table without this node learning of it. That can happen even while a
+/// majority of the members answers, because the voters mark those members as down and stop waiting for them.
+pub(crate) fn is_cut_off_from_voters(view: &NodeView, peers: &Peers) -> bool {
+    let is_changing = |voter: NodeId| match peers.get(voter) {
+        _ if voter == view.me => peers.is_changing_voters,
+        peer => peer.is_some_and(|peer| peer.is_changing_voters),
+    };
+    let counts = |voter: NodeId| answers(view, peers, voter) && !is_changing(voter);
+    !hears_leader(view, peers) && !recorded_voters(view).have_majority(counts)
+}
+
+/// Whether this node hears of every new partition table before the other nodes stop waiting for it.
+pub(crate) fn learns_of_changes(view: &NodeView, peers: &Peers) -> bool {
+    view.table.is_live(view.me) && view.sees_majority() && !is_cut_off_from_voters(view, peers)
+}
+
 impl Node {
     /// Whether a request can be committed now: there is a working Raft leader, and a majority of the members answers.
     pub(crate) fn can_commit(&self) -> bool {
@@ -78,10 +120,7 @@ impl Node {
 
     /// Whether `node` has answered within the time of a lease.
     pub(crate) fn answers(&self, node: NodeId) -> bool {
-        let (peers, lease_us) = (&self.peers, self.view.config.peers.lease_us);
-        node == self.view.me
-            || (peers.linked(node)
-                && self.view.now.mono_us < peers.answered_us(node).saturating_add(lease_us))
+        answers(&self.view, &self.peers, node)
     }
 
     /// Whether there is a reachable Raft leader that is in contact with a quorum.
@@ -96,18 +135,11 @@ impl Node {
         }
     }
 
-    /// Whether the voters may change the partition table without this node learning of it. That can happen even while a
-    /// majority of the members answers, because the voters mark those members as down and stop waiting for them.
-    pub(crate) fn is_cut_off_from_voters(&self) -> bool {
-        self.view.table.requires_majority()
-            && !self.has_working_leader()
-            && !self.voting.voters(&self.view).have_majority(|voter| self.answers(voter))
-    }
-
-    /// Checks whether there is a Raft leader that can commit entries.
+    /// Checks whether there is a Raft leader that can commit entries, and whether the voters are changing.
     pub(crate) fn tick_quorum(&mut self, now: Now) {
         self.peers.is_quorate =
             !self.voting.is_leader() || self.voting.raft_voters().have_majority(|voter| self.answers(voter));
+        self.peers.is_changing_voters = self.voting.is_changing(&self.view);
         self.quorum.record_leader(now, self.has_working_leader());
     }
 }

@@ -119,8 +119,18 @@ impl Voting {
         let noted = &table.stores.voters;
         match noted.is_empty() || noted.contains(&self.me) && !self.voters.all().is_empty() {
             true => self.voters.clone(),
-            false => Voters::joint([noted.clone()]).map(|voter| member_of_voter(view, voter)),
+            false => recorded_voters(view),
         }
+    }
+
+    /// Whether the partition table names this node as a voter, while this node's Raft log names other voters than the
+    /// table does. That is the case from the start of a change of the voters until the table records the result.
+    pub(crate) fn is_changing(&self, view: &NodeView) -> bool {
+        let recorded: &[VoterId] = &view.table.stores.voters;
+        let is_recorded = |voters: &[VoterId]| {
+            voters.len() == recorded.len() && voters.iter().all(|voter| recorded.contains(voter))
+        };
+        recorded.contains(&self.me) && !self.reported.voters.settled().is_some_and(is_recorded)
     }
 
     /// The process that receives Raft messages for `voter`, and the only one that may send them in its name. A process
@@ -167,6 +177,11 @@ impl Voting {
         let knows = |node: NodeId| peers.get(node).is_some_and(|peer| peer.table_version >= since);
         table.live_members().any(|member| member.node != view.me && !knows(member.node))
     }
+}
+
+/// The members that the partition table names as voters. Below level 4, it names none.
+pub(super) fn recorded_voters(view: &NodeView) -> Voters {
+    Voters::joint([view.table.stores.voters.clone()]).map(|voter| member_of_voter(view, voter))
 }
 
 fn member_of_voter(view: &NodeView, voter: VoterId) -> NodeId {

@@ -2,6 +2,7 @@
 
 use super::Partition;
 use super::recovery::DeltaPart;
+use super::snapshot::{Fingerprint, Manifest};
 use crate::controller::Report;
 use crate::lane::LaneState;
 use crate::message::Message;
@@ -26,7 +27,12 @@ impl Partition {
             Message::Resume { .. } => self.resume_follower(lane, from),
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Manifest { attempt, number, as_of, entries, .. } => {
-                self.manifest(lane, from, attempt, number, as_of, entries);
+                let manifest = Manifest { fingerprint: Fingerprint::Version, entries };
+                self.manifest(lane, from, attempt, number, as_of, manifest);
+            }
+            Message::DigestManifest { attempt, number, as_of, entries, .. } => {
+                let manifest = Manifest { fingerprint: Fingerprint::Digest, entries };
+                self.manifest(lane, from, attempt, number, as_of, manifest);
             }
             Message::MissingKeys { attempt, number, hashes, .. } => {
                 self.handle_missing_keys(lane, from, attempt, number, hashes)

@@ -20,6 +20,7 @@ pub mod sender;
 pub mod source;
 pub mod staging;
 
+pub use base::{Fingerprint, Manifest};
 pub use sender::SnapshotSender;
 pub(super) use source::Reader;
 pub use staging::Staging;

@@ -85,7 +85,11 @@ impl Partition {
     pub(super) fn follow_attachment(&mut self, lane: &LaneState, assignment: &Assignment) {
         let since = assignment.attachment(lane.view.me);
         if since != self.attachment.since {
-            self.attachment = Attachment { since, ..Attachment::default() };
+            // A learner can be removed and added again, and attach before either table has arrived. Within one epoch,
+            // the learner's staged records remain a prefix of the primary's log.
+            let continues: bool = since.is_some() && assignment.epoch == self.epoch && self.staging.is_some();
+            self.attachment =
+                Attachment { since, is_prefix: continues && self.attachment.is_prefix, dropped_until: None };
         }
         if assignment.eligible.is_empty() {
             self.attachment.dropped_until = None;

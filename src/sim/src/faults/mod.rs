@@ -229,6 +229,7 @@ impl Faults {
         self.end_operations(cluster);
         cluster.network.heal();
         cluster.log_config = Default::default();
+        cluster.has_slow_syncs = false;
         self.cuts_until_us = 0;
         self.restarts.iter_mut().for_each(|(at_us, _)| *at_us = 0);
         self.restart(cluster);

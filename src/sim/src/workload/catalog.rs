@@ -39,7 +39,7 @@ struct Code {
 enum Request {
     Load(Code),
     Call(Code),
-    /// A call of the function at a node that may still have an earlier version.
+    /// A call at a node that may lack the script, or still have an earlier version of the function.
     ExcusedCall(Code),
 }
 
@@ -124,6 +124,7 @@ impl CatalogWorkload {
     }
 
     fn call_everywhere(&mut self, cluster: &mut Cluster, code: Code) -> Result<(), Violation> {
+        self.users.exclusions.observe(cluster);
         cluster.live().into_iter().try_for_each(|node| self.send(cluster, node, Request::Call(code)))
     }
 
@@ -163,6 +164,9 @@ impl CatalogWorkload {
         };
         let request: Request = match request {
             Request::Call(code) if code.is_function && self.users.exclusions.excuse(cluster, node) => {
+                Request::ExcusedCall(code)
+            }
+            Request::Call(code) if self.users.exclusions.is_unaware(cluster, node) => {
                 Request::ExcusedCall(code)
             }
             request => request,

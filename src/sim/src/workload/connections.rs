@@ -3,7 +3,7 @@
 use super::redis::{Node, encode};
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Step};
 use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use ringdove_core::clients::{Query, Question};
 use ringdove_core::ids::NodeId;
@@ -121,6 +121,14 @@ impl Connections {
             } else {
                 return;
             }
+        }
+    }
+
+    /// Runs the cluster for `us` microseconds, and serves the connections after each event.
+    pub fn serve_for(&mut self, cluster: &mut Cluster, us: u64) {
+        let end_us: u64 = cluster.now().mono_us + us;
+        while cluster.step(end_us) != Step::Idle {
+            self.serve(cluster);
         }
     }
 

@@ -112,7 +112,6 @@ impl Streams {
     /// Lets a random client send its next command. If `is_stopping`, cancels the blocked commands instead.
     pub fn wake(&mut self, cluster: &mut Cluster, is_stopping: bool) -> Checked {
         let (now_us, live) = (cluster.now().mono_us, cluster.live());
-        self.models.iter_mut().for_each(|model| model.has_recovered = has_recovered(cluster));
         self.requests.retain(|_, request| {
             cluster.lives(request.node) && now_us < request.sent_us + BLOCK_MS_MAX * 1_000 + PATIENCE_US
         });
@@ -273,6 +272,7 @@ impl Streams {
         let Some(request) = self.requests.remove(&number) else { return Ok(()) };
         let Request { command, node, sent_us, .. } = &request;
         tracing::trace!(number, command, %node, sent_us, reply = %bytes.escape_ascii(), "stream command answered");
+        self.models.iter_mut().for_each(|model| model.has_recovered = has_recovered(cluster));
         if bytes.outcome() != OpOutcome::Answered
             || bytes.starts_with(b"-OOM")
             || bytes.starts_with(b"-MISCONF")

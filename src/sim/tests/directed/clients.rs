@@ -390,27 +390,86 @@ fn pubsub_counts_the_subscribers_of_all_nodes() {
     assert_eq!(stage.ask(client, "PUBSUB NUMSUB news"), ["*2 $4 news :1"]);
 }
 
+/// Seven nodes, in this order: the Raft leader, the other four voters, and the rest.
+fn seven_with_voters_first() -> Stage {
+    let mut stage = Stage::new(SETTINGS, 7);
+    let log = stage.cluster.latest_log().unwrap();
+    stage.nodes.sort_by_key(|&node| (Some(node) != log.leader, !log.voters.contains(&node)));
+    stage
+}
+
+/// Seven nodes whose voters have just grown from three to five, which the partition table does not record yet. The order
+/// is: the Raft leader, the two new voters, the other two of the old voters, and the rest.
+fn seven_with_unrecorded_voters() -> Stage {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let old = stage.nodes.clone();
+    stage.cluster.log_config.stays_joint = true;
+    stage.nodes.extend([(); 4].map(|()| stage.cluster.start()));
+    stage.cluster.run(20 * SECOND_US);
+    stage.cluster.log_config.stays_joint = false;
+    while stage.cluster.latest_log().unwrap().is_joint {
+        stage.cluster.run(100);
+    }
+    let log = stage.cluster.latest_log().unwrap();
+    assert_eq!((log.voters.len(), log.table.stores.voters.len()), (5, 3));
+    stage
+        .nodes
+        .sort_by_key(|node| (Some(*node) != log.leader, !log.voters.contains(node), old.contains(node)));
+    // The leader commits nothing more until the test has cut it off.
+    stage.cluster.log_config.unavailable_until_us = stage.cluster.now().mono_us + SECOND_US;
+    stage
+}
+
 /// Four of seven members still answer each other, but the other three are most of the voters, and replace the primaries.
 #[test]
 fn a_majority_that_is_cut_off_from_the_voters_invalidates_its_caches() {
-    let mut stage = Stage::new(SETTINGS, 7);
-    let leader = stage.cluster.latest_log().and_then(|log| log.leader).unwrap();
-    let mut nodes = stage.nodes.clone();
-    nodes.sort_by_key(|&node| (node != leader, !stage.cluster.latest_log().unwrap().voters.contains(&node)));
-    let (voters, others) = nodes.split_at(3);
+    for mut stage in [seven_with_voters_first(), seven_with_unrecorded_voters()] {
+        let nodes = stage.nodes.clone();
+        let (voters, others) = nodes.split_at(3);
+        let table = stage.cluster.agreed().unwrap().clone();
+        let fails_over = |key: &String| {
+            let held = &table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()];
+            others.contains(&held.primary) && held.isr.iter().any(|node| voters.contains(node))
+        };
+        let key = (0..100).map(|number| format!("k{number}")).find(fails_over).unwrap();
+        let reader = stage.client(6, &["CLIENT TRACKING ON", &format!("GET {key}")]);
+        let writer = stage.client(0, &[]);
+        assert_eq!(stage.received(reader, 100), NOTHING);
+        ringdove_sim::faults::sever(&mut stage.cluster, voters, others);
+        assert_eq!(stage.received(reader, 2_000), [invalidation(&key)]);
+        stage.pass(8_000);
+        assert_eq!(stage.ask(writer, &format!("SET {key} new")), ["+OK"]);
+    }
+}
+
+#[test]
+fn a_majority_that_is_cut_off_from_the_voters_reports_no_user_or_script_as_missing() {
+    for mut stage in [seven_with_voters_first(), seven_with_unrecorded_voters()] {
+        let (at_voter, at_other) = (stage.client(0, &[]), stage.client(6, &[]));
+        ringdove_sim::faults::sever(&mut stage.cluster, &stage.nodes[..3], &stage.nodes[3..]);
+        stage.pass(8_000);
+        assert_eq!(stage.ask(at_voter, "ACL SETUSER guest on"), ["+OK"]);
+        let hash = stage.ask(at_voter, "SCRIPT LOAD return(1)").concat().replace("$40 ", "");
+        for command in [format!("EVALSHA {hash} 1 {}", stage.key_at(6, "k")), "ACL DELUSER guest".to_owned()]
+        {
+            let reply = stage.ask(at_other, &command).concat();
+            assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-INDOUBT"), "{command}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_member_that_does_not_vote_reports_a_missing_script_during_an_election() {
+    let mut stage = seven_with_voters_first();
+    let client = stage.client(6, &[]);
+    stage.cluster.log_config.unavailable_until_us = stage.cluster.now().mono_us + 10 * SECOND_US;
     let table = stage.cluster.agreed().unwrap().clone();
-    let fails_over = |key: &String| {
-        let held = &table.partitions[Slot::of(key.as_bytes()).partition(SETTINGS.partitions).index()];
-        others.contains(&held.primary) && held.isr.iter().any(|node| voters.contains(node))
+    let is_served = |key: &String| {
+        !table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].holds(stage.nodes[0])
     };
-    let key = (0..100).map(|number| format!("k{number}")).find(fails_over).unwrap();
-    let [at_other, at_voter] =
-        [others[3], leader].map(|node| stage.nodes.iter().position(|&it| it == node).unwrap());
-    let reader = stage.client(at_other, &["CLIENT TRACKING ON", &format!("GET {key}")]);
-    let writer = stage.client(at_voter, &[]);
-    assert_eq!(stage.received(reader, 100), NOTHING);
-    ringdove_sim::faults::sever(&mut stage.cluster, voters, others);
-    assert_eq!(stage.received(reader, 2_000), [invalidation(&key)]);
-    stage.pass(8_000);
-    assert_eq!(stage.ask(writer, &format!("SET {key} new")), ["+OK"]);
+    let key = (0..100).map(|number| format!("k{number}")).find(is_served).unwrap();
+    stage.cluster.crash(stage.nodes[0]);
+    stage.pass(2_000);
+    let reply = stage.ask(client, &format!("EVALSHA {} 1 {key}", "0".repeat(40))).concat();
+    assert!(reply.starts_with("-NOSCRIPT"), "{reply}");
 }

@@ -4,7 +4,7 @@ use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::cluster::{Cluster, Step};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, whole};
 use ringdove_sim::workload::Connections;
@@ -27,13 +27,6 @@ fn three_nodes(seed: u64) -> (Cluster, Vec<NodeId>) {
     (cluster, nodes)
 }
 
-fn pass(cluster: &mut Cluster, connections: &mut Connections, us: u64) {
-    let end_us = cluster.now().mono_us + us;
-    while cluster.step(end_us) != Step::Idle {
-        connections.serve(cluster);
-    }
-}
-
 #[test]
 fn pipelined_commands_keep_their_order_across_handovers() {
     for seed in 0..8 {
@@ -54,10 +47,10 @@ fn pipelined_commands_keep_their_order_across_handovers() {
                     &[format!("APPEND {key} x"), format!("STRLEN {key}")][round % 2],
                 );
             }
-            pass(&mut cluster, &mut connections, ROUND_US);
+            connections.serve_for(&mut cluster, ROUND_US);
         }
         assert!(cluster.committed.handovers >= handovers + 2, "seed {seed}");
-        pass(&mut cluster, &mut connections, 3 * SECOND_US);
+        connections.serve_for(&mut cluster, 3 * SECOND_US);
         for (id, key) in clients {
             let replies = connections.take(id);
             assert_eq!(replies.len(), ROUNDS, "seed {seed}, {key}: {:?}", replies.last());
@@ -83,9 +76,9 @@ fn a_new_primary_runs_its_own_operation_when_a_relay_brings_it_back() {
             .collect();
         for (at, &id) in clients.iter().enumerate() {
             connections.send(&mut cluster, id, &format!("GET k{}", at % KEYS));
-            pass(&mut cluster, &mut connections, 20_000);
+            connections.serve_for(&mut cluster, 20_000);
         }
-        pass(&mut cluster, &mut connections, 7 * SECOND_US);
+        connections.serve_for(&mut cluster, 7 * SECOND_US);
         clients.into_iter().for_each(|id| assert_eq!(connections.take(id), ["$-1"], "seed {seed}"));
     }
 }

@@ -440,3 +440,19 @@ fn divergent_writes_are_counted_from_the_first_of_several_takeovers() {
     assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
     assert_eq!(cluster.engine(leader).stats().divergent, 20);
 }
+
+/// Regression: a member named the leader's earlier process, and the node believed that for the rest of the term.
+#[test]
+fn the_leader_corrects_a_wrong_name_for_its_term() {
+    let (mut cluster, nodes) = cluster(13, 3, Survival::Auto);
+    let node = *nodes.iter().find(|&&node| !cluster.engine(node).is_leading()).expect("a follower");
+    let others: Vec<NodeId> = nodes.into_iter().filter(|&other| other != node).collect();
+    let (term, table_version) = (cluster.engine(node).peers().term + 1, cluster.engine(node).table().version);
+    let (member, leader, ended) = (others[0], others[1], NodeId(2));
+    for (from, named, expected) in [(member, ended, ended), (leader, leader, leader), (member, ended, leader)]
+    {
+        let batch = Batch { number: 0, sent_us: 1, table_version, term, leader: Some(named), load: None };
+        forge(&mut cluster, from, node, None, &[Message::Batch(batch)]);
+        assert_eq!(cluster.engine(node).peers().leader, Some(expected));
+    }
+}

@@ -5,7 +5,7 @@
 //! snapshot while the member is expected to return. A stand-in is *attached* while the primary waits for its
 //! acknowledgements, and has to attach again after a broken link or a new epoch.
 
-use crate::disks::{KEYS, audit, empty_cluster, node_spec, write};
+use crate::disks::{KEYS, audit, cluster, empty_cluster, node_spec, write};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{Assignment, TableChange};
@@ -13,7 +13,8 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::Position;
 use ringdove_engine::partition::Partition;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, submit, whole};
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, call, submit, whole};
 use std::sync::Arc;
 
 const SEEDS: u64 = 3;
@@ -365,6 +366,45 @@ fn the_delay_of_a_rebuild_is_measured_from_the_loss_of_the_member() {
             assert_eq!(absence.sent_bytes(), before, "seed {seed}, {replicas} replicas");
             let is_rebuilt = absence.cluster.run_until(20 * SECOND_US, whole);
             assert!(is_rebuilt, "seed {seed}, {replicas} replicas: {:?}", absence.cluster.agreed());
+        }
+    }
+}
+
+/// Calls `send` with each key's number, and with `command` in which that number replaces `#`.
+fn for_each_key(command: &str, mut send: impl FnMut(u64, &[&[u8]])) {
+    for i in 0..KEYS {
+        let command = command.replace('#', &i.to_string());
+        send(i, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    }
+}
+
+/// A recovery applies a stand-in's records on top of a write that was never acknowledged. The recovered entry then has the
+/// same version as the entry on the disk of the primary that sent those records, but another value.
+#[test]
+fn an_entry_with_the_same_version_and_another_value_is_not_reused() {
+    for (unacknowledged, later) in [("SET k# x", "EXPIRE k# 9000"), ("SADD c# x", "SADD c# y")] {
+        let (mut cluster, nodes) = cluster(1, 3);
+        cluster.run(3 * SECOND_US);
+        sever(&mut cluster, &nodes[..1], &nodes[1..]);
+        for_each_key(unacknowledged, |i, args| {
+            assert_eq!(submit(&mut cluster, nodes[0], 1_000 + i, args), None)
+        });
+        cluster.run(SECOND_US / 10);
+        cluster.crash(nodes[0]);
+        cluster.run(12 * SECOND_US);
+        for_each_key(later, |i, args| assert_eq!(call(&mut cluster, nodes[1], 2_000 + i, args), b":1\r\n"));
+
+        cluster.crash(nodes[1]);
+        let recovered = cluster.start_on(node_spec(0));
+        assert!(cluster.run_until(45 * SECOND_US, |cluster| cluster.engine(recovered).stats().recovered > 0));
+        // Without the stand-in, the former primary has to become the second replica.
+        cluster.crash(nodes[2]);
+        cluster.start_on(node_spec(1));
+        cluster.run(15 * SECOND_US);
+        cluster.start_on(node_spec(2));
+        assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+        for node in cluster.live() {
+            assert_eq!(cluster.engine(node).stats().snapshot_mismatches, 0, "{unacknowledged}");
         }
     }
 }

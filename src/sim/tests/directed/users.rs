@@ -154,3 +154,38 @@ fn commands_for_an_abandoned_cluster_do_not_run_in_one_with_users() {
     assert_eq!(ask(&mut cluster, new, &["AUTH pw", "ACL USERS"]), "*1 $7 default");
     assert_eq!(ask(&mut cluster, new, &["AUTH pw", "LLEN jobs"]), ":1");
 }
+
+#[test]
+fn a_change_is_acknowledged_only_after_a_cut_off_node_with_a_slow_clock_has_stopped_serving() {
+    // The cut comes at different times between two heartbeats.
+    for phase_ms in (0..300).step_by(10) {
+        let mut cluster = empty_cluster(6, 2, Mutation::default());
+        let nodes = [(0, 15_000), (1, 15_000), (2, -15_000)].map(|(machine, rate_ppm)| {
+            let mut spec = node_spec(machine);
+            spec.clock.rate_ppm = rate_ppm;
+            let node = cluster.start_on(spec);
+            assert!(cluster.run_until(30 * SECOND_US, whole));
+            node
+        });
+        cluster.run(3 * SECOND_US + phase_ms * 1_000);
+        ringdove_sim::faults::sever(&mut cluster, &nodes[..2], &nodes[2..]);
+        assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on"]), "+OK");
+        cluster.input(nodes[2], |engine, now| engine.tick(now));
+        assert!(!cluster.engine(nodes[2]).sees_majority(), "cut at {phase_ms} ms");
+    }
+}
+
+/// The other voters may have logged a change without knowing that it is committed, so only the leader can vouch for the
+/// node's users.
+#[test]
+fn a_node_without_a_leader_does_not_report_a_user_as_missing() {
+    let (mut cluster, mut nodes) = cluster(7, 3);
+    cluster.run(3 * SECOND_US);
+    nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
+    assert_eq!(ask(&mut cluster, nodes[1], &["ACL DELUSER guest"]), ":0");
+    cluster.log_config.unavailable_until_us = cluster.now().mono_us + 60 * SECOND_US;
+    cluster.crash(nodes[0]);
+    cluster.run(1_700_000);
+    let reply = ask(&mut cluster, nodes[1], &["ACL DELUSER guest"]);
+    assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-INDOUBT"), "{reply}");
+}

@@ -40,6 +40,11 @@ struct Group {
     waiters: Vec<Waiter>,
 }
 
+/// How long a silent node is awaited: one lease, and a margin in case that node's clock runs slower than the local one.
+fn wait_us(view: &NodeView) -> u64 {
+    view.config.peers.lease_us + view.config.peers.lease_margin_us
+}
+
 /// The live members that are not known to have `version`.
 fn members_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl Iterator<Item = NodeId> {
     let others = view.table.live_members().map(|member| member.node).filter(|&node| node != view.me);
@@ -57,7 +62,7 @@ fn nodes_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl I
         peer.table_version < version
             && !view.table.is_live(*node)
             && peer.stated == Some(view.table.incarnation)
-            && view.now.mono_us < peer.heard_us + view.config.peers.lease_us
+            && view.now.mono_us < peer.heard_us + wait_us(view)
     });
     members_behind(view, peers, version).chain(others.map(|(node, _)| node))
 }
@@ -88,7 +93,7 @@ impl Propagation {
         self.exclusions.retain_mut(|Exclusion { version, majority_since_us, .. }| {
             *majority_since_us =
                 majority_since_us.or_else(|| has_majority(view, peers, *version).then_some(now_us));
-            majority_since_us.is_none_or(|since_us| now_us < since_us + view.config.peers.lease_us)
+            majority_since_us.is_none_or(|since_us| now_us < since_us + wait_us(view))
         });
     }
 
@@ -104,7 +109,7 @@ impl Propagation {
             group.majority_since_us = has_majority(view, peers, version).then_some(now_us);
         }
         let is_known = |(version, group): &(&TableVersion, &Group)| {
-            group.majority_since_us.is_some_and(|since_us| now_us >= since_us + view.config.peers.lease_us)
+            group.majority_since_us.is_some_and(|since_us| now_us >= since_us + wait_us(view))
                 || self.has_reached(view, peers, **version)
         };
         let Some((&version, _)) = self.waiting.iter().rfind(is_known) else { return Vec::new() };

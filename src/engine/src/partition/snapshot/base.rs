@@ -1,9 +1,9 @@
 //! Incremental snapshots for a learner that has an old replica (the *base*), for example after a restart with its
 //! data directory.
 //!
-//! Instead of the entries, the primary sends their *manifest*: the key hash and version of each entry. The learner
-//! moves matching entries from its old replica to the staging replica, and asks for the others. At the end, the
-//! entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
+//! Instead of the entries, the primary sends their *manifest*: the key hash and [`Fingerprint`] of each entry. The
+//! learner moves matching entries from its old replica to the staging replica, and asks for the others. At the end,
+//! the entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 
 use super::source::Reader;
 use super::staging::Staging;
@@ -12,15 +12,63 @@ use crate::message::Message;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_store::{Arena, ScanLimit, Shard};
+use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 use std::collections::VecDeque;
 
-/// The size of one entry in a manifest: a key hash and a version, 8 bytes each.
+/// The size of one entry in a manifest: a key hash and a fingerprint, 8 bytes each.
 const MANIFEST_ENTRY_BYTES: usize = 16;
 /// The maximum number of entries in one manifest.
 const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
 const MISSING_KEYS_MAX: usize = 1 << 20;
+
+/// The number by which a learner recognises that it already has an entry of the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fingerprint {
+    /// The entry's version, which is all that builds below level 4 can compare. Two replicas can have different values
+    /// under one version if a recovery has applied a learner's records on top of an unacknowledged write. The snapshot
+    /// then fails its final comparison, and is sent again in full.
+    Version,
+    /// The entry's digest, which also covers its value and its expiry.
+    Digest,
+}
+
+impl Fingerprint {
+    /// The fingerprint that primaries send in a cluster of this level.
+    pub fn at(level: Level) -> Fingerprint {
+        if level >= Level::DIGEST_MANIFESTS { Fingerprint::Digest } else { Fingerprint::Version }
+    }
+
+    /// The fingerprint of `entry`, which belongs to `shard` and has the key hash `hash`.
+    fn of(self, shard: &Shard, arena: &Arena, hash: u64, entry: &EntryView<'_>) -> u64 {
+        match self {
+            Fingerprint::Version => entry.version.0,
+            Fingerprint::Digest => {
+                shard.digest_of(arena, KeyRef { map: entry.map, key: entry.key, hash }).unwrap_or_default()
+            }
+        }
+    }
+}
+
+/// A list of some of the primary's entries.
+#[derive(Clone, Copy, Debug)]
+pub struct Manifest<'a> {
+    /// The kind of the listed fingerprints.
+    pub fingerprint: Fingerprint,
+    /// Pairs of key hash and fingerprint, each a little-endian `u64`.
+    pub entries: &'a [u8],
+}
+
+impl<'a> Manifest<'a> {
+    /// The message that carries this manifest.
+    pub fn message(self, partition: PartitionId, attempt: u64, number: u32, as_of: Sequence) -> Message<'a> {
+        let entries: &[u8] = self.entries;
+        match self.fingerprint {
+            Fingerprint::Version => Message::Manifest { partition, attempt, number, as_of, entries },
+            Fingerprint::Digest => Message::DigestManifest { partition, attempt, number, as_of, entries },
+        }
+    }
+}
 
 /// The primary's state of an incremental snapshot: how much of its replica the manifests have listed, and which
 /// keys the learner has requested.
@@ -46,15 +94,22 @@ impl ManifestSender {
         self.missing_keys.pop_front()
     }
 
-    /// Builds a manifest (a list of key hashes and versions) for about `bytes_max` bytes of entries. Returns the
-    /// manifest, and the size of the keys and values that it covers.
-    pub fn next(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize) -> (Vec<u8>, usize) {
+    /// Builds a manifest for about `bytes_max` bytes of entries. Returns the manifest, and the size of the keys and values
+    /// that it covers.
+    pub fn next(
+        &mut self,
+        shard: &Shard,
+        arena: &Arena,
+        fingerprint: Fingerprint,
+        bytes_max: usize,
+    ) -> (Vec<u8>, usize) {
         let (mut manifest, mut bytes) = (Vec::new(), 0);
         if self.cursor != Shard::CURSOR_END {
             let limit = ScanLimit { count: ENTRIES_MAX, bytes: bytes_max };
             self.cursor = shard.scan_ahead(arena, self.cursor..Shard::CURSOR_END, limit, true, |entry| {
-                manifest.extend_from_slice(&KeyRef::new(entry.map, entry.key).hash.to_le_bytes());
-                manifest.extend_from_slice(&entry.version.0.to_le_bytes());
+                let hash: u64 = KeyRef::new(entry.map, entry.key).hash;
+                manifest.extend_from_slice(&hash.to_le_bytes());
+                manifest.extend_from_slice(&fingerprint.of(shard, arena, hash, entry).to_le_bytes());
                 bytes += entry.key.len() + entry.value.len();
             });
         }
@@ -125,9 +180,8 @@ impl Partition {
         true
     }
 
-    /// Asks the primary to start the snapshot at once, and to send manifests (lists of key hashes and versions) instead
-    /// of entries. A learner asks in two cases: it already has entries from an old replica or an earlier attempt, or it
-    /// cannot wait for its snapshot.
+    /// Asks the primary to start the snapshot at once, and to send manifests instead of entries. A learner asks in two
+    /// cases: it already has entries from an old replica or an earlier attempt, or it cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
@@ -145,8 +199,7 @@ impl Partition {
         }
     }
 
-    /// Handles a manifest, which lists the key hashes and versions of some of the primary's entries. If the records up
-    /// to `as_of` have not arrived yet, the manifest is buffered until they have.
+    /// Handles a manifest. If the records up to `as_of` have not arrived yet, the manifest is buffered until they have.
     pub fn manifest(
         &mut self,
         lane: &mut LaneState,
@@ -154,8 +207,9 @@ impl Partition {
         attempt: u64,
         number: u32,
         as_of: Sequence,
-        entries: &[u8],
+        manifest: Manifest<'_>,
     ) {
+        let Manifest { fingerprint, entries } = manifest;
         let Some(staging) = &mut self.staging else {
             let answer = Message::MissingKeys { partition: self.id, attempt, number, hashes: &[] };
             return self.skip_chunk(lane, from, attempt, &answer);
@@ -168,8 +222,8 @@ impl Partition {
             return;
         }
         match as_of <= staging.replica.last {
-            true => staging.take_manifest(lane, self.replica.as_mut(), self.id, number, entries),
-            false => staging.keep_early(lane, number, as_of, entries, &[], true),
+            true => staging.take_manifest(lane, self.replica.as_mut(), self.id, number, manifest),
+            false => staging.keep_early(lane, number, as_of, entries, &[], Some(fingerprint)),
         }
     }
 
@@ -194,49 +248,65 @@ impl Staging {
     fn return_entry(&mut self, lane: &mut LaneState, base: &mut Replica, hash: u64) -> bool {
         let arena = &mut lane.memory.arena;
         let changed_from = self.first_version.unwrap_or(Version::MAX);
-        let found = self.replica.shard.key_of(arena, hash, |version| version < changed_from);
-        let Some((map, key)) = found else { return false };
+        let found = self.replica.shard.key_of(arena, hash, |entry| entry.version < changed_from);
+        let Some((map, key, _)) = found else { return false };
         base.shard.adopt(arena, &mut self.replica.shard, &KeyRef::new(map, &key));
         true
     }
 
-    /// Whether the staging replica already has the whole entry, from records or from an earlier attempt.
-    pub(super) fn has_received(&self, arena: &Arena, hash: u64, version: Version) -> bool {
+    /// Whether the staging replica already has the whole listed entry or a later one, from records or from an earlier
+    /// attempt.
+    pub(super) fn has_received(
+        &self,
+        arena: &Arena,
+        hash: u64,
+        fingerprint: Fingerprint,
+        listed: u64,
+    ) -> bool {
         let mut is_whole = false;
         let is_adopted = || self.adopted_earlier().binary_search(&hash).is_ok();
         self.replica.shard.with_hash(arena, hash, |entry| {
+            // All records up to the manifest have arrived, so an entry that a record has changed is not older than the
+            // listed entry.
+            let is_current: bool = self.first_version.is_some_and(|first| entry.version >= first)
+                || fingerprint.of(&self.replica.shard, arena, hash, entry) == listed;
             // For a collection, records contain only the changed elements.
-            is_whole |= entry.version >= version && (!entry.value.kind().is_collection() || is_adopted());
+            is_whole |= is_current && (!entry.value.kind().is_collection() || is_adopted());
         });
         is_whole
     }
 
-    /// Moves the entries whose key hashes and versions match `manifest` from the old replica `base` to the replica
-    /// being built. Asks the primary for the listed entries that are still missing.
+    /// Moves the entries that match `manifest` from the old replica `base` to the replica being built. Asks
+    /// the primary for the listed entries that are still missing.
     pub(super) fn take_manifest(
         &mut self,
         lane: &mut LaneState,
         base: Option<&mut Replica>,
         partition: PartitionId,
         chunk: u32,
-        manifest: &[u8],
+        Manifest { fingerprint, entries: manifest }: Manifest<'_>,
     ) {
         let arena = &mut lane.memory.arena;
         let (mut base, mut lacking) = (base.filter(|base| base.is_base()), Vec::new());
         let (entries, _) = manifest.as_chunks::<MANIFEST_ENTRY_BYTES>();
         for (at, listed) in entries.iter().enumerate() {
             base.iter().for_each(|base| base.shard.prefetch_listed(arena, entries, at));
-            let (hash, version) = (number(listed), Version(number(&listed[8..])));
-            let found = base.as_ref().and_then(|base| base.shard.key_of(arena, hash, |held| held == version));
+            let (hash, listed) = (number(listed), number(&listed[8..]));
+            let found = base.as_ref().and_then(|base| {
+                base.shard.key_of(arena, hash, |held| {
+                    fingerprint.of(&base.shard, arena, hash, held) == listed
+                        && !self.is_changed(arena, held.map, held.key, held.version)
+                })
+            });
             match (&mut base, found) {
-                (Some(base), Some((map, key))) if !self.is_changed(arena, map, &key, version) => {
+                (Some(base), Some((map, key, version))) => {
                     self.replica.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
                     self.replica.hlc.observe(version);
                     // The journal keeps the whole old replica until the new one is complete.
                     base.is_consumed = true;
                     self.adopted.push(hash);
                 }
-                _ if self.has_received(arena, hash, version) => {}
+                _ if self.has_received(arena, hash, fingerprint, listed) => {}
                 _ => lacking.extend_from_slice(&hash.to_le_bytes()),
             }
         }

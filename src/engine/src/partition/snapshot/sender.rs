@@ -1,6 +1,7 @@
 //! The primary's side of a snapshot: attaches a learner (starts replicating new writes to it), sends it chunks, and
 //! reports its completion to the controller. The unacknowledged bytes per node are limited.
 
+use super::base::{Fingerprint, Manifest};
 use super::source::{Chunk, Source};
 use crate::controller::Report;
 use crate::lane::LaneState;
@@ -169,7 +170,8 @@ impl Primary {
         }
         while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {
             let bytes_max = lane.view.config.chunk_bytes;
-            let next = sending.source.next(replica, &lane.memory.arena, bytes_max);
+            let fingerprint = Fingerprint::at(lane.view.table.level);
+            let next = sending.source.next(replica, &lane.memory.arena, fingerprint, bytes_max);
             let Some(Chunk { entries, dedup, manifest, bytes }) = next else { continue };
             let number = sending.next_chunk;
             sending.next_chunk += 1;
@@ -180,9 +182,9 @@ impl Primary {
             lane.snapshot_sent(node, bytes, sent);
             let (as_of, crc) = (replica.last, crc32fast::hash(&entries));
             if !manifest.is_empty() {
-                let entries = &manifest[..];
-                let manifest = Message::Manifest { partition, attempt, number, as_of, entries };
-                lane.outbox.send_bulk(node, entries.len(), &manifest);
+                let message =
+                    Manifest { fingerprint, entries: &manifest }.message(partition, attempt, number, as_of);
+                lane.outbox.send_bulk(node, manifest.len(), &message);
                 continue;
             }
             let (entries, dedup) = (&entries[..], &dedup[..]);
@@ -227,7 +229,7 @@ impl Follower {
     }
 
     /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is first sent only
-    /// the key hashes and versions of the entries.
+    /// manifests of the entries.
     pub(super) fn mark_urgent(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {

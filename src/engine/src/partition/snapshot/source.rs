@@ -1,6 +1,6 @@
 //! Reads a replica as records, one chunk at a time, while writes to it continue.
 
-use super::base::ManifestSender;
+use super::base::{Fingerprint, ManifestSender};
 use crate::partition::Replica;
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
@@ -151,8 +151,7 @@ fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
 #[derive(Debug, Default)]
 pub struct Source {
     reader: Reader,
-    /// Set if the learner is sent manifests (lists of key hashes and versions), because it may already have some
-    /// entries.
+    /// Set if the learner is sent manifests, because it may already have some entries.
     manifest_sender: Option<ManifestSender>,
     entries: u64,
     has_dedup: bool,
@@ -164,7 +163,7 @@ pub struct Chunk {
     pub entries: Vec<u8>,
     /// Stored replies to exactly-once writes; usually empty.
     pub dedup: Vec<u8>,
-    /// The key hashes and versions of some entries. If this is not empty, `entries` and `dedup` are empty.
+    /// The key hashes and fingerprints of some entries. If this is not empty, `entries` and `dedup` are empty.
     pub manifest: Vec<u8>,
     /// The learner's cost of applying the chunk, expressed in bytes of entries.
     pub bytes: usize,
@@ -178,8 +177,8 @@ impl Source {
             && self.manifest_sender.as_ref().is_none_or(ManifestSender::is_at_end)
     }
 
-    /// Switches to sending manifests (lists of key hashes and versions), so that a learner with an old replica can
-    /// request only the entries that it lacks. Has no effect once entries have been read.
+    /// Switches to sending manifests, so that a learner with an old replica can request only the entries that it
+    /// lacks. Has no effect once entries have been read.
     pub fn manifest(&mut self) {
         if self.entries == 0 && self.manifest_sender.is_none() {
             self.reader.skip_all();
@@ -209,7 +208,13 @@ impl Source {
     }
 
     /// Reads about `bytes_max` bytes; `None` if there was nothing to read.
-    pub fn next(&mut self, replica: &mut Replica, arena: &Arena, bytes_max: usize) -> Option<Chunk> {
+    pub fn next(
+        &mut self,
+        replica: &mut Replica,
+        arena: &Arena,
+        fingerprint: Fingerprint,
+        bytes_max: usize,
+    ) -> Option<Chunk> {
         let mut entries = Vec::with_capacity(bytes_max + 4096);
         if let Some(manifest_sender) = &mut self.manifest_sender {
             while entries.len() < bytes_max
@@ -223,7 +228,8 @@ impl Source {
             }
             if entries.is_empty() {
                 // The learner checks entries faster than it stores them, so a manifest covers more bytes than a chunk.
-                let (manifest, bytes) = manifest_sender.next(&replica.shard, arena, 8 * bytes_max);
+                let (manifest, bytes) =
+                    manifest_sender.next(&replica.shard, arena, fingerprint, 8 * bytes_max);
                 if !manifest.is_empty() {
                     let bytes = manifest.len().max(bytes / 8);
                     return Some(Chunk { entries, dedup: Vec::new(), manifest, bytes });
@@ -266,7 +272,7 @@ mod tests {
         let effect = Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
         replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
         let (mut source, mut counts) = (Source::default(), Vec::new());
-        while let Some(chunk) = source.next(&mut replica, &arena, 16 << 10) {
+        while let Some(chunk) = source.next(&mut replica, &arena, Fingerprint::Digest, 16 << 10) {
             if let Ok(Effect::Change { changes, .. }) = record::decode(&mut &chunk.entries[..]) {
                 counts.push(packed::elements(changes).count());
             }
@@ -289,7 +295,7 @@ mod tests {
                 let effect =
                     Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
                 replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
-                source.next(&mut replica, &arena, 1 << 10);
+                source.next(&mut replica, &arena, Fingerprint::Digest, 1 << 10);
                 source.is_at_end()
             });
             assert!(ends, "{kind:?}");

@@ -1,6 +1,7 @@
 //! The learner's side of a snapshot: builds a new (*staging*) replica from the primary's chunks and from the records
 //! that arrive meanwhile.
 
+use super::base::{Fingerprint, Manifest};
 use super::overridden::Overridden;
 use super::source::Reader;
 use crate::lane::LaneState;
@@ -52,8 +53,8 @@ struct EarlyChunk {
     as_of: Sequence,
     entries: Vec<u8>,
     dedup: Vec<u8>,
-    /// Whether `entries` lists only key hashes and versions, instead of whole entries.
-    is_manifest: bool,
+    /// Set if `entries` is a manifest, instead of whole entries.
+    fingerprint: Option<Fingerprint>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -188,7 +189,7 @@ impl Partition {
             staging.take_chunk(lane, self.id, number, entries, dedup);
             return;
         }
-        staging.keep_early(lane, number, as_of, entries, dedup, false);
+        staging.keep_early(lane, number, as_of, entries, dedup, None);
     }
 
     /// Handles the end of the snapshot: compares the entry count and digest with the primary's, and replies with a
@@ -313,7 +314,7 @@ impl Staging {
         is_current
     }
 
-    /// Buffers a chunk or a manifest (a list of key hashes and versions) until the records up to `as_of` have arrived.
+    /// Buffers a chunk or a manifest until the records up to `as_of` have arrived.
     pub(super) fn keep_early(
         &mut self,
         lane: &mut LaneState,
@@ -321,7 +322,7 @@ impl Staging {
         as_of: Sequence,
         entries: &[u8],
         dedup: &[u8],
-        is_manifest: bool,
+        fingerprint: Option<Fingerprint>,
     ) {
         let bytes = entries.len() + dedup.len();
         let bytes_max = lane.view.config.snapshot_window_bytes + lane.view.config.records_bytes_max();
@@ -331,7 +332,7 @@ impl Staging {
         }
         self.early_bytes += bytes;
         let (entries, dedup) = (entries.to_vec(), dedup.to_vec());
-        self.early.push_back(EarlyChunk { number, as_of, entries, dedup, is_manifest });
+        self.early.push_back(EarlyChunk { number, as_of, entries, dedup, fingerprint });
     }
 
     /// Applies a chunk whose records have all arrived, and acknowledges it.
@@ -370,11 +371,12 @@ impl Staging {
     ) {
         while let Some(early) = self.early.pop_front_if(|early| early.as_of <= self.replica.last) {
             self.early_bytes -= early.entries.len() + early.dedup.len();
-            match early.is_manifest {
-                true => {
-                    self.take_manifest(lane, base.as_deref_mut(), partition, early.number, &early.entries)
+            match early.fingerprint {
+                Some(fingerprint) => {
+                    let manifest = Manifest { fingerprint, entries: &early.entries };
+                    self.take_manifest(lane, base.as_deref_mut(), partition, early.number, manifest)
                 }
-                false => self.take_chunk(lane, partition, early.number, &early.entries, &early.dedup),
+                None => self.take_chunk(lane, partition, early.number, &early.entries, &early.dedup),
             }
         }
     }
@@ -619,6 +621,19 @@ mod tests {
         (lane, partition)
     }
 
+    /// Regression: the next attempt dropped the acknowledged records, and the learner did not ask for a snapshot.
+    #[test]
+    fn a_learner_that_attached_before_its_table_arrived_can_continue_in_the_same_epoch() {
+        use ringdove_core::ids::TableVersion;
+        use ringdove_core::table::Assignment;
+        for (epoch, can_continue) in [(Epoch(1), true), (Epoch(2), false)] {
+            let (lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
+            let since = [(lane.view.me, TableVersion(9))].into();
+            partition.follow_attachment(&lane, &Assignment { epoch, since, ..Assignment::default() });
+            assert_eq!(partition.can_continue_after(Sequence(0)), can_continue, "{epoch}");
+        }
+    }
+
     /// A replica that is recovered from this learner must get both a write and its stored reply, or neither. It gets
     /// neither if the primary dies before the record reaches the learner, and both if the primary dies later.
     #[test]
@@ -706,8 +721,8 @@ mod tests {
         // Regression: a restarted node requested every entry again that had been written during its snapshot.
         let staging = partition.staging.as_ref().expect("it learns");
         let hash = KeyRef::new(MapId(0), b"k").hash;
-        assert!(staging.has_received(&lane.memory.arena, hash, Version(9)));
-        assert!(!staging.has_received(&lane.memory.arena, hash, Version(10)));
+        assert!(staging.has_received(&lane.memory.arena, hash, Fingerprint::Version, 5));
+        assert!(!staging.has_received(&lane.memory.arena, hash + 1, Fingerprint::Version, 5));
         let mut elements = Vec::new();
         packed::push(&Change::Put(packed::Element::new(b"field", b"old")), &mut elements);
         let chunk = encoded(&put(&elements, EntryKind::Hash, 5));

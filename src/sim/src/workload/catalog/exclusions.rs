@@ -34,9 +34,13 @@ impl Exclusions {
         }
     }
 
-    /// Whether a node still lacks a table that was committed during its exclusion.
-    pub(super) fn excuse(&mut self, cluster: &Cluster, node: NodeId) -> bool {
-        self.observe(cluster);
+    /// Whether a node is [excused](Self::excuse), and cannot tell that it is cut off, because its table needs no majority.
+    pub(super) fn is_unaware(&self, cluster: &Cluster, node: NodeId) -> bool {
+        self.excuse(cluster, node) && !cluster.engine(node).table().requires_majority()
+    }
+
+    /// Whether a node still lacks a table that was committed during its exclusion, as last observed.
+    pub(super) fn excuse(&self, cluster: &Cluster, node: NodeId) -> bool {
         let table: &Table = cluster.engine(node).table();
         self.0.get(&node).is_some_and(|&missed| (table.incarnation, table.version) < missed)
     }

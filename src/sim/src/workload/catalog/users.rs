@@ -103,9 +103,9 @@ impl UsersWorkload {
             let (_, request_id, reply) = cluster.replies.remove(at);
             if let Some((node, change)) = self.pending.remove(&request_id.sink)
                 && !reply.starts_with(b"-")
-                // A node that is cut off may never have learned of a user, and then reports that it deleted none.
-                && !reply.starts_with(b":0")
                 && cluster.lives(node)
+                // A node that continues without the others may never have learned of a user, and then deletes none.
+                && !(reply.starts_with(b":0") && (self.splits || !cluster.engine(node).table().requires_majority()))
             {
                 let change = (change, cluster.engine(node).table().incarnation);
                 self.acknowledged.push(change);
@@ -146,6 +146,7 @@ impl UsersWorkload {
         };
         let commands = [&login, "RD.EXEC READ 0 0 2 GET forbidden"];
         let commands = if matches!(change, Change::Delete(_)) { &commands[..1] } else { &commands[..] };
+        self.exclusions.observe(cluster);
         for node in cluster.live() {
             if serves(cluster, node)
                 && !self.exclusions.excuse(cluster, node)

@@ -116,12 +116,6 @@ impl Ledger {
                 self.history.committed(*id, vec![read]);
             }
             (Transaction(id, commands), Reply::Array(Some(replies))) if replies.len() == commands.len() => {
-                // A transaction on one slot does not wait for the watched read. If the network has lost only the read's
-                // frame, which QUIC never does, the repeated read follows the transaction and sees its append.
-                watch.read.take_if(|(_, read)| match (&commands[..], read) {
-                    ([Command { element: Some(own), .. }], Access::Read(seen)) => seen.contains(own),
-                    _ => false,
-                });
                 let accesses = commands.iter().zip(replies).map(|(command, reply)| command.access(reply));
                 let accesses: Option<Accesses> = accesses.chain(watch.read.take().map(Some)).collect();
                 self.history.committed(*id, accesses?);

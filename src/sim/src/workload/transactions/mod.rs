@@ -61,6 +61,8 @@ struct Client {
     connection: Option<ConnectionId>,
     awaited: VecDeque<Awaited>,
     watch: Watch,
+    /// If the latest transaction with a WATCH is on one slot: the network's count of unordered frames before it.
+    unordered_frames: Option<u64>,
     call: Option<Retried>,
 }
 
@@ -177,6 +179,8 @@ impl Transactions {
             5 => {
                 let watched: String =
                     if self.random.below(2) == 0 { keys[0].clone() } else { key(&mut self.random) };
+                self.clients[index].unordered_frames =
+                    keys.iter().all(|key| *key == watched).then_some(cluster.network.unordered_frames);
                 let read = Command { key: watched, element: None };
                 let id: TransactionId = self.ledger.invoke(std::slice::from_ref(&read), None, now_us);
                 lines.push((format!("WATCH {}", read.key), Awaited::Watch));
@@ -315,6 +319,11 @@ impl Transactions {
             while let Some(bytes) = self.connections.take_one(id) {
                 let (awaited, reply) = (client.awaited.pop_front(), Reply::by_its_code(&bytes));
                 let awaited: Awaited = awaited.expect("each reply has a command");
+                // A transaction on one slot is sent right behind the watched read. Unlike QUIC, the simulated network
+                // can let the transaction overtake that read.
+                if client.unordered_frames.is_some_and(|before| cluster.network.unordered_frames > before) {
+                    client.watch = Watch::default();
+                }
                 let recorded: Option<()> = self.ledger.record(&awaited, &reply, &mut client.watch);
                 recorded.ok_or_else(|| unfit(cluster, &awaited, &reply))?;
             }

@@ -83,10 +83,7 @@ impl Stage {
     }
 
     fn pass(&mut self, us: u64) {
-        let end_us: u64 = self.cluster.now().mono_us + us;
-        while self.cluster.step(end_us) != ringdove_sim::cluster::Step::Idle {
-            self.connections.serve(&mut self.cluster);
-        }
+        self.connections.serve_for(&mut self.cluster, us);
     }
 
     /// Takes a connection's reply to its last command, if that reply has arrived.
