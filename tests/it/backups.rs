@@ -1,12 +1,12 @@
 //! Tests `ringdove backup` and `ringdove restore`, including the exchange of RDB files with Redis.
 
 use crate::data_directory::serve;
-use crate::differential::RedisServer;
 use crate::harness::cluster::{Cluster, turn};
 use crate::harness::process::{Process, ringdove, start};
 use crate::harness::resp::Resp;
 use crate::harness::tools;
 use crate::harness::wait::eventually;
+use crate::redis_server::RedisServer;
 use ringdove::map::SetOptions;
 use ringdove::types::Reply;
 use ringdove::{Client, ClientConfig};
@@ -171,9 +171,9 @@ fn files_are_moved_to_and_from_a_redis_server() {
     let (saved, said) = run("backup", &file, node, &[]);
     assert!(saved, "{said}");
 
-    let redis = RedisServer::in_directory(&program, directory.path(), "16");
-    assert_eq!(replies(redis.1), expected);
-    let mut client = Resp::connect(redis.1).expect("it accepts");
+    let redis = RedisServer::in_directory(&program, directory.path(), &["--databases", "16"]);
+    assert_eq!(replies(redis.address), expected);
+    let mut client = redis.connect();
     for command in [
         "XADD stream 5-1 field value",
         "XADD stream 5-2 field value",
@@ -191,7 +191,7 @@ fn files_are_moved_to_and_from_a_redis_server() {
     assert_eq!(cluster.connect(0).words("DBSIZE").expect("a reply"), Reply::Integer(0));
     let (restored, said) = run("restore", &file, node, &["--over"]);
     assert!(restored, "{said}");
-    assert_eq!(replies(node.resp), replies(redis.1));
+    assert_eq!(replies(node.resp), replies(redis.address));
     let pending = "XREADGROUP GROUP group me STREAMS stream 0";
     assert_eq!(cluster.connect(0).words(pending).expect("a reply"), client.words(pending).expect("a reply"));
 }

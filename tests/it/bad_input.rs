@@ -4,13 +4,11 @@
 use crate::harness::cluster::Cluster;
 use crate::harness::http;
 use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use ringdove_core::resp::Reply;
 use std::io::ErrorKind;
 use std::net::UdpSocket;
-use std::time::Duration;
 
 /// A single node that receives bad input, and must still work at the end of the test.
 struct Patient(Cluster);
@@ -80,6 +78,18 @@ fn protocol_errors_match_redis_and_close_the_connection() {
 }
 
 #[test]
+fn a_client_that_is_still_sending_gets_its_protocol_error() {
+    let patient = Patient::start();
+    let mut resp = patient.0.connect(0);
+    // The value is larger than the buffers of both sockets.
+    let request = [b"PING\r\n*2\r\n$4\r\nECHO\r\n$99999999999\r\n".to_vec(), vec![b'x'; 64 << 20]].concat();
+    resp.send(&request).expect("the node reads to the end");
+    assert_eq!(resp.reply().unwrap(), Reply::Simple("PONG".to_owned()));
+    assert_eq!(farewell(&mut resp).as_deref(), Some("ERR Protocol error: invalid bulk length"));
+    patient.check();
+}
+
+#[test]
 fn http_requests_to_the_resp_port_run_no_commands() {
     let patient = Patient::start();
     let ends = "Protocol error: this is not an HTTP server";
@@ -97,12 +107,7 @@ fn http_requests_to_the_resp_port_run_no_commands() {
         assert!(is_closed(&closed), "{head}: {closed}");
         assert!(said.is_some_and(|said| said.ends_with(ends)), "{head}");
     }
-    let told = || patient.0.nodes[0].lines.all().iter().filter(|line| line.contains("spoke HTTP")).count();
-    eventually("it is logged", Duration::from_secs(20), || match told() {
-        0 => Err("nothing yet".to_owned()),
-        _ => Ok(()),
-    });
-    assert_eq!(told(), 1);
+    assert_eq!(patient.0.nodes[0].lines.wait_for("spoke HTTP").len(), 1);
     patient.check();
 }
 

@@ -4,6 +4,7 @@ use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::process::start_with;
 use crate::harness::tools;
 use crate::harness::wait::eventually;
+use crate::ports::free_port;
 use ringdove_core::resp::Reply;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -39,8 +40,7 @@ fn check(cluster: &Cluster, stored: Instant) {
 #[test]
 fn keys_expire_in_time_though_clocks_are_an_hour_apart() {
     let Some(library) = fake_clock() else { return };
-    let free = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let quic: Vec<String> = (0..3).map(|_| free()).collect();
+    let quic: Vec<String> = (0..3).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     let mut cluster = Cluster::start(0);
     // The first seed, which may form the cluster, is the one whose clock is wrong.
     for (own, ahead) in [(1, "+0s"), (2, "+0s"), (0, "+3600s")] {

@@ -251,8 +251,6 @@ fn a_log_level_of_another_name_does_not_silence_the_log() {
         let lines = &cluster.nodes[0].lines;
         let output = ringdove().args(["count", "--quic", &cluster.nodes[0].quic.to_string()]).output();
         assert!(output.expect("the program runs").status.success());
-        eventually(expected, Duration::from_secs(20), || {
-            lines.find(|line| line.contains(expected).then_some(())).ok_or(lines.all().join("\n"))
-        });
+        lines.wait_for(expected);
     }
 }

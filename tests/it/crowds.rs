@@ -119,8 +119,7 @@ fn idle_and_slow_connections_hurt_nobody() {
     let grown = resident_bytes(&cluster.nodes[0]).saturating_sub(before);
     println!("{} MiB with idle connections, {} MiB more with slow ones", before >> 20, grown >> 20);
     assert!(grown < (2 * slow_count as u64) << 20, "{grown} bytes for what nobody reads");
-    let told = |line: &&String| line.contains("don't read their replies");
-    assert_eq!(cluster.nodes[0].lines.all().iter().filter(told).count(), 1);
+    assert_eq!(cluster.nodes[0].lines.wait_for("don't read their replies").len(), 1);
     // The idle connections are still open.
     for resp in idle.iter_mut().step_by(97) {
         assert_eq!(resp.words("PING").unwrap(), Reply::Simple("PONG".into()));
@@ -253,8 +252,7 @@ fn a_flood_of_handshakes_with_another_secret_starves_no_member() {
     println!("{} handshakes, {written} writes", dialled.load(Ordering::Relaxed));
     for node in &cluster.nodes {
         assert_eq!(mesh(node, "links_lost"), Ok(0), "the members stay linked");
-        let told = node.lines.all().into_iter().filter(|line| line.contains("refused connections"));
-        let told: Vec<String> = told.collect();
+        let told = node.lines.wait_for("refused connections");
         // The node logs each kind of refusal at most once a minute.
         assert!((1..=3).contains(&told.len()), "{told:#?}");
     }

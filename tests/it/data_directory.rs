@@ -262,10 +262,7 @@ fn a_node_whose_directory_is_deleted_goes_on_and_says_so() {
     let mut client = Resp::connect(node.resp).expect("it accepts");
     assert!(client.words("SET dove grey").unwrap().error().is_none());
     fs::remove_dir_all(&data).expect("the directory");
-    eventually("it says so", Duration::from_secs(20), || {
-        let said = node.lines.find(|line| line.contains("the data directory was deleted").then_some(()));
-        said.ok_or_else(|| node.lines.all().join("\n"))
-    });
+    node.lines.wait_for("the data directory was deleted");
     assert_eq!(client.words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
     node.signal(Signal::TERM);
     assert!(!node.wait(Duration::from_secs(20)).success(), "the data is gone");

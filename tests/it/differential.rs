@@ -6,69 +6,14 @@ pub mod command_stream;
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::Resp;
 use crate::harness::tools;
-use crate::harness::wait::eventually;
+use crate::redis_server::RedisServer;
 use command_stream::{CommandStream, encode, is_timed, is_unordered};
 use ringdove::types::Reply;
 use ringdove_commands::command::resolve;
 use ringdove_core::resp::ReplyLimits;
-use std::net::{SocketAddr, TcpListener};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 const SEEDS: u64 = 4;
 const COMMANDS_PER_SEED: usize = 3_000;
-
-/// A Redis server for the tests, without persistence.
-pub struct RedisServer(Child, pub SocketAddr);
-
-impl RedisServer {
-    pub fn start(program: &std::path::Path) -> RedisServer {
-        RedisServer::in_directory(program, &std::env::temp_dir(), "1")
-    }
-
-    /// Starts a server with the given number of databases. It loads `dump.rdb` from `directory` if that file
-    /// exists.
-    pub fn in_directory(
-        program: &std::path::Path,
-        directory: &std::path::Path,
-        databases: &str,
-    ) -> RedisServer {
-        // Find a free port by binding to port 0 and closing the socket.
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let port = address.port().to_string();
-        let child = Command::new(program)
-            .args([
-                "--port",
-                &port,
-                "--bind",
-                "127.0.0.1",
-                "--databases",
-                databases,
-                "--save",
-                "",
-                "--appendonly",
-                "no",
-                "--dir",
-            ])
-            .arg(directory)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("redis-server starts");
-        let server = RedisServer(child, address);
-        eventually("redis-server answers", Duration::from_secs(20), || {
-            Resp::connect(address).and_then(|mut resp| resp.words("PING")).map_err(|error| error.to_string())
-        });
-        server
-    }
-}
-
-impl Drop for RedisServer {
-    fn drop(&mut self) {
-        let _gone = self.0.kill();
-        let _status = self.0.wait();
-    }
-}
 
 /// Sorts the lists of strings in a reply, because the members of a set have no defined order.
 fn sorted(reply: Reply) -> Reply {
@@ -127,7 +72,7 @@ struct Both {
 impl Both {
     /// Selects the protocol version on both connections, and empties both servers.
     fn new(redis: &RedisServer, ours: Resp, proto: &'static str, seed: u64) -> Both {
-        let mut connections = [Resp::connect(redis.1).unwrap(), ours];
+        let mut connections = [redis.connect(), ours];
         for resp in &mut connections {
             for command in [&["HELLO", proto][..], &["FLUSHALL"]] {
                 let reply = resp.call(command).unwrap();
@@ -170,7 +115,11 @@ impl Both {
 
 /// Starts a Redis server with as many databases as ringdove has.
 fn redis_server() -> Option<RedisServer> {
-    Some(RedisServer::in_directory(&tools::find(&["redis-server"])?, &std::env::temp_dir(), "16"))
+    Some(RedisServer::in_directory(
+        &tools::find(&["redis-server"])?,
+        &std::env::temp_dir(),
+        &["--databases", "16"],
+    ))
 }
 
 /// Whether a command could access a database other than the selected one.
@@ -265,8 +214,7 @@ fn recent_commands_send_the_events_of_redis_8() {
                     DELEX k IFEQ 1, DELEX k IFEQ GET, SET k v IFNE GET, DELEX k, DIGEST k, HSETEX k FIELDS 1 EX PX, \
                     HGETEX k EX 100 FIELDS 2 EX PERSIST, HSETEX k FIELDS 1 a b EX 100, SET {k}end v";
     let mut events = [Vec::new(), Vec::new()];
-    let connections =
-        [[(); 2].map(|()| Resp::connect(redis.1).unwrap()), [(); 2].map(|()| cluster.connect(0))];
+    let connections = [[(); 2].map(|()| redis.connect()), [(); 2].map(|()| cluster.connect(0))];
     for ([mut writer, mut subscriber], events) in connections.into_iter().zip(&mut events) {
         writer.words("CONFIG SET notify-keyspace-events KAnm").unwrap();
         subscriber.words("PSUBSCRIBE __keyspace*").unwrap();
@@ -284,7 +232,7 @@ fn hyperloglogs_are_moved_to_and_from_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     let cluster = Cluster::start(1);
     let redis = RedisServer::start(&program);
-    let (mut theirs, mut ours) = (Resp::connect(redis.1).unwrap(), cluster.connect(0));
+    let (mut theirs, mut ours) = (redis.connect(), cluster.connect(0));
     for elements in [0, 1, 300, 2_000, 30_000] {
         let mut words = vec!["PFADD".to_owned(), format!("k{elements}")];
         words.extend((0..elements).map(|number| format!("element {number}")));
@@ -310,7 +258,7 @@ fn dumps_are_moved_to_and_from_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     let cluster = Cluster::start(1);
     let redis = RedisServer::start(&program);
-    let (mut theirs, mut ours) = (Resp::connect(redis.1).unwrap(), cluster.connect(0));
+    let (mut theirs, mut ours) = (redis.connect(), cluster.connect(0));
     let reads = [
         ("SET", "GET k"),
         ("RPUSH", "LRANGE k 0 -1"),

@@ -4,11 +4,11 @@
 
 mod libraries;
 
-use crate::differential::RedisServer;
 use crate::differential::command_stream::{CommandStream, is_timed, is_unordered};
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::{Resp, encode};
 use crate::harness::tools;
+use crate::redis_server::RedisServer;
 
 /// Redis and a node, which receive the same commands.
 struct Servers {
@@ -26,7 +26,7 @@ impl Servers {
         };
         let cluster = Cluster::with_flags(1, &["--together", "0"]);
         let redis = RedisServer::start(&program);
-        let connections = [Resp::connect(redis.1).unwrap(), cluster.connect(0)];
+        let connections = [redis.connect(), cluster.connect(0)];
         Some(Servers { connections, differences: Vec::new(), _processes: (redis, cluster) })
     }
 

@@ -1,9 +1,9 @@
 //! Sends the same stream commands to ringdove and to Redis 8, and compares the replies and the keyspace events.
 
-use crate::differential::RedisServer;
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::{Resp, encode};
 use crate::harness::tools;
+use crate::redis_server::RedisServer;
 use ringdove_core::random::next_random;
 
 /// The forms of random commands. `a|b` is a choice, `_` is nothing, and `,` separates the words of one choice.
@@ -131,9 +131,13 @@ struct Both {
 
 impl Both {
     fn start() -> Option<Both> {
-        let redis = RedisServer::in_directory(&tools::find(&["redis-server-8"])?, &std::env::temp_dir(), "2");
+        let redis = RedisServer::in_directory(
+            &tools::find(&["redis-server-8"])?,
+            &std::env::temp_dir(),
+            &["--databases", "2"],
+        );
         let cluster = Cluster::start(1);
-        let theirs = || Resp::connect(redis.1).unwrap();
+        let theirs = || redis.connect();
         let mut connections = [(theirs(), theirs()), (cluster.connect(0), cluster.connect(0))];
         for (client, subscriber) in &mut connections {
             client.words("SELECT 1").unwrap();

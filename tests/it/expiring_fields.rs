@@ -1,9 +1,8 @@
 //! Compares the expiry of hash fields in ringdove and in Redis 8, by sending both the same commands.
 
-use crate::differential::RedisServer;
 use crate::harness::cluster::Cluster;
-use crate::harness::resp::Resp;
 use crate::harness::tools;
+use crate::redis_server::RedisServer;
 use ringdove::types::Reply;
 
 const SEEDS: u64 = 4;
@@ -146,7 +145,7 @@ fn replies_equal_those_of_redis_8() {
     // The other tests compare with Redis 7, so Redis 8 may be installed under a different name.
     let Some(program) = tools::find(&["redis-server-8", "redis-server"]) else { return };
     let redis = RedisServer::start(&program);
-    let mut theirs = Resp::connect(redis.1).unwrap();
+    let mut theirs = redis.connect();
     if theirs.words("COMMAND INFO HSETEX").unwrap() == Reply::Array(vec![Reply::Null]) {
         eprintln!("SKIPPED: {} is older than version 8", program.display());
         return;

@@ -22,7 +22,7 @@ fn a_node_with_few_files_keeps_links_and_the_admin_server() {
         });
     });
     node.serve();
-    assert!(node.lines.find(|line| line.contains("files_max=64").then_some(())).is_some());
+    node.lines.wait_for("files_max=64");
     let mut served = Resp::connect(node.resp).expect("it accepts");
     assert!(served.words("SET dove grey").unwrap().error().is_none());
     // Connect to both ports, with more connections in total than the node has file descriptors.

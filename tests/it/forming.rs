@@ -4,6 +4,7 @@ use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::http;
 use crate::harness::load::touch_everything;
 use crate::harness::wait::eventually;
+use crate::ports::free_port;
 use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{Health, Standing};
@@ -84,10 +85,9 @@ fn either_node_of_a_pair_can_continue_alone() {
 #[test]
 fn a_node_without_its_seed_waits_and_then_joins() {
     let mut cluster = Cluster::start(1);
-    // Find a free port by binding to port 0 and closing the socket.
-    let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let nobody = format!("127.0.0.1:{}", free_port());
     let seed = cluster.nodes[0].quic.to_string();
-    let node = crate::harness::process::start(&["--seed", &nobody.to_string(), "--seed", &seed]);
+    let node = crate::harness::process::start(&["--seed", &nobody, "--seed", &seed]);
     cluster.nodes.push(node);
     cluster.settle();
     cluster.nodes[1].serve();
@@ -95,9 +95,7 @@ fn a_node_without_its_seed_waits_and_then_joins() {
 
 #[test]
 fn nodes_started_at_once_form_one_cluster_whatever_seeds_they_name() {
-    // Ports that were free a moment ago.
-    let free = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let sockets: Vec<String> = (0..2).map(|_| free()).collect();
+    let sockets: Vec<String> = (0..2).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     let (a, b) = (sockets[0].as_str(), sockets[1].as_str());
     // First both nodes have the same list, then each names only the other. (The simulator covers
     // several clusters that form at once.)

@@ -3,7 +3,8 @@
 use crate::harness::cluster::Cluster;
 use crate::harness::process::{Lines, Process, ringdove};
 use crate::harness::wait::eventually;
-use crate::redis_source::{DEADLINE, Source, assert_same, free_port, load_library, run};
+use crate::ports::free_port;
+use crate::redis_source::{DEADLINE, Source, assert_same, load_library, run};
 use ringdove::types::Reply;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::fs;
@@ -40,15 +41,6 @@ impl Import {
         Import { child, lines }
     }
 
-    #[track_caller]
-    fn says(&self, part: &str) {
-        eventually(part, DEADLINE, || {
-            self.lines
-                .find(|line| line.contains(part).then_some(()))
-                .ok_or_else(|| self.lines.all().join("\n"))
-        });
-    }
-
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("our own child");
     }
@@ -75,7 +67,7 @@ impl Import {
         let (status, _) = eventually("the import exits", DEADLINE, || {
             self.child.try_wait().expect("a child").ok_or_else(|| self.lines.all().join("\n"))
         });
-        self.says(if code == 0 { "ready for clients" } else { "start the import again" });
+        self.lines.wait_for(if code == 0 { "ready for clients" } else { "start the import again" });
         assert_eq!(status.code(), Some(code), "{:#?}", self.lines.all());
     }
 
@@ -105,7 +97,7 @@ fn follows_all_writes(program: &str) {
         load_library(&mut client, "early");
         source.write(seed, 1_000);
         let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-        import.says("loading");
+        import.lines.wait_for("loading");
         source.write(seed + 1, 1_000);
         load_library(&mut client, "late");
         run(&mut client, &["FUNCTION DELETE early", "SWAPDB 0 1", "SELECT 2", "FLUSHDB", "SELECT 9"]);
@@ -142,7 +134,7 @@ fn a_key_that_the_source_renews_survives_a_delay() {
     let (cluster, mut client) = (Cluster::start(1), source.connect());
     run(&mut client, &["SET flushed 1"]);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.says("following");
+    import.lines.wait_for("following");
     let mut target = cluster.connect(0);
     // On a slow machine, the keys may expire at the source before they are renewed. The contents must then agree too.
     run(&mut client, &["FLUSHALL", "SET kept 1 PX 1500", "HSETEX hash PX 1500 FIELDS 2 kept 1 gone 1"]);
@@ -166,12 +158,12 @@ fn a_broken_connection_is_continued_while_the_backlog_allows() {
     let Some(source) = Source::start("redis-server", &["--repl-backlog-size", "16kb"]) else { return };
     let (cluster, mut client) = (Cluster::start(1), source.connect());
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.says("following");
+    import.lines.wait_for("following");
     run(
         &mut client,
         &["SELECT 3", "SET lease 1 EX 140", "RPUSH list 1", "CLIENT KILL TYPE replica", "RPUSH list 2"],
     );
-    import.says("reconnected");
+    import.lines.wait_for("reconnected");
     import.catches_up(&source);
     assert_eq!(run(&mut cluster.connect(0), &["SELECT 3", "LLEN list"]), Reply::Integer(2));
 
@@ -182,7 +174,7 @@ fn a_broken_connection_is_continued_while_the_backlog_allows() {
     }
     import.signal(Signal::CONT);
     import.exits(1);
-    import.says("repl-backlog-size");
+    import.lines.wait_for("repl-backlog-size");
     let expiry = ["SELECT 3", "PEXPIRETIME lease"];
     assert_eq!(run(&mut cluster.connect(0), &expiry), run(&mut client, &expiry));
 }
@@ -192,13 +184,13 @@ fn stopping_without_the_source_is_not_reported_as_success() {
     let Some(source) = Source::start("redis-server", &[]) else { return };
     let cluster = Cluster::start(1);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.says("following");
+    import.lines.wait_for("following");
     import.catches_up(&source);
     drop(source);
-    import.says("reconnecting");
+    import.lines.wait_for("reconnecting");
     import.signal(Signal::INT);
     import.exits(1);
-    import.says("lacks any later ones");
+    import.lines.wait_for("lacks any later ones");
     assert_eq!(run(&mut cluster.connect(0), &["EXISTS marker"]), Reply::Integer(1));
 }
 
@@ -207,7 +199,7 @@ fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
     let Some(source) = Source::start("redis-server", &[]) else { return };
     let mut cluster = Cluster::with_flags(3, &["--partitions", "16"]);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.says("following");
+    import.lines.wait_for("following");
     let write =
         |database: u32| [format!("SELECT {database}"), "INCR counter".to_owned(), "RPUSH list x".to_owned()];
     let commands = (0..1_000).flat_map(|_| (0..16).flat_map(write));
@@ -244,7 +236,7 @@ fn unsupported_data_is_refused_or_skipped() {
     assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(0));
 
     let import = Import::follow(&source, node, &["--skip-unsupported"]);
-    import.says("following");
+    import.lines.wait_for("following");
     run(&mut client, &["SET high 2", "SELECT 0", "RENAME array moved", "SADD set a", "HSET hash a 1"]);
     run(&mut client, &[&format!("HSET hash {long} 1"), "HSET hash b 1", "INCR plain"]);
     import.switch_over();
@@ -257,10 +249,10 @@ fn unsupported_data_is_refused_or_skipped() {
     {
         run(&mut client, &["DEL array"]);
         let mut import = Import::follow(&source, node, &["--over"]);
-        import.says("following");
+        import.lines.wait_for("following");
         run(&mut client, &[write]);
         import.exits(1);
-        import.says(reason);
+        import.lines.wait_for(reason);
     }
     assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(1));
 }

@@ -1,11 +1,12 @@
 //! Tests commands that access a small part of a large collection, or many small collections. Their cost must
 //! depend only on the elements that they need. Their replies must match those of Redis, also in pipelines.
 
-use crate::differential::{RedisServer, in_order};
+use crate::differential::in_order;
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::{Resp, encode};
 use crate::harness::tools;
 use crate::harness::wait::eventually;
+use crate::redis_server::RedisServer;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
@@ -89,9 +90,9 @@ fn cost_depends_only_on_the_accessed_elements() {
 #[test]
 fn replies_equal_those_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
-    let redis = RedisServer::in_directory(&program, &std::env::temp_dir(), "16");
+    let redis = RedisServer::in_directory(&program, &std::env::temp_dir(), &["--databases", "16"]);
     let cluster = Cluster::start(1);
-    let mut both = [Resp::connect(redis.1).unwrap(), cluster.connect(0)];
+    let mut both = [redis.connect(), cluster.connect(0)];
     let [sets, _] = both.each_mut().map(|resp| fill_all(resp, 20_000));
     let commands = format!(
         "SUNION {sets}
@@ -193,11 +194,11 @@ fn pipeline(random: &mut StdRng) -> Vec<String> {
 fn pipelines_have_the_replies_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     for nodes in [1, 2] {
-        let redis = RedisServer::in_directory(&program, &std::env::temp_dir(), "16");
+        let redis = RedisServer::in_directory(&program, &std::env::temp_dir(), &["--databases", "16"]);
         let cluster = Cluster::start(nodes);
         let mut random = StdRng::seed_from_u64(nodes as u64);
         for round in 0..12 {
-            let mut both = [Resp::connect(redis.1).unwrap(), cluster.connect(round % nodes)];
+            let mut both = [redis.connect(), cluster.connect(round % nodes)];
             for resp in &mut both {
                 resp.words(&format!("HELLO {}", 2 + round / 2 % 2)).unwrap();
                 resp.words(&format!("SELECT {}", round / 4)).unwrap();

@@ -1,13 +1,9 @@
 //! `ringdove leave` with a node that doesn't finish its handover.
 
 use crate::harness::process::{Lines, ringdove};
-use crate::harness::wait::eventually;
 use crate::returning::{Fault, Group};
 use rustix::process::Signal;
 use std::process::Stdio;
-use std::time::Duration;
-
-const DEADLINE: Duration = Duration::from_secs(40);
 
 #[test]
 fn a_node_that_only_stops_answering_has_not_left() {
@@ -24,13 +20,9 @@ fn a_node_that_only_stops_answering_has_not_left() {
         let mut leave = command.stderr(Stdio::piped()).spawn().expect("the program starts");
         let lines = Lines::default();
         lines.collect(leave.stderr.take().expect("piped"));
-        let says = |text: &str| {
-            let find = || lines.find(|line| line.contains(text).then_some(())).ok_or(lines.all().join("\n"));
-            eventually(text, DEADLINE, find);
-        };
-        says("partitions to hand over");
+        lines.wait_for("partitions to hand over");
         group.nodes[0].signal(signal);
-        says("Keep its data directory");
+        lines.wait_for("Keep its data directory");
         assert_eq!(leave.wait().expect("our own child").code(), Some(1), "{signal:?}");
     }
 }

@@ -1,11 +1,11 @@
 //! Checks the statistics of running nodes against their actual data, and against the replies of Redis.
 
-use crate::differential::RedisServer;
 use crate::harness::cluster::Cluster;
 use crate::harness::process::Process;
 use crate::harness::resp::Resp;
 use crate::harness::wait::eventually;
 use crate::harness::{http, tools};
+use crate::redis_server::RedisServer;
 use ringdove_core::resp::Reply;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -141,7 +141,7 @@ fn tools_get_the_replies_of_a_redis_server() {
         "SLOWLOG GET 1",
     ];
     for proto in ["2", "3"] {
-        let (mut theirs, mut ours) = (Resp::connect(redis.1).unwrap(), cluster.connect(0));
+        let (mut theirs, mut ours) = (redis.connect(), cluster.connect(0));
         for setup in [&format!("HELLO {proto}"), "CONFIG SET slowlog-log-slower-than 0", "CONFIG RESETSTAT"] {
             let [one, other] = [&mut theirs, &mut ours].map(|resp| resp.words(setup).unwrap());
             assert!(one.error().is_none() && other.error().is_none(), "{other:?}");

@@ -1,11 +1,11 @@
 //! Tests that keyspace notifications match those of Redis, and reach subscribers on every node.
 
-use crate::differential::RedisServer;
 use crate::differential::command_stream::{CommandStream, encode};
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::resp::Resp;
 use crate::harness::tools;
 use crate::harness::wait::eventually;
+use crate::redis_server::RedisServer;
 use ringdove::types::Reply;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -64,8 +64,7 @@ fn events_are_those_of_a_redis_server() {
     let redis = RedisServer::start(&program);
     for (letters, seed) in [("KEA", 300), ("KEAm", 301), ("EA", 302), ("Eg$lshzn", 303)] {
         let mut servers = [0, 1].map(|is_ours| {
-            let connect =
-                |node| if is_ours == 1 { cluster.connect(node) } else { Resp::connect(redis.1).unwrap() };
+            let connect = |node| if is_ours == 1 { cluster.connect(node) } else { redis.connect() };
             let mut client = connect(0);
             let set = ["CONFIG", "SET", "notify-keyspace-events", letters];
             assert_eq!(client.call(&set).unwrap(), Reply::Simple("OK".into()));

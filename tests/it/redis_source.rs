@@ -3,14 +3,13 @@
 
 use crate::harness::resp::Resp;
 use crate::harness::tools;
-use crate::harness::wait::eventually;
+use crate::redis_server::RedisServer;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -44,33 +43,22 @@ PUBLISH channel %|SELECT #|SELECT 0|SELECT 0";
 
 /// A server process with its own directory.
 pub struct Source {
-    child: Child,
+    server: RedisServer,
     pub address: SocketAddr,
-    pub directory: TempDir,
-}
-
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port").port()
+    directory: TempDir,
 }
 
 impl Source {
     /// Returns `None` if the program is not installed.
     pub fn start(program: &str, flags: &[&str]) -> Option<Source> {
         let (program, directory) = (tools::find(&[program])?, tempfile::tempdir().expect("a directory"));
-        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let mut command = Command::new(program);
-        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(directory.path()).args(flags);
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("the server starts");
-        let source = Source { child, address, directory };
-        eventually("the server answers", DEADLINE, || {
-            Resp::connect(address).and_then(|mut resp| resp.words("PING")).map_err(|error| error.to_string())
-        });
-        Some(source)
+        let flags = [&["--repl-diskless-sync-delay", "0"], flags].concat();
+        let server = RedisServer::in_directory(&program, directory.path(), &flags);
+        Some(Source { address: server.address, server, directory })
     }
 
     pub fn connect(&self) -> Resp {
-        Resp::connect(self.address).expect("it accepts")
+        self.server.connect()
     }
 
     pub fn url(&self) -> String {
@@ -97,13 +85,6 @@ impl Source {
             commands.extend(text.split(';').map(|command| command.split(' ').map(Into::into).collect()));
         }
         self.connect().pipeline(&commands).expect("replies");
-    }
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        let _gone = self.child.kill();
-        let _status = self.child.wait();
     }
 }
 

@@ -49,10 +49,8 @@ fn both_tls_versions_work_and_failed_handshakes_are_reported() {
             missing.map_or(Ok(()), |(text, part)| Err(format!("{part} in {text}")))
         };
         eventually("both are counted", Duration::from_secs(20), || told(2));
-        let lines = node.lines.all();
-        let about = |line: &&String| line.contains("TLS handshakes of Redis clients failed");
-        let about: Vec<&String> = lines.iter().filter(about).collect();
-        assert!(matches!(about[..], [line] if line.contains("last_reason=")), "{about:#?}");
+        let about = node.lines.wait_for("TLS handshakes of Redis clients failed");
+        assert!(matches!(&about[..], [line] if line.contains("last_reason=")), "{about:#?}");
         assert_eq!(tls::ask(node.resp, &ours, rustls::ALL_VERSIONS, "CONFIG RESETSTAT").unwrap(), "+OK\r\n");
         eventually("INFO begins anew, metrics don't", Duration::from_secs(20), || told(0));
     }

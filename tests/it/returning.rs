@@ -286,8 +286,8 @@ fn a_node_leaves_for_good_and_a_copied_directory_is_noticed() {
     let (seed, directory) = (group.nodes[1].quic.to_string(), copied.to_str().expect("UTF-8"));
     let mut twin = start_with(&["--data", directory, "--data-moved", "--seed", &seed], |_| ());
     let status = twin.wait(RETURN_DEADLINE);
-    let said = twin.lines.all().join("\n");
-    assert!(!status.success() && said.contains("copy of this data directory"), "{said}");
+    assert!(!status.success());
+    twin.lines.wait_for("copy of this data directory");
 
     let quic = format!("localhost:{}", group.nodes[2].quic.port());
     let said = run("leave", &["--quic", &quic]);

@@ -130,12 +130,6 @@ fn ask_over_tls(node: &Process, directory: &Path, command: &str) -> std::io::Res
     tls::ask(node.resp, directory, rustls::ALL_VERSIONS, command)
 }
 
-fn wait_for_line(node: &Process, part: &str) {
-    eventually(part, Duration::from_secs(30), || {
-        node.lines.find(|line| line.contains(part).then_some(())).ok_or("not logged yet".to_owned())
-    });
-}
-
 #[test]
 fn certificates_and_their_authority_are_replaced_while_nodes_run() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -156,12 +150,12 @@ fn certificates_and_their_authority_are_replaced_while_nodes_run() {
     let mut newcomer_flags = vec!["--name".to_owned(), "newcomer".to_owned(), "--seed".to_owned(), seed];
     newcomer_flags.extend(flags(&newer));
     let newcomer = start_with(&newcomer_flags.iter().map(String::as_str).collect::<Vec<_>>(), |_| ());
-    wait_for_line(&cluster.nodes[0], "without an accepted certificate");
+    cluster.nodes[0].lines.wait_for("without an accepted certificate");
 
     let certificate = fs::read(used.join("node.pem")).expect("a certificate");
     fs::write(used.join("node.pem"), "a slip of the pen").expect("a file");
     cluster.nodes[0].signal(Signal::HUP);
-    wait_for_line(&cluster.nodes[0], "certificate files refused; the old ones stay in use");
+    cluster.nodes[0].lines.wait_for("certificate files refused; the old ones stay in use");
     assert_eq!(ask_over_tls(&cluster.nodes[0], &old, "GET dove").unwrap(), "$4\r\ngrey\r\n");
     fs::write(used.join("node.pem"), certificate).expect("a file");
 
@@ -173,7 +167,7 @@ fn certificates_and_their_authority_are_replaced_while_nodes_run() {
     }
     for node in &cluster.nodes {
         node.signal(Signal::HUP);
-        wait_for_line(node, "certificate files reloaded");
+        node.lines.wait_for("certificate files reloaded");
     }
     cluster.nodes.push(newcomer);
     cluster.settle();
@@ -246,7 +240,7 @@ fn a_closed_terminal_ends_no_node() {
 fn a_hangup_ends_no_node() {
     let mut cluster = Cluster::start(1);
     cluster.nodes[0].signal(Signal::HUP);
-    wait_for_line(&cluster.nodes[0], "this node has no certificate or password files");
+    cluster.nodes[0].lines.wait_for("this node has no certificate or password files");
     assert!(cluster.nodes[0].is_running());
     assert!(cluster.connect(0).words("PING").unwrap().error().is_none());
 }
@@ -264,13 +258,13 @@ fn a_password_is_replaced_while_a_node_runs() {
 
     fs::write(password.path(), "\u{feff}the second password\r\n").unwrap();
     node.signal(Signal::HUP);
-    wait_for_line(&node, "password file reloaded");
+    node.lines.wait_for("password file reloaded");
     assert!(takes("the second password") && !takes("the first password"));
     assert!(connected.words("PING").unwrap().error().is_none(), "it has given the one of its time");
 
     fs::write(password.path(), "\n").unwrap();
     node.signal(Signal::HUP);
-    wait_for_line(&node, "password file refused; the old password stays in use");
+    node.lines.wait_for("password file refused; the old password stays in use");
     assert!(takes("the second password"));
 
     let set = |connection: &mut crate::harness::resp::Resp, password: &str| {

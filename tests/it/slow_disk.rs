@@ -108,8 +108,8 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
         key += 1;
         if nodes[2].is_running() { Err("it runs".to_owned()) } else { Ok(()) }
     });
-    let said = nodes[2].lines.all().join("\n");
-    assert!(!nodes[2].wait(DEADLINE).success() && said.contains("check the disk"), "{said}");
+    assert!(!nodes[2].wait(DEADLINE).success());
+    nodes[2].lines.wait_for("check the disk");
     // After a failed sync, the last writes may be missing, so the directory must be treated as after a
     // reboot.
     let previous_use =

@@ -159,6 +159,8 @@ fn a_pipeline_beyond_the_limit_ends_with_an_error() {
     resp.send(&round.repeat(600)).expect("the node reads to the end");
     let mut rounds = 0;
     let error = loop {
+        // Requests that arrive while the node closes the connection must not cost the client any replies.
+        resp.send(&round).expect("the node still reads");
         match resp.reply().unwrap() {
             Reply::Error(error) => break error,
             Reply::Integer(count) => rounds = count,

@@ -329,9 +329,7 @@ fn a_node_with_a_hung_lane_is_replaced() {
     assert_eq!(union.size(1, "set"), union.members);
     assert_eq!(union.size(1, "union"), 0);
     assert_ne!(union.standing(0), Some(Standing::Up));
-    assert!(
-        union.cluster.nodes[0].lines.find(|line| line.contains("--lane-timeout").then_some(())).is_some()
-    );
+    union.cluster.nodes[0].lines.wait_for("--lane-timeout");
 }
 
 #[test]

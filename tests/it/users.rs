@@ -1,11 +1,11 @@
 //! Tests users with real processes: the ACL file, closed connections, and the permissions that each command needs.
 
 use crate::data_directory::refusal;
-use crate::differential::RedisServer;
 use crate::harness::cluster::{Cluster, turn};
 use crate::harness::process::{Process, start};
 use crate::harness::resp::Resp;
 use crate::harness::tools;
+use crate::redis_server::RedisServer;
 use ringdove_core::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -132,10 +132,7 @@ fn requirements(client: &mut Resp) -> BTreeMap<String, [BTreeSet<String>; 2]> {
 fn commands_need_the_permissions_that_they_need_in_redis() {
     let Some(program) = tools::find(&["redis-server-8"]) else { return };
     let (redis, cluster) = (RedisServer::start(&program), Cluster::start(1));
-    let (theirs, ours) = (
-        requirements(&mut Resp::connect(redis.1).expect("Redis accepts")),
-        requirements(&mut cluster.connect(0)),
-    );
+    let (theirs, ours) = (requirements(&mut redis.connect()), requirements(&mut cluster.connect(0)));
     // Redis lets a user who may not read a key delete it on a condition, which reveals the value.
     let differs = |(name, ours): &(&String, &_)| {
         *name != "delex" && theirs.get(*name).is_some_and(|theirs| theirs != *ours)

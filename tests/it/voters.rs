@@ -11,20 +11,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const DEADLINE: Duration = Duration::from_secs(60);
-
 /// The incarnation, and the names of the members that vote and are up, as a node shows them.
 fn voters(group: &Group, index: usize) -> (u64, BTreeSet<String>) {
     let status = group.nodes[index].status().expect("a status");
     let running: Vec<&String> = group.nodes.iter().map(|node| &node.node).collect();
     let voters = status.members.iter().filter(|member| member.voter && running.contains(&&member.node));
     (status.incarnation, voters.map(|member| member.name.clone()).collect())
-}
-
-fn logs(group: &Group, index: usize, text: &str) {
-    eventually(text, DEADLINE, || {
-        group.nodes[index].lines.find(|line| line.contains(text).then_some(())).ok_or(String::new())
-    });
 }
 
 /// Overwrites the files in `to` with those in `from`. The overwritten files keep their creation times.
@@ -67,8 +59,8 @@ fn a_backup_that_is_restored_in_place_neither_votes_nor_replaces_later_writes() 
     group.kill_all();
     copy_over(backup.path(), &group.directory(0));
     (0..2).for_each(|index| group.restart(index));
-    logs(&group, 0, "it was set back to an older state");
-    logs(&group, 1, "waiting for the other nodes");
+    group.nodes[0].lines.wait_for("it was set back to an older state");
+    group.nodes[1].lines.wait_for("waiting for the other nodes");
     group.restart(2);
     group.has_all_copies();
     for key in 0..50 {

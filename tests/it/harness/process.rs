@@ -14,6 +14,8 @@ use super::wait::eventually;
 
 /// Time limit until a node listens, and until it serves, on a busy machine.
 pub const START_DEADLINE: Duration = Duration::from_secs(40);
+/// Time limit until an expected line of output has been collected. It includes the time until the reported event happens.
+const OUTPUT_DEADLINE: Duration = Duration::from_secs(90);
 /// Lines of a process's output shown when a test fails.
 const TAIL_LINES: usize = 25;
 
@@ -68,7 +70,19 @@ impl Lines {
         });
     }
 
-    /// Returns all lines collected so far.
+    /// Waits until a line contains `part`, and returns all such lines. A line may arrive after the event that it reports,
+    /// and even after the process has exited.
+    #[track_caller]
+    pub fn wait_for(&self, part: &str) -> Vec<String> {
+        let (found, _) = eventually(part, OUTPUT_DEADLINE, || {
+            let (found, others): (Vec<String>, Vec<String>) =
+                self.all().into_iter().partition(|line| line.contains(part));
+            if found.is_empty() { Err(others.join("\n")) } else { Ok(found) }
+        });
+        found
+    }
+
+    /// Returns all lines collected so far. To check that a line is present, use [`Lines::wait_for`].
     pub fn all(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
     }

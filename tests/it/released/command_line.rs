@@ -132,6 +132,7 @@ fn nodes_say_where_they_listen_and_end_when_asked() {
     let mut cluster = Cluster::start(1);
     let node = &mut cluster.nodes[0];
     for beginning in ["ringdove listening ", "ringdove ready "] {
+        node.lines.wait_for(beginning);
         let fields =
             node.lines.find(|line| line.strip_prefix(beginning).map(str::to_owned)).expect(beginning);
         let place = format!(

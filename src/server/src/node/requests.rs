@@ -16,7 +16,9 @@ use std::pin::{Pin, pin};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::time::timeout;
 
 /// Maximum bytes of unread replies, across all clients of a node. Beyond this limit, clients that read nothing are
 /// disconnected.
@@ -136,6 +138,23 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
         self.is_discarding
     }
 
+    /// Discards input until the client closes the connection or sends nothing for `idle_max`, but no longer than
+    /// `total_max`.
+    ///
+    /// Closing a socket that has unread input resets the connection, and the client then loses the replies that it has
+    /// not received yet.
+    pub async fn drain(mut self, idle_max: Duration, total_max: Duration) {
+        self.ahead.clear();
+        self.ahead_bytes.set(0);
+        let mut buffer: Vec<u8> = vec![0; CHUNK_BYTES.1];
+        let discard = async {
+            while let Ok(Ok(1..)) = timeout(idle_max, self.socket.read(&mut buffer)).await {
+                tokio::task::yield_now().await;
+            }
+        };
+        let _still_sending = timeout(total_max, discard).await;
+    }
+
     fn read_chunk(&mut self, context: &mut Context<'_>) {
         if self.has_ended {
             return;
@@ -216,6 +235,20 @@ mod tests {
         requests.read_to_end(&mut got).now_or_never().expect("all is there").expect("a pipe");
         assert!(got == sent);
         assert_eq!(all.bytes.load(Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn draining_ends_although_the_client_stays_connected() {
+        let all = ReadAhead::new(None);
+        let (short, deadline) = (Duration::from_millis(10), Duration::from_secs(60));
+        let (silent, _theirs) = duplex(16);
+        timeout(deadline, Requests::new(silent, &all).drain(short, Duration::MAX))
+            .await
+            .expect("the idle limit");
+        let endless = tokio::io::repeat(b'x');
+        timeout(deadline, Requests::new(endless, &all).drain(Duration::MAX, short))
+            .await
+            .expect("the total limit");
     }
 
     #[test]

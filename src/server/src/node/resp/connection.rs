@@ -38,6 +38,10 @@ const STALLS_MAX: u32 = 60;
 const DEADLOCK_STALLS: u32 = 3;
 /// Maximum time that output is held back to be batched with later replies. Timer resolution may add a millisecond.
 const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
+/// After an error that ends a connection, the node discards the client's input until none has arrived for this long.
+const DRAIN_IDLE_MAX: Duration = Duration::from_secs(5);
+/// Maximum total time for which the node discards that input.
+const DRAIN_TOTAL_MAX: Duration = Duration::from_secs(30);
 
 impl RespThread {
     /// Serves a client until its connection ends.
@@ -73,7 +77,8 @@ impl RespThread {
         self.report(&client, &client.connection.borrow());
         self.clients.borrow_mut().insert(number, client.clone());
         self.server.sinks.lock().insert(number, sink);
-        let served = self.run_connection(read, write, &client).await;
+        let mut read = Requests::new(read, &self.server.read_ahead);
+        let served = self.run_connection(&mut read, write, &client).await;
         // The client may have disconnected while it still had commands waiting for the connection's next time slice.
         // Run them anyway.
         while client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
@@ -87,7 +92,7 @@ impl RespThread {
         if client.sink.messages.has_overflowed() {
             self.note_slow(client.connection.borrow().output_len());
         }
-        if let Err(error) = served {
+        if let Err(error) = &served {
             tracing::debug!(%remote, %error, "RESP connection ended");
         }
         if client.connection.borrow().protocol_error() == Some(ProtocolError::Http)
@@ -95,15 +100,24 @@ impl RespThread {
         {
             tracing::warn!(closed, last_from = %remote, "closed RESP connections that spoke HTTP: this may be a cross-protocol attack from a web page");
         }
+        let owes_error: bool = {
+            let connection = client.connection.borrow();
+            connection.session().is_authenticated()
+                && (read.is_discarding() || connection.protocol_error().is_some())
+        };
+        if served.is_ok() && owes_error {
+            // Free the connection's buffers first.
+            drop(client);
+            read.drain(DRAIN_IDLE_MAX, DRAIN_TOTAL_MAX).await;
+        }
     }
 
     async fn run_connection(
         &self,
-        read: impl AsyncRead + Unpin,
+        read: &mut Requests<'_, impl AsyncRead + Unpin>,
         mut write: impl AsyncWrite + Unpin,
         client: &Client,
     ) -> std::io::Result<()> {
-        let mut read = Requests::new(read, &self.server.read_ahead);
         // Since when output has been held back.
         let mut held_since: Option<Instant> = None;
         // Set when the client has ended its input: replies are still delivered, until this time.
@@ -119,7 +133,7 @@ impl RespThread {
             }
             // Write the output that is due before reading more input.
             while client.connection.borrow().output_is_due() {
-                self.deliver(&mut read, &mut write, client).await?;
+                self.deliver(read, &mut write, client).await?;
                 held_since = None;
                 if client.connection.borrow().turn_is_over() {
                     break;
@@ -160,7 +174,7 @@ impl RespThread {
             let mut woken = pin!(client.sink.wake.notified());
             let event = poll_fn(|context| {
                 // Check for input first. Replies can't starve, because they are also processed after every read.
-                if wants_input && let Poll::Ready(count) = self.poll_input(&mut read, client, context) {
+                if wants_input && let Poll::Ready(count) = self.poll_input(read, client, context) {
                     return Poll::Ready(Some(count));
                 }
                 if client.connection.borrow().is_held() && read.read_ahead(context) {
