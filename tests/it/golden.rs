@@ -2,9 +2,9 @@
 //! bytes in hexadecimal, and the decoded value as text. This build must decode the same values from the bytes, and encode
 //! them to the same bytes.
 //!
-//! The files of levels 2 and 3 belong to releases, and must not change. Until level 4 is released,
-//! `cargo test --test it golden::record -- --ignored` rewrites `level-4.txt`. Samples are random bytes that the build decodes
-//! as a message, a record or another kind, and encodes to the same bytes.
+//! The files of the levels in [`RELEASED`] belong to releases, and must not change.
+//! `cargo test --test it golden::record -- --ignored` writes the file of the newest level, unless that level is released.
+//! Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to the same bytes.
 
 use ringdove_client::quic::Hello;
 use ringdove_core::client_wire::{ClusterView, frame};
@@ -21,6 +21,9 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::Range;
+
+/// The levels that a release supports.
+const RELEASED: [Level; 3] = [Level(2), Level(3), Level(4)];
 
 /// The decoded value, encoded again and as text; `None` if the bytes can't be decoded.
 type Recoded = Option<(Vec<u8>, String)>;
@@ -105,17 +108,18 @@ fn recode(name: &str, bytes: &[u8]) -> Recoded {
 fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const REPORT: u8 = 19;
     const TABLE: u8 = 14;
+    let level = Level::NEWEST.0 as u8;
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 3] =
-        [variants(&[], 23..51), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, 4]]];
+        [variants(&[], 23..51), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, level]]];
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
         ("change", variants(&[], 17..32)),
-        ("table", vec![vec![0, 4]]),
+        ("table", vec![vec![0, level]]),
         ("record", new_records()),
-        ("hello", vec![vec![2, 4]]),
+        ("hello", vec![vec![2, level]]),
     ]
 }
 
@@ -201,6 +205,7 @@ fn samples() -> String {
 #[test]
 #[ignore = "writes the file: for a build that is to be recorded"]
 fn record() {
+    assert!(!RELEASED.contains(&Level::NEWEST), "the samples of a released level must not change");
     std::fs::write(path(Level::NEWEST), samples()).unwrap();
 }
 
@@ -297,9 +302,21 @@ fn what_is_new_at_level_4_is_understood_and_said_as_recorded() {
     compare(Level(4), str::to_owned);
 }
 
+/// The newest level needs samples only once it has messages of its own.
+fn newest_if_recorded() -> Option<Level> {
+    std::path::Path::new(&path(Level::NEWEST)).exists().then_some(Level::NEWEST)
+}
+
+#[test]
+fn the_newest_level_is_understood_and_said_as_recorded() {
+    if let Some(level) = newest_if_recorded() {
+        compare(level, str::to_owned);
+    }
+}
+
 #[test]
 fn each_message_report_and_change_has_a_sample() {
-    let all = recorded(Level::FIRST) + &recorded(Level(3)) + &recorded(Level(4));
+    let all: String = RELEASED.into_iter().chain(newest_if_recorded()).map(recorded).collect();
     for (name, head) in [("message", &[][..]), ("message", &[19, 1]), ("change", &[])] {
         for variant in 0..128 {
             let beginning = [head, &[variant]].concat();
