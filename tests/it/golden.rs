@@ -123,6 +123,21 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     ]
 }
 
+/// The bytes that precede the number of a variant, for the enums within messages and changes.
+const INNER: [(&str, &[u8]); 8] = [
+    // `AppendError` in an `Ack`, `DirectoryMessage`, and `Question`.
+    ("message", &[1, 1, 1, 1, 1, 1, 1]),
+    ("message", &[37]),
+    ("message", &[45, 1]),
+    // `CatalogChange`, and the `OnConflict` of no libraries.
+    ("change", &[26, 1, 1, 1]),
+    ("change", &[26, 1, 1, 1, 3, 0]),
+    // `UserChange`, a `Rule` for the user `u`, and the `Permission` of such a rule.
+    ("change", &[26, 1, 1, 1, 6]),
+    ("change", &[26, 1, 1, 1, 6, 0, 1, b'u', 1]),
+    ("change", &[26, 1, 1, 1, 6, 0, 1, b'u', 1, 6]),
+];
+
 /// Whole records: random bytes would hardly be elements.
 fn new_records() -> Vec<Vec<u8>> {
     let (map, key, expire_at_ms, version) = (MapId::of_database(1), &b"key"[..], 5_000, Version(7));
@@ -144,6 +159,7 @@ fn new_records() -> Vec<Vec<u8>> {
         (EntryKind::List, Element::new(&ordinal, b"item")),
         (EntryKind::Set, Element::new(b"member", b"")),
         (EntryKind::SortedSet, Element::new(b"member", score.as_bytes())),
+        (EntryKind::Stream, Element::new(b"\x02group", b"state")),
     ];
     let values = elements.map(|(kind, element)| {
         let mut value = Vec::new();
@@ -177,7 +193,9 @@ fn samples() -> String {
         (seed >> 33) % below
     };
     let mut text = String::new();
-    for (name, beginnings) in beginnings() {
+    let inner =
+        INNER.map(|(name, head)| (name, (0..16).map(|variant| [head, &[variant]].concat()).collect()));
+    for (name, beginnings) in beginnings().into_iter().chain(inner) {
         for beginning in beginnings {
             let mut found = BTreeSet::new();
             for _ in 0..ROUNDS {
@@ -317,7 +335,9 @@ fn the_newest_level_is_understood_and_said_as_recorded() {
 #[test]
 fn each_message_report_and_change_has_a_sample() {
     let all: String = RELEASED.into_iter().chain(newest_if_recorded()).map(recorded).collect();
-    for (name, head) in [("message", &[][..]), ("message", &[19, 1]), ("change", &[])] {
+    for (name, head) in
+        [("message", &[][..]), ("message", &[19, 1]), ("change", &[])].into_iter().chain(INNER)
+    {
         for variant in 0..128 {
             let beginning = [head, &[variant]].concat();
             let exists =
