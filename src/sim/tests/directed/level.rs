@@ -22,11 +22,11 @@ fn start(cluster: &mut Cluster, level: Level) -> NodeId {
 }
 
 fn three_earlier(seed: u64) -> (Cluster, Vec<NodeId>) {
-    three_earlier_with(seed, EngineConfig::default())
+    three_at(seed, EngineConfig::default(), Level::FIRST)
 }
 
-fn three_earlier_with(seed: u64, mut config: EngineConfig) -> (Cluster, Vec<NodeId>) {
-    config.peers.level_max = Level::FIRST;
+fn three_at(seed: u64, mut config: EngineConfig, level: Level) -> (Cluster, Vec<NodeId>) {
+    config.peers.level_max = level;
     let (mut cluster, nodes) = formed_with(seed, config, SETTINGS, 3);
     for i in 0..KEYS {
         let key = format!("k{i}");
@@ -80,6 +80,34 @@ fn nodes_are_replaced_by_later_and_earlier_ones_until_the_level_rises() {
     }
 }
 
+/// Version 0.2.0 supports level 4. Its features work while nodes of both builds are members, and after the level has
+/// risen.
+#[test]
+fn a_cluster_at_level_4_keeps_its_features_and_rises() {
+    let (mut cluster, _) = three_at(40, EngineConfig::default(), Level(4));
+    let mut entries = 0;
+    let mut add_entries = |cluster: &mut Cluster, level: Level| {
+        assert_eq!(cluster.level(), level);
+        for node in cluster.live() {
+            entries += 1;
+            let added = call(cluster, node, 1_000 + 2 * entries, &[b"XADD", b"stream", b"*", b"a", b"1"]);
+            assert!(added.starts_with(b"$"), "{}", added.escape_ascii());
+            let length = call(cluster, node, 1_001 + 2 * entries, &[b"XLEN", b"stream"]);
+            assert_eq!(length, format!(":{entries}\r\n").as_bytes());
+        }
+    };
+    start(&mut cluster, Level::NEWEST);
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.run(RAISED_US);
+    add_entries(&mut cluster, Level(4));
+    replace_all(&mut cluster, Level::NEWEST);
+    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST));
+    add_entries(&mut cluster, Level::NEWEST);
+    let late = start(&mut cluster, Level(4));
+    cluster.run(10 * SECOND_US);
+    assert!(!cluster.engine(cluster.live()[0]).table().members.contains_key(&late));
+}
+
 /// A member that is away may come back, and must then understand all messages.
 #[test]
 fn the_level_waits_for_earlier_members_that_are_away() {
@@ -107,13 +135,13 @@ fn the_level_waits_for_earlier_members_that_are_away() {
 fn no_earlier_node_joins_while_the_level_rises() {
     let rising = || {
         let config = EngineConfig { lanes: 4, lane_lag_us_max: 100_000, ..EngineConfig::default() };
-        let (mut cluster, _) = three_earlier_with(90, config);
+        let (mut cluster, _) = three_at(90, config, Level::FIRST);
         replace_all(&mut cluster, Level::NEWEST);
         cluster
     };
     let mut cluster = rising();
     let start_us = cluster.now().mono_us;
-    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST));
+    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() > Level::FIRST));
     let raised_us = cluster.now().mono_us - start_us;
     for early_ms in (0..200).step_by(10) {
         let mut cluster = rising();
