@@ -418,7 +418,11 @@ fn directories_of_earlier_builds_become_backups() {
     let directories = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders"));
     for directory in directories.expect("directories").map(|entry| entry.expect("an entry").path()) {
         let (saved, said) = back_up_directory(&directory, &root.path().join("file.rdb"), &[]);
-        let keys = if directory.ends_with("513a220") { " 22 keys" } else { " 9 keys" };
+        let keys = match directory.file_name().and_then(|name| name.to_str()) {
+            Some("513a220") => " 22 keys",
+            Some("adb3b3e8") => " 27 keys",
+            _ => " 9 keys",
+        };
         assert!(saved && said.contains(keys), "{directory:?}: {said}");
     }
 }

@@ -150,7 +150,7 @@ fn a_full_disk_refuses_writes_until_space_is_freed() {
 }
 
 /// `tests/it/folders` holds a data directory from each commit that introduced or extended the disk format.
-/// All of these directories contain the same data.
+/// All of these directories contain this data, and those of releases contain more.
 #[test]
 fn directories_of_earlier_builds_are_opened() {
     let _turn = turn();

@@ -3,8 +3,11 @@
 use super::lists::{changed, missing};
 use crate::harness::cluster::Cluster;
 use crate::harness::process::ringdove;
+use crate::returning::copy;
+use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -96,16 +99,32 @@ fn the_command_line_has_what_it_had() {
     assert!(lost.is_empty(), "\n{lost}");
 }
 
+/// An address at which nothing answers. The sockets keep other programs from using it, for TCP and for UDP.
+fn silent_address() -> (SocketAddr, (UdpSocket, Socket)) {
+    loop {
+        let udp = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+        let address = udp.local_addr().expect("an address");
+        let tcp = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        if tcp.bind(&address.into()).is_ok() {
+            return (address, (udp, tcp));
+        }
+    }
+}
+
 #[test]
 fn commands_end_as_they_did() {
     let cluster = Cluster::start(1);
     let folder = tempfile::tempdir().expect("a folder");
-    let nobody = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let (nobody, _sockets) = silent_address();
+    let released = tempfile::tempdir().expect("a folder");
+    let released = released.path().join("data");
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders/adb3b3e8"), &released);
     let places = [
         ("@quic", cluster.nodes[0].quic.to_string()),
         ("@admin", cluster.nodes[0].admin.to_string()),
         ("@resp", cluster.nodes[0].resp.to_string()),
-        ("@nobody", nobody.local_addr().expect("an address").to_string()),
+        ("@nobody", nobody.to_string()),
+        ("@released", released.to_str().expect("UTF-8").to_owned()),
         ("@folder", folder.path().to_str().expect("UTF-8").to_owned()),
     ];
     let changed = changed("endings.txt", |line| {

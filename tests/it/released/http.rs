@@ -4,9 +4,9 @@ use super::lists::{changed, missing};
 use crate::harness::cluster::turn;
 use crate::harness::http::{get, send};
 use crate::harness::process::{self, Process};
-use crate::harness::resp::Resp;
+use crate::harness::resp::{Resp, encode};
 use crate::harness::wait::eventually;
-use ringdove::drivers::admin_http::ClusterStatus;
+use ringdove::drivers::admin_http::{AsideView, ClusterStatus, DataDirectoryView, LocksView};
 use ringdove::drivers::pki::{Role, files};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -15,7 +15,8 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Labels whose values depend on the node and on the commands that it has run.
-const OF_A_NODE: [&str; 7] = ["name", "node", "version", "incarnation", "peer", "le", "command"];
+const OF_A_NODE: [&str; 9] =
+    ["name", "node", "version", "incarnation", "peer", "le", "command", "partition", "slots"];
 
 /// Status, content type and, for plain text, the body up to a colon.
 fn answer(address: SocketAddr, method: &str, path: &str) -> String {
@@ -157,6 +158,33 @@ fn optional_parts(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>) 
     fields_with(&holding, "/level_obstacle", found);
 }
 
+/// The JSON fields and metrics of hot partitions and of long commands.
+fn parts_under_load(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>) {
+    let node = process::start(&["--enable-debug-command"]);
+    node.serve();
+    let mut resp = Resp::connect(node.resp).expect("the node accepts");
+    resp.words("SELECT 1").expect("a reply");
+    eventually("a partition is hot", DEADLINE, || {
+        resp.words("INCR key").expect("a reply");
+        let (cluster, text) = (json(&node, "/v1/cluster"), get(node.admin, "/metrics")?.body);
+        let is_hot = text.contains("\nringdove_hot_partition_operations_per_second{");
+        let lacks = |field| cluster.pointer(field).is_none();
+        if !is_hot || lacks("/hot_partitions/0/databases/0") || lacks("/databases/0") {
+            return Err(cluster.to_string());
+        }
+        fields("/v1/cluster ", &cluster, found);
+        metrics(&text, samples);
+        Ok(())
+    });
+    let members: String = (0..20_000).map(|member| format!(" {member} m{member}")).collect();
+    for command in [&format!("ZADD set{members}"), "DEBUG STALL-JOB 40"] {
+        assert_eq!(resp.words(command).expect("a reply").error(), None);
+    }
+    resp.send(&encode(&["ZUNIONSTORE", "union", "4", "set", "set", "set", "set"])).expect("it is sent");
+    fields_with(&node, "/long_commands/0", found);
+    metrics(&get(node.admin, "/metrics").expect("an answer").body, samples);
+}
+
 #[test]
 fn http_clients_find_what_they_found() {
     let _turn = turn();
@@ -179,10 +207,22 @@ fn http_clients_find_what_they_found() {
     fields_of_copying(&first, &mut found);
     fields_with(&second, "/ignored_settings", &mut found);
     optional_parts(&mut found, &mut samples);
+    parts_under_load(&mut found, &mut samples);
     fields("/v1/cluster ", &json(&waiting, "/v1/cluster"), &mut found);
     // No partition goes offline in this test.
     let dead = ClusterStatus { dead_partitions: vec![1], ..ClusterStatus::default() };
     fields("/v1/cluster ", &serde_json::to_value(dead).expect("JSON"), &mut found);
+    // Nor is data set aside, and transactions hold their locks too briefly to be observed.
+    let data_folder =
+        DataDirectoryView { set_aside: vec![AsideView::default()], ..DataDirectoryView::default() };
+    let rare = ClusterStatus {
+        locks: Some(LocksView::default()),
+        data_folder: Some(data_folder),
+        ..ClusterStatus::default()
+    };
+    let rare = serde_json::to_value(rare).expect("JSON");
+    fields("/v1/cluster .locks", &rare["locks"], &mut found);
+    fields("/v1/cluster .data_folder.set_aside", &rare["data_folder"]["set_aside"], &mut found);
     // Depends on the rate of copies at that moment.
     found.remove("/v1/cluster .copying.eta_s: null");
     for node in [&first, &waiting] {

@@ -27,6 +27,11 @@ pub fn shown(reply: &Reply) -> String {
     }
 }
 
+/// The arguments of a line in a list. `\s` stands for a space within an argument, and `\n` for a line end.
+pub fn arguments(line: &str) -> Vec<String> {
+    line.split(' ').map(|word| word.trim_matches('"').replace("\\s", " ").replace("\\n", "\n")).collect()
+}
+
 fn array(reply: &Reply) -> &[Reply] {
     match reply {
         Reply::Array(replies) | Reply::Set(replies) => replies,
@@ -77,6 +82,8 @@ fn kind(value: &str) -> String {
 fn info(resp: &mut Resp) -> BTreeSet<String> {
     let mut text = |command: &str| match resp.words(command) {
         Ok(Reply::Bulk(text)) => String::from_utf8(text).expect("UTF-8"),
+        // A standalone node refuses it.
+        Ok(Reply::Error(_)) if command == "CLUSTER INFO" => String::new(),
         other => panic!("{command} gives no text but {other:?}"),
     };
     let text = format!(
@@ -102,6 +109,8 @@ fn info(resp: &mut Resp) -> BTreeSet<String> {
                     found.insert(format!("{section} {name} {part}: {}", kind(value)));
                 }
             }
+            // The value depends on the machine.
+            (_, Some(("os", _))) => _ = found.insert(format!("{section} os: a text")),
             (_, Some((name, value))) => _ = found.insert(format!("{section} {name}: {}", kind(value))),
             _ => {}
         }
@@ -118,7 +127,12 @@ fn parameters(resp: &mut Resp, port: u16) -> BTreeSet<String> {
         value if value.is_empty() => "empty".to_owned(),
         value => value,
     };
-    array(&reply).chunks(2).map(|pair| format!("{}: {}", text(&pair[0]), value(&pair[1]))).collect()
+    let line = |pair: &[Reply]| match text(&pair[0]) {
+        // `RINGDOVE_TEST_THREADS` changes the value.
+        name if name == "threads" => format!("{name}: {}", kind(&text(&pair[1]))),
+        name => format!("{name}: {}", value(&pair[1])),
+    };
+    array(&reply).chunks(2).map(line).collect()
 }
 
 /// The parameters and the fields of INFO, after a write and an error.
@@ -139,30 +153,51 @@ fn redis_clients_find_what_they_found() {
     let directory = tempfile::tempdir().expect("a directory");
     let durable = process::start(&["--data", directory.path().to_str().expect("UTF-8")]);
     durable.serve();
-    let found = parameters_and_info(&cluster.nodes[0]).into_iter().zip(parameters_and_info(&durable));
-    for (list, (mut found, with_directory)) in ["parameters.txt", "info.txt"].into_iter().zip(found) {
-        let only_there: Vec<String> =
-            with_directory.difference(&found).map(|line| format!("with a data directory, {line}")).collect();
-        found.extend(only_there);
+    let standalone = process::start(&["--standalone"]);
+    standalone.serve();
+    let others = [("with a data directory", &durable), ("standalone", &standalone)];
+    let others = others.map(|(name, node)| (name, parameters_and_info(node)));
+    let plain = parameters_and_info(&cluster.nodes[0]);
+    for (index, list) in ["parameters.txt", "info.txt"].into_iter().enumerate() {
+        let mut found = plain[index].clone();
+        for (name, other) in &others {
+            found.extend(other[index].difference(&plain[index]).map(|line| format!("{name}, {line}")));
+        }
         lost += &missing(list, &found);
     }
     assert!(lost.is_empty(), "\n{lost}");
 }
 
-#[test]
-fn commands_reply_as_they_did() {
-    let cluster = Cluster::start(1);
-    let mut resp = cluster.connect(0);
-    let (id, port) = (&*cluster.nodes[0].node, format!(", {},", cluster.nodes[0].resp.port()));
-    let changed = changed("replies.txt", |line| {
-        let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.trim_matches('"').into()).collect();
-        match resp.call(&words) {
-            Ok(reply) => shown(&reply).replace(id, "@node").replace(&port, ", @port,"),
-            Err(_) => {
-                resp = cluster.connect(0);
-                "the end".to_owned()
-            }
+fn expect_replies(node: &Process, list: &str) {
+    let connect = || Resp::connect(node.resp).expect("the node accepts");
+    let mut resp = connect();
+    let port = node.resp.port();
+    let places = [
+        (node.node.clone(), "@node"),
+        (format!(", {port},"), ", @port,"),
+        (format!("\"{port}\""), "\"@port\""),
+    ];
+    let changed = changed(list, |line| match resp.call(&arguments(line)) {
+        Ok(reply) => places.iter().fold(shown(&reply), |text, (place, name)| text.replace(place, name)),
+        Err(_) => {
+            resp = connect();
+            "the end".to_owned()
         }
     });
     assert!(changed.is_empty(), "\n{changed}");
+}
+
+#[test]
+fn commands_reply_as_they_did() {
+    expect_replies(&Cluster::start(1).nodes[0], "replies.txt");
+}
+
+#[test]
+fn a_standalone_node_replies_as_it_did() {
+    let root = tempfile::tempdir().expect("a directory");
+    let paths = ["data", "users.acl"].map(|name| root.path().join(name));
+    let [data, users] = paths.each_ref().map(|path| path.to_str().expect("UTF-8"));
+    std::fs::write(users, "user shop on >sesame ~shop:* +@read\n").expect("a file");
+    let flags = ["--standalone", "--data", data, "--sentinel-name", "doves", "--acl-file", users];
+    expect_replies(&Cluster::with_flags(1, &flags).nodes[0], "standalone.txt");
 }

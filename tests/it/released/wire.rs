@@ -1,4 +1,4 @@
-//! The protocol between nodes and programs with the Rust client of versions 0.1.0 and 0.1.1, byte for byte.
+//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.2.0, byte for byte.
 
 use super::lists::missing;
 use ringdove::engine::client_wire::frame::{OFFLINE, encode_request};
