@@ -1,9 +1,12 @@
-//! A program that uses the public Rust items of versions 0.1.0 and 0.1.1 that need no running node; `maps`,
-//! `collections` and `types` use the others. It is written like programs that rely on the items: names, arguments and
+//! A program that uses the public Rust items of versions 0.1.0 to 0.2.0 that need no running node; the
+//! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
 
 use bytes::Bytes;
+use ringdove::config::{
+    AclFile, EvictionPolicy, FileMode, MasterNames, SentinelConfig, ServerMode, ThreadCount, UnixSocketConfig,
+};
 use ringdove::config::{
     Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, Eviction, HostPort, Label,
     Limits, LineFormat, ListenAddress, LogFilter, LogFormat, Millis, NodeConfig, Origin, PartitionCount,
@@ -133,6 +136,28 @@ fn types_can_do_what_they_could() {
 }
 
 #[test]
+fn the_types_of_0_2_0_can_do_what_they_could() {
+    use ringdove::map::{
+        Claimed, Consumer, ConsumerGroup, Fields, Libraries, PendingEntry, ScriptCall, Stream, StreamEntry,
+        StreamId, Trim,
+    };
+    is_handle::<(Stream<u64, Client>, ConsumerGroup<u64, Client>, Consumer<u64, Client>, Libraries<Client>)>(
+    );
+    is_shared::<(ringdove::Transaction<Client>, ScriptCall<'static, str, Client>)>();
+    is_value::<(ringdove::Script, Fields, StreamEntry<u64>, PendingEntry, Claimed<u64>)>();
+    is_id::<StreamId>();
+    is_small::<(Trim, EvictionPolicy, FileMode, ServerMode, ThreadCount)>();
+    is_value::<(MasterNames, UnixSocketConfig)>();
+    is_handle::<(AclFile, SentinelConfig)>();
+    has_default::<(Fields, EvictionPolicy, SentinelConfig, ServerMode)>();
+    is_parsed::<EvictionPolicy>();
+    is_parsed::<FileMode>();
+    is_parsed::<MasterNames>();
+    is_parsed::<ServerMode>();
+    is_parsed::<ThreadCount>();
+}
+
+#[test]
 fn errors_say_whether_a_write_was_done() {
     let text = String::new;
     let errors = [
@@ -154,6 +179,9 @@ fn errors_say_whether_a_write_was_done() {
         (Error::Encode(text()), WriteOutcome::NotDone),
         (Error::Decode(text()), WriteOutcome::Done),
         (Error::UnexpectedReply(text()), WriteOutcome::Unknown),
+        (Error::Script(text()), WriteOutcome::Unknown),
+        (Error::EntryRemoved, WriteOutcome::Done),
+        (Error::Conflict { attempts: 100u32 }, WriteOutcome::NotDone),
     ];
     for (error, outcome) in errors {
         assert_eq!(error.write_outcome(), outcome, "{error}");
@@ -366,12 +394,55 @@ fn single_settings_are_values() {
     }
 }
 
+#[test]
+fn the_single_settings_of_0_2_0_are_values() {
+    let policies = [
+        (EvictionPolicy::NoEviction, "noeviction"),
+        (EvictionPolicy::AllKeysLru, "allkeys-lru"),
+        (EvictionPolicy::AllKeysLfu, "allkeys-lfu"),
+        (EvictionPolicy::AllKeysRandom, "allkeys-random"),
+        (EvictionPolicy::VolatileLru, "volatile-lru"),
+        (EvictionPolicy::VolatileLfu, "volatile-lfu"),
+        (EvictionPolicy::VolatileRandom, "volatile-random"),
+        (EvictionPolicy::VolatileTtl, "volatile-ttl"),
+    ];
+    let (all, names): (&[EvictionPolicy], String) = (EvictionPolicy::ALL, EvictionPolicy::names());
+    let mut config = NodeConfig::default();
+    for (policy, word) in policies {
+        assert_eq!((policy.as_str(), &*policy.to_string(), word.parse()), (word, word, Ok(policy)));
+        assert!(all.contains(&policy) && names.contains(word));
+        assert_eq!(
+            [policy.evicts_any_key(), policy.is_lfu(), policy.is_random()],
+            ["allkeys", "lfu", "random"].map(|part| word.contains(part))
+        );
+        config.set_eviction_policy(policy);
+        assert_eq!(config.eviction_policy(), policy);
+    }
+    assert_eq!(EvictionPolicy::from(Eviction::AllKeysLru), EvictionPolicy::AllKeysLru);
+    assert_eq!(
+        [ServerMode::Cluster, ServerMode::Standalone].map(ServerMode::as_str),
+        ["cluster", "standalone"]
+    );
+    assert_eq!("660".parse(), Ok(FileMode(0o660u32)));
+    assert_eq!("a,b".parse(), Ok(MasterNames(vec!["a".to_owned(), "b".to_owned()])));
+    assert_eq!(ThreadCount::Fixed(3).resolve(), 3usize);
+    assert!((1..=ThreadCount::MAX).contains(&ThreadCount::Auto.resolve()));
+
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(file.path(), "user shop on nopass\n").expect("a file");
+    let users: Result<AclFile, String> = AclFile::read(file.path());
+    assert_eq!(users.expect("users").path(), file.path());
+}
+
 /// Each new setting adds a field, so programs start from the default.
 #[test]
 #[allow(clippy::needless_update, reason = "later releases may add fields")]
 fn configurations_are_written_and_checked() {
     let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
     let seed = HostPort { host: "a".to_owned(), port: 1 };
+    let mut sentinel = SentinelConfig::default();
+    (sentinel.names, sentinel.password, sentinel.is_open) =
+        (vec!["doves".to_owned()], None::<Password>, true);
     let config = NodeConfig {
         seeds: vec![seed.clone()],
         name: Some("a".to_owned()),
@@ -405,6 +476,20 @@ fn configurations_are_written_and_checked() {
         sync: SyncPolicy::Always,
         rebuild_after: Duration::from_secs(1),
         log_json: true,
+        advertise_resp: Some(SocketAddr::from(([127, 0, 0, 1], 1))),
+        unix_socket: Some(UnixSocketConfig {
+            path: PathBuf::from("/run/ringdove.sock"),
+            mode: FileMode(0o700),
+        }),
+        sentinel,
+        idle_timeout: Duration::from_secs(1),
+        tcp_keepalive: Duration::from_secs(1),
+        pipeline_bytes_max: Some(64u64 << 20),
+        acl_file: None::<AclFile>,
+        announce_mode: ServerMode::Cluster,
+        eviction_override: Some(EvictionPolicy::AllKeysLfu),
+        threads: ThreadCount::Fixed(1),
+        lane_timeout: Duration::from_secs(50),
         ..NodeConfig::default()
     };
     assert_eq!(config.check(), Ok(()));
@@ -592,6 +677,21 @@ fn layers_of_settings_are_written_out() {
         rebuild_after: Some(Millis(1_000)),
         hold_level: Some(Switch(true)),
         log_lines: Some(LineFormat::Plain),
+        standalone: Some(Switch(false)),
+        advertise_resp: address(),
+        unix_socket: path(),
+        unix_socket_mode: Some(FileMode(0o700)),
+        acl_file: path(),
+        eviction_policy: Some(EvictionPolicy::VolatileTtl),
+        idle_timeout: Some(Millis(0)),
+        tcp_keepalive: Some(Millis(0)),
+        max_pipeline_size: Some(ByteSize(64 << 20)),
+        announce_mode: Some(ServerMode::Cluster),
+        sentinel_name: Some(MasterNames(vec!["doves".to_owned()])),
+        sentinel_pass_file: path(),
+        sentinel_open: Some(Switch(false)),
+        threads: Some(ThreadCount::Auto),
+        lane_timeout: Some(Millis(50_000)),
         ..Settings::default()
     };
     let refused =

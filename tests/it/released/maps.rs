@@ -1,7 +1,7 @@
-//! Every operation of versions 0.1.0 and 0.1.1 on maps, through the client and through a node in this process.
+//! Every operation of versions 0.1.0 to 0.2.0 on maps, through the client and through a node in this process.
 
 use super::super::harness::cluster::turn;
-use super::collections;
+use super::{atomic, collections, streams};
 use ringdove::config::NodeConfig;
 use ringdove::drivers::node::serve::Addresses;
 use ringdove::drivers::pki::{Secret, SecretError, TlsError, Trust};
@@ -148,6 +148,9 @@ async fn use_client(client: Client) -> Result<(), Error> {
     let id: MapId = client.open_map("by the client", defaults).await?;
     let again: Map<str, u64, Client> = client.map_with("by the client", MapOptions::default()).await?;
     assert_eq!(again.id(), id);
+    streams::use_all(&again).await?;
+    atomic::run_scripts(&client, &again).await?;
+    atomic::run_transaction(&client, &again).await?;
     client.command(&[b"FLUSHDB"]).await?;
     count_and_lock(client.unnamed()).await?;
     run_commands(client.clone(), client.bytes()).await?;
@@ -181,7 +184,7 @@ fn programs_use_nodes_clients_and_maps() {
         let builder: NodeBuilder = Node::builder().config(NodeConfig::default()).ephemeral_ports();
         let builder: Result<NodeBuilder, SecretError> =
             builder.cluster("doves").name("one").zone("z").secret_file(file.path());
-        let builder = builder.expect("a secret").partitions(8).max_memory(64 << 20);
+        let builder = builder.expect("a secret").partitions(8).max_memory(64 << 20).threads(2);
         let node = builder.start().await.expect("a node");
         use_node(&node).await.expect("all of it works");
 

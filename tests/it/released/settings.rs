@@ -1,7 +1,10 @@
 //! Every setting in all of its spellings: flag, environment variable and line of the file.
 
 use clap::{Args, Command, FromArgMatches};
-use ringdove::config::{Credentials, Eviction, LogFormat, NodeConfig, RespTls, Settings, SyncPolicy};
+use ringdove::config::{
+    Credentials, Eviction, EvictionPolicy, FileMode, LogFormat, NodeConfig, RespTls, ServerMode, Settings,
+    SyncPolicy, ThreadCount,
+};
 use ringdove::engine::table::Survival;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -21,8 +24,9 @@ fn is_witness(config: &NodeConfig) -> bool {
     config.is_witness() && config.weight == 0
 }
 
-/// The meaning of each setting of versions 0.1.0 and 0.1.1.
-fn cases(word: &str) -> Vec<Case> {
+/// The meaning of each setting of versions 0.1.0 to 0.2.0. `word` and `users` are the paths of a password file and of
+/// an ACL file.
+fn cases(word: &str, users: &str) -> Vec<Case> {
     let seed = ("seed", "db1.lan:7379");
     let data = ("data", "/var/lib/ringdove");
     vec![
@@ -102,6 +106,41 @@ fn cases(word: &str) -> Vec<Case> {
         case(&[("sync", "everysec"), data], |c| c.sync == SyncPolicy::EverySecond),
         case(&[("sync", "no"), data], |c| c.sync == SyncPolicy::Never),
         case(&[("rebuild-after", "5m")], |c| c.rebuild_after == Duration::from_secs(300)),
+        case(&[("standalone", "true")], |c| {
+            (c.cluster.partitions, c.announce_mode) == (1, ServerMode::Standalone)
+        }),
+        case(&[("announce-mode", "standalone")], |c| {
+            (c.cluster.partitions, c.announce_mode) == (256, ServerMode::Standalone)
+        }),
+        case(&[("announce-mode", "cluster"), ("standalone", "true")], |c| {
+            c.announce_mode == ServerMode::Cluster
+        }),
+        case(&[("advertise-resp", "127.0.0.2:9")], |c| c.advertise_resp == Some(([127, 0, 0, 2], 9).into())),
+        case(&[("unix-socket", "/run/dove")], |c| {
+            c.unix_socket
+                .as_ref()
+                .is_some_and(|it| it.path == Path::new("/run/dove") && it.mode == FileMode(0o700))
+        }),
+        case(&[("unix-socket-mode", "660"), ("unix-socket", "/run/dove")], |c| {
+            c.unix_socket.as_ref().is_some_and(|it| it.mode == FileMode(0o660))
+        }),
+        case(&[("acl-file", users)], |c| c.acl_file.is_some()),
+        case(&[("eviction", "allkeys-lfu")], |c| c.eviction_policy() == EvictionPolicy::AllKeysLfu),
+        case(&[("eviction", "allkeys-random")], |c| c.eviction_policy() == EvictionPolicy::AllKeysRandom),
+        case(&[("eviction", "volatile-lru")], |c| c.eviction_policy() == EvictionPolicy::VolatileLru),
+        case(&[("eviction", "volatile-lfu")], |c| c.eviction_policy() == EvictionPolicy::VolatileLfu),
+        case(&[("eviction", "volatile-random")], |c| c.eviction_policy() == EvictionPolicy::VolatileRandom),
+        case(&[("idle-timeout", "5m")], |c| c.idle_timeout == Duration::from_secs(300)),
+        case(&[("tcp-keepalive", "0s")], |c| c.tcp_keepalive.is_zero()),
+        case(&[("max-pipeline-size", "128mb")], |c| c.pipeline_bytes_max == Some(128 << 20)),
+        case(&[("sentinel-name", "doves,pigeons")], |c| c.sentinel.names == ["doves", "pigeons"]),
+        case(&[("sentinel-pass-file", word)], |c| {
+            c.sentinel.password.as_ref().is_some_and(|it| it.matches(b"correct horse battery staple"))
+        }),
+        case(&[("sentinel-open", "true")], |c| c.sentinel.is_open),
+        case(&[("threads", "64")], |c| c.threads == ThreadCount::Fixed(64)),
+        case(&[("threads", "auto")], |c| c.threads == ThreadCount::Auto),
+        case(&[("lane-timeout", "2m")], |c| c.lane_timeout == Duration::from_secs(120)),
     ]
 }
 
@@ -139,8 +178,9 @@ fn line(key: &str, value: &str, quoted: bool) -> String {
 fn every_setting_means_what_it_meant_in_all_spellings() {
     let word = file("correct horse battery staple\n");
     let word = word.path().to_str().expect("UTF-8");
+    let users = file("user shop on nopass\n");
     let mut wrong = String::new();
-    for Case { given, holds } in cases(word) {
+    for Case { given, holds } in cases(word, users.path().to_str().expect("UTF-8")) {
         let mut check = |spelling: &str, loaded: Result<NodeConfig, String>| match loaded {
             Ok(config) if holds(&config) => {}
             Ok(_) => wrong += &format!("{given:?} as {spelling} means something else\n"),
@@ -216,4 +256,16 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!((config.cluster_name, config.expected_nodes, config.data), (None, None, None));
     assert_eq!((config.sync, config.rebuild_after), (SyncPolicy::EverySecond, Duration::from_secs(60)));
     assert!(!config.hold_level && !config.data_moved && !config.data_damaged && !config.log_json);
+    assert_eq!((config.announce_mode, config.threads), (ServerMode::Cluster, ThreadCount::Fixed(1)));
+    let times = [config.idle_timeout, config.tcp_keepalive, config.lane_timeout];
+    assert_eq!(times, [0, 300, 50].map(Duration::from_secs));
+    assert_eq!((config.advertise_resp, config.unix_socket, config.pipeline_bytes_max), (None, None, None));
+    assert_eq!(config.sentinel.names, ["mymaster"]);
+    assert!(config.sentinel.password.is_none() && !config.sentinel.is_open && config.acl_file.is_none());
+}
+
+#[test]
+fn one_flag_takes_a_list_of_seeds() {
+    let config = load(&["--seed=a:1,b:2".to_owned()], &[], None).expect("two seeds");
+    assert!(config.seeds.iter().map(|seed| (&*seed.host, seed.port)).eq([("a", 1), ("b", 2)]));
 }

@@ -1,4 +1,4 @@
-//! The module `ringdove::types` of version 0.1.1: its names, and the exact signatures of their methods. The rest of
+//! The module `ringdove::types` of versions 0.1.1 and 0.2.0: its names, and the exact signatures of their methods. The rest of
 //! an internal module may change, but these items appear in the crate's documentation.
 
 use ringdove::config::CredentialsError;
@@ -18,6 +18,8 @@ fn ids_keep_their_methods() {
         [Incarnation::successor, Incarnation::decided_by, Incarnation::offshoot];
     let _: fn(Incarnation, NodeId) -> bool = Incarnation::is_begun_by;
     let _: [fn(Incarnation, Incarnation) -> bool; 2] = [Incarnation::skips_from, Incarnation::same_lineage];
+    // Its result has an internal type.
+    let _ = NodeId::as_voter;
     let _: fn(&[u8]) -> Slot = Slot::of;
     let _: fn(Slot, u16) -> PartitionId = Slot::partition;
     let _: fn(PartitionId, u16) -> (Slot, Slot) = PartitionId::slots;
@@ -25,6 +27,8 @@ fn ids_keep_their_methods() {
     let _: fn(Version) -> u64 = Version::wall_ms;
     let _: fn(u16) -> MapId = MapId::of_database;
     let _: fn(MapId) -> Option<u16> = MapId::database;
+    let _: MapId = MapId::TRANSACTIONS;
+    let _: fn(MapId) -> Option<usize> = MapId::slot;
     assert_eq!(MapId::of_database(3).database(), Some(3));
     assert_eq!(
         (Epoch(1u64).next(), TableVersion(1u64).next(), Sequence(1u64).next(), Sequence::MAX),
