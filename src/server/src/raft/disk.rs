@@ -10,12 +10,15 @@
 //! | | `group`, `left` | the Raft group, and the last groups that the voter has left |
 //! | | `vote`, `purged`, `snapshot` | as openraft defines them |
 //! | `entries` | index | a log entry |
+//!
+//! redb verifies the checksums of all pages when it opens the file. Any other table, key or encoding was therefore
+//! written on purpose, by a build with a format that this build doesn't know.
 
 use super::command::{LogEntry, LogId, Snapshot, SnapshotMeta, Vote};
 use super::log_store::Contents;
 use super::reserved_file::ReservedFile;
 use super::wire::GroupId;
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
 use ringdove_core::ids::VoterId;
 use ringdove_core::table::Table;
 use serde::Serialize;
@@ -32,6 +35,41 @@ const CACHE_BYTES: usize = 256 << 10;
 
 const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
+/// All keys of the table `state`.
+const STATE_KEYS: [&str; 7] = ["voter", "writes", "group", "left", "vote", "purged", "snapshot"];
+
+/// Why the file could not be opened.
+#[derive(Debug)]
+pub(super) enum OpenError {
+    /// The file is truncated, fails its checksums, or is no database.
+    Damaged(String),
+    /// The file has a format that this build doesn't know. Another build may be able to read it.
+    UnknownFormat(String),
+    /// The system refused to read or write the file.
+    Io(io::Error),
+}
+
+impl From<redb::Error> for OpenError {
+    fn from(error: redb::Error) -> OpenError {
+        match error {
+            redb::Error::Io(error) => match error.kind() {
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
+                    OpenError::Damaged(error.to_string())
+                }
+                _ => OpenError::Io(error),
+            },
+            // redb reports a later version of its own format as corruption, so only the text tells the two apart.
+            redb::Error::Corrupted(reason) if reason.contains("file format version") => {
+                OpenError::UnknownFormat(reason)
+            }
+            redb::Error::UpgradeRequired(_)
+            | redb::Error::TableTypeMismatch(_)
+            | redb::Error::TableIsMultimap(_)
+            | redb::Error::TypeDefinitionChanged(_) => OpenError::UnknownFormat(error.to_string()),
+            other => OpenError::Damaged(other.to_string()),
+        }
+    }
+}
 
 /// Everything in the file.
 #[derive(Debug, Default)]
@@ -88,15 +126,12 @@ pub struct Disk {
 
 impl Disk {
     /// Opens or creates the file at `path`. This blocks.
-    ///
-    /// # Errors
-    /// Any I/O error, or [`io::ErrorKind::InvalidData`] if the file is damaged.
-    pub(super) fn open(path: &Path) -> io::Result<(Disk, Saved)> {
-        let file = ReservedFile::open(path)?;
+    pub(super) fn open(path: &Path) -> Result<(Disk, Saved), OpenError> {
+        let file = ReservedFile::open(path).map_err(OpenError::Io)?;
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-        let database = builder.create_with_backend(file).map_err(|error| to_io(error.into()))?;
-        let saved = read(&database).map_err(to_io)?;
+        let database = builder.create_with_backend(file).map_err(redb::Error::from)?;
+        let saved = read(&database)?;
         let (jobs, queue) = mpsc::channel();
         let (report, synced) = watch::channel(Synced {
             voter: saved.voter.unwrap_or_default(),
@@ -105,7 +140,8 @@ impl Disk {
         });
         std::thread::Builder::new()
             .name("raft log".to_owned())
-            .spawn(move || serve(database, &queue, &report))?;
+            .spawn(move || serve(database, &queue, &report))
+            .map_err(OpenError::Io)?;
         Ok((Disk { jobs, synced }, saved))
     }
 
@@ -141,13 +177,6 @@ impl Disk {
 
 fn closed() -> io::Error {
     io::Error::other("the Raft log is closed")
-}
-
-fn to_io(error: redb::Error) -> io::Error {
-    match error {
-        redb::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => error,
-        other => io::Error::new(io::ErrorKind::InvalidData, other.to_string()),
-    }
 }
 
 /// Writes the queued changes, batching all waiting ones into one transaction. A failure is permanent, because a later
@@ -228,17 +257,28 @@ fn apply(transaction: &WriteTransaction, change: &Change) -> Result<(), redb::Er
     Ok(())
 }
 
-fn read(database: &Database) -> Result<Saved, redb::Error> {
-    let transaction = database.begin_read()?;
+fn read(database: &Database) -> Result<Saved, OpenError> {
+    let transaction = database.begin_read().map_err(redb::Error::from)?;
+    let mut tables = transaction.list_tables().map_err(redb::Error::from)?;
+    if let Some(table) = tables.find(|table| ![STATE.name(), ENTRIES.name()].contains(&table.name())) {
+        return Err(OpenError::UnknownFormat(format!("unknown table {:?}", table.name())));
+    }
     let state = match transaction.open_table(STATE) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(Saved::default()),
-        state => state?,
+        state => state.map_err(redb::Error::from)?,
     };
+    for row in state.iter().map_err(redb::Error::from)? {
+        let (key, _) = row.map_err(redb::Error::from)?;
+        if !STATE_KEYS.contains(&key.value()) {
+            return Err(OpenError::UnknownFormat(format!("unknown key {:?}", key.value())));
+        }
+    }
     let mut log =
         Contents { vote: get(&state, "vote")?, purged: get(&state, "purged")?, ..Contents::default() };
-    for entry in transaction.open_table(ENTRIES)?.iter()? {
-        let (index, entry) = entry?;
-        log.entries.insert(index.value(), decode(entry.value())?);
+    let entries = transaction.open_table(ENTRIES).map_err(redb::Error::from)?;
+    for row in entries.iter().map_err(redb::Error::from)? {
+        let (index, entry) = row.map_err(redb::Error::from)?;
+        log.entries.insert(index.value(), decode("entries", entry.value())?);
     }
     let snapshot: Option<(SnapshotMeta, Option<Arc<Table>>)> = get(&state, "snapshot")?;
     Ok(Saved {
@@ -254,14 +294,18 @@ fn read(database: &Database) -> Result<Saved, redb::Error> {
 fn get<T: DeserializeOwned>(
     state: &impl ReadableTable<&'static str, &'static [u8]>,
     key: &str,
-) -> Result<Option<T>, redb::Error> {
-    Ok(state.get(key)?.map(|value| decode(value.value())).transpose()?)
+) -> Result<Option<T>, OpenError> {
+    state.get(key).map_err(redb::Error::from)?.map(|value| decode(key, value.value())).transpose()
 }
 
 fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
     postcard::to_stdvec(value).map_err(io::Error::other)
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    postcard::from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+/// Decodes a value that must fill `bytes` exactly. `place` names its key or table.
+fn decode<T: DeserializeOwned>(place: &str, bytes: &[u8]) -> Result<T, OpenError> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        _ => Err(OpenError::UnknownFormat(format!("unknown encoding of {place:?}"))),
+    }
 }

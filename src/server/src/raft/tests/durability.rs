@@ -9,10 +9,12 @@ use super::cluster::{Cluster, entry};
 use bytes::Bytes;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Script};
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::TableChange;
+use std::path::Path;
 use tempfile::TempDir;
 
 struct OnDisk;
@@ -84,17 +86,78 @@ async fn a_voter_never_answers_a_group_that_it_left_before_a_restart() {
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_replaced_by_an_empty_one() {
+async fn a_damaged_log_is_renamed_and_replaced_by_an_empty_one() {
+    const HEADER_BYTES: usize = 320;
     let (cluster, directories, _) = three_voters(5).await;
     cluster.log(3).shutdown().await;
     let path = directories[2].path().join(FILE_NAME);
     let whole = std::fs::read(&path).unwrap();
     let renamed: Vec<u8> = whole.iter().map(|&byte| if byte == b'm' { b'n' } else { byte }).collect();
-    for damaged in [&whole[..whole.len() / 3], &whole[..7], b"some other file", &renamed] {
+    let files: [&[u8]; 4] = [&whole[..whole.len() / 3], &whole[..7], b"some other file", &renamed];
+    for damaged in files {
         std::fs::write(&path, damaged).unwrap();
         let loaded = Loaded::read(directories[2].path()).await.unwrap().unwrap();
         assert!(loaded.summary().is_none());
         loaded.disk().close().await;
+    }
+    for (number, damaged) in (1..).zip(files) {
+        let kept = std::fs::read(directories[2].path().join(format!("raft.redb.damaged-{number}"))).unwrap();
+        // redb notes its attempt at a repair in the header.
+        let start = if damaged.len() == whole.len() { HEADER_BYTES } else { 0 };
+        assert!(kept[start..] == damaged[start..], "file {number} has changed");
+    }
+}
+
+/// Checks that the log in `directory` is refused for `reason`, and that it is still the only file there.
+async fn expect_unknown_format(directory: &Path, reason: &str) {
+    let refusal = Loaded::read(directory).await.unwrap_err().to_string();
+    assert!(refusal.contains(reason) && refusal.contains("Start the version that wrote it"), "{refusal}");
+    let names: Vec<_> = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name()).collect();
+    assert_eq!(names, [FILE_NAME]);
+}
+
+#[tokio::test]
+async fn a_log_with_another_version_of_the_database_format_is_refused_and_left_unchanged() {
+    /// The offsets of the version in the two commit slots of redb's header.
+    const VERSION_OFFSETS: [usize; 2] = [64, 192];
+    let (cluster, directories, _) = three_voters(1).await;
+    cluster.log(3).shutdown().await;
+    let path = directories[2].path().join(FILE_NAME);
+    let mut bytes = std::fs::read(&path).unwrap();
+    assert_eq!(VERSION_OFFSETS.map(|at| bytes[at]), [3, 3], "the releases read and write version 3");
+    for version in [2, 4] {
+        VERSION_OFFSETS.iter().for_each(|&at| bytes[at] = version);
+        std::fs::write(&path, &bytes).unwrap();
+        expect_unknown_format(directories[2].path(), "format version").await;
+        assert!(std::fs::read(&path).unwrap() == bytes, "the file has changed");
+    }
+}
+
+#[tokio::test]
+async fn an_intact_log_with_unknown_contents_is_refused_and_kept() {
+    let cases: [(&str, &str, &[u8], &str); 4] = [
+        ("later", "voter", &[1], "unknown table \"later\""),
+        ("state", "later", &[1], "unknown key \"later\""),
+        ("state", "vote", &[1, 1, 7], "unknown encoding of \"vote\""),
+        ("state", "vote", &[1, 1, 1, 0], "unknown encoding of \"vote\""),
+    ];
+    for (name, key, value, reason) in cases {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        let (disk, _) = Disk::open(&path).unwrap();
+        disk.write(Change::Reset { voter: VoterId(1), left: Vec::new() }).await.unwrap();
+        disk.close().await;
+        let table: TableDefinition<'_, &str, &[u8]> = TableDefinition::new(name);
+        let database = Database::open(&path).unwrap();
+        let transaction = database.begin_write().unwrap();
+        transaction.open_table(table).unwrap().insert(key, value).unwrap();
+        transaction.commit().unwrap();
+        drop(database);
+
+        expect_unknown_format(directory.path(), reason).await;
+        let database = Database::open(&path).unwrap();
+        let kept = database.begin_read().unwrap().open_table(table).unwrap();
+        assert_eq!(kept.get(key).unwrap().unwrap().value(), value);
     }
 }
 
