@@ -20,10 +20,11 @@ pub(super) type Raft = openraft::Raft<LogTypes, super::state_machine::TableMachi
 pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, VoterId>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
 pub(super) type LogId = openraft::LogId<LeaderId>;
-pub(super) type LogEntry = <LogTypes as openraft::RaftTypeConfig>::Entry;
-pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, VoterId, Address>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, VoterId, Address>;
-pub(super) type Snapshot = openraft::Snapshot<LeaderId, VoterId, Address, SnapshotTable>;
+pub(super) type Membership = openraft::Membership<VoterId, Address>;
+pub(super) type LogEntry = openraft::Entry<LeaderId, openraft::EntryPayload<LogCommand, Membership>>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(super) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotTable>;
 
 /// The address that a voter had when it was added. It is only a hint for humans: links find voters by their ids.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,13 +72,11 @@ impl fmt::Display for LogCommand {
     }
 }
 
-/// The result for the proposer of an entry. It never leaves the process, but openraft requires
-/// serde.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// The result for the proposer of an entry. It never leaves the process.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Reply {
     /// The table's version after the entry.
     pub version: TableVersion,
     /// The result of the entry's changes; `None` for entries that carry none, or if there is no table yet.
-    #[serde(skip)]
     pub applied: Option<Applied>,
 }

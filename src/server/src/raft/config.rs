@@ -76,13 +76,11 @@ impl LogConfig {
             max_payload_entries: ENTRIES_PER_RPC_MAX as u64,
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             max_in_snapshot_log_to_keep: self.kept_entries,
-            // The threshold must exceed the number of entries between two snapshots. Otherwise a follower could still
-            // lag too far behind after it has installed the latest snapshot.
-            replication_lag_threshold: self.snapshot_entries * 2,
             // A voter that was cut off and returns asks whether the others would vote for it before it raises the term,
             // so that it does not depose a healthy leader.
             enable_pre_vote: Some(true),
-            // A leader that restarts may have an old table, so it has to be elected again.
+            // A leader that restarts waits like any voter. Otherwise it would campaign at once and without a pre-vote,
+            // and could depose its successor.
             enable_leader_restore: Some(false),
             // A follower's log goes backwards if its data directory is restored from a backup. Peers refuse such a
             // directory if they detect the restore. Otherwise, this option makes the leader resend the missing entries

@@ -8,24 +8,24 @@
 //! | `state` | `voter` | the voter id that everything else belongs to |
 //! | | `writes` | the number of changes that were synced under this id |
 //! | | `group`, `left` | the Raft group, and the last groups that the voter has left |
-//! | | `vote`, `purged`, `snapshot` | as openraft defines them |
-//! | `entries` | index | a log entry |
+//! | | `vote`, `purged`, `snapshot` | the [vote](forms::Vote), the [id](forms::LogId) of the last purged entry, and the [snapshot](forms::Snapshot) |
+//! | `entries` | index | a [log entry](forms::Entry) |
 //!
 //! redb verifies the checksums of all pages when it opens the file. Any other table, key or encoding was therefore
 //! written on purpose, by a build with a format that this build doesn't know.
 
-use super::command::{LogEntry, LogId, Snapshot, SnapshotMeta, Vote};
+use super::command::{LogEntry, LogId, Snapshot, Vote};
+use super::forms;
 use super::log_store::Contents;
 use super::reserved_file::ReservedFile;
 use super::wire::GroupId;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
 use ringdove_core::ids::VoterId;
-use ringdove_core::table::Table;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use tokio::sync::{oneshot, watch};
 
 /// The name of the file in a data directory.
@@ -195,7 +195,7 @@ fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender
         }
         let mut synced = report.borrow().clone();
         if synced.failure.is_none() && !changes.is_empty() {
-            match commit(&database, &changes, &synced) {
+            match commit(&database, changes, &synced) {
                 Ok(committed) => synced = committed,
                 Err(error) => synced.failure = Some(error.to_string()),
             }
@@ -212,11 +212,11 @@ fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender
     }
 }
 
-fn commit(database: &Database, changes: &[Change], before: &Synced) -> Result<Synced, redb::Error> {
+fn commit(database: &Database, changes: Vec<Change>, before: &Synced) -> Result<Synced, redb::Error> {
     let transaction = database.begin_write()?;
     let mut after = before.clone();
     for change in changes {
-        if let Change::Reset { voter, .. } = *change
+        if let Change::Reset { voter, .. } = change
             && voter != after.voter
         {
             (after.voter, after.writes) = (voter, 0);
@@ -229,29 +229,29 @@ fn commit(database: &Database, changes: &[Change], before: &Synced) -> Result<Sy
     Ok(after)
 }
 
-fn apply(transaction: &WriteTransaction, change: &Change) -> Result<(), redb::Error> {
+fn apply(transaction: &WriteTransaction, change: Change) -> Result<(), redb::Error> {
     let (mut state, mut entries) = (transaction.open_table(STATE)?, transaction.open_table(ENTRIES)?);
     let (key, value) = match change {
         Change::Reset { voter, left } => {
             state.retain(|_, _| false)?;
             entries.retain(|_, _| false)?;
-            state.insert("left", &*encode(left)?)?;
-            ("voter", encode(voter)?)
+            state.insert("left", &*encode(&left)?)?;
+            ("voter", encode(&voter)?)
         }
-        Change::Group(group) => ("group", encode(group)?),
-        Change::Vote(vote) => ("vote", encode(vote)?),
+        Change::Group(group) => ("group", encode(&group)?),
+        Change::Vote(vote) => ("vote", encode(&forms::Vote::from(vote))?),
         Change::Append(appended) => {
             for entry in appended {
-                entries.insert(entry.log_id.index, &*encode(entry)?)?;
+                entries.insert(entry.log_id.index, &*encode(&forms::Entry::from(entry))?)?;
             }
             return Ok(());
         }
-        Change::Truncate(first) => return Ok(entries.retain_in(*first.., |_, _| false)?),
+        Change::Truncate(first) => return Ok(entries.retain_in(first.., |_, _| false)?),
         Change::Purge(last) => {
             entries.retain_in(..=last.index, |_, _| false)?;
-            ("purged", encode(last)?)
+            ("purged", encode(&forms::LogId::from(last))?)
         }
-        Change::Snapshot(Snapshot { meta, snapshot }) => ("snapshot", encode(&(meta, snapshot))?),
+        Change::Snapshot(snapshot) => ("snapshot", encode(&forms::Snapshot::from(snapshot))?),
     };
     state.insert(key, &*value)?;
     Ok(())
@@ -273,21 +273,23 @@ fn read(database: &Database) -> Result<Saved, OpenError> {
             return Err(OpenError::UnknownFormat(format!("unknown key {:?}", key.value())));
         }
     }
-    let mut log =
-        Contents { vote: get(&state, "vote")?, purged: get(&state, "purged")?, ..Contents::default() };
+    let mut log = Contents {
+        vote: get::<forms::Vote>(&state, "vote")?.map(Vote::from),
+        purged: get::<forms::LogId>(&state, "purged")?.map(LogId::from),
+        ..Contents::default()
+    };
     let entries = transaction.open_table(ENTRIES).map_err(redb::Error::from)?;
     for row in entries.iter().map_err(redb::Error::from)? {
         let (index, entry) = row.map_err(redb::Error::from)?;
-        log.entries.insert(index.value(), decode("entries", entry.value())?);
+        log.entries.insert(index.value(), decode::<forms::Entry>("entries", entry.value())?.into());
     }
-    let snapshot: Option<(SnapshotMeta, Option<Arc<Table>>)> = get(&state, "snapshot")?;
     Ok(Saved {
         voter: get(&state, "voter")?,
         writes: get(&state, "writes")?.unwrap_or_default(),
         group: get(&state, "group")?,
         left: get(&state, "left")?.unwrap_or_default(),
         log,
-        snapshot: snapshot.map(|(meta, snapshot)| Snapshot { meta, snapshot }),
+        snapshot: get::<forms::Snapshot>(&state, "snapshot")?.map(Snapshot::from),
     })
 }
 

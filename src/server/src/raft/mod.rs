@@ -9,7 +9,9 @@
 //! - `command` defines the log entries, `log_store` stores them, and `state_machine` applies them. `instance` runs one
 //!   openraft instance on that store and state machine.
 //! - `disk` persists the log in the data directory, in a `reserved_file`. `loader` reads the log at startup.
-//! - `wire` defines the message format, and `network` adapts [`RpcSender`] to openraft.
+//! - `forms` defines the encoding of votes, entries and snapshots, `messages` that of requests and responses, and `wire`
+//!   frames and checks the requests. No type of openraft is encoded, so an update of openraft cannot change a format.
+//! - `network` sends openraft's requests through [`RpcSender`], and `responder` serves those of other voters.
 //! - `voters` is the only task that changes the membership.
 //!
 //! A voter never restarts under the same id without remembering its vote. A node with a data directory syncs votes and
@@ -19,12 +21,15 @@
 mod command;
 mod config;
 mod disk;
+mod forms;
 mod instance;
 mod loader;
 mod log_store;
+mod messages;
 mod network;
 mod raft_log;
 mod reserved_file;
+mod responder;
 mod state_machine;
 #[cfg(test)]
 mod tests;

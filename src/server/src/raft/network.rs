@@ -1,16 +1,18 @@
 //! Sends openraft's messages to other nodes.
 
-use super::command::{Address, LogId, LogTypes, Snapshot, SnapshotTable, Vote};
+use super::command::{Address, LogTypes, Snapshot, SnapshotTable, Vote};
 use super::config::RPC_BODY_BYTES_MAX;
-use super::wire::{
-    Appended, GroupId, Installed, Request, Route, Transferred, Voted, decode_response, encode_append,
-};
+use super::messages::{Append, Appended, Campaign, Install, Installed, Transferred, Voted};
+use super::wire::{GroupId, Request, Route, decode_response, encode_append};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use ringdove_core::ids::VoterId;
 use serde::de::DeserializeOwned;
@@ -133,21 +135,15 @@ impl Peer {
         self.group.get().copied().ok_or_else(|| unreachable("no group"))
     }
 
-    /// Encodes the request, dropping entries from its end until it fits in one RPC. If any were dropped, also returns
-    /// the id of the last entry that was kept.
-    fn encode_entries(
-        &self,
-        mut request: AppendEntriesRequest<LogTypes>,
-    ) -> Result<(Option<LogId>, Bytes), RPCError<LogTypes>> {
+    /// Encodes the request, dropping entries from its end until it fits in one RPC.
+    fn encode_entries(&self, request: &mut Append) -> Result<Bytes, RPCError<LogTypes>> {
         let group = self.group()?;
-        let mut sent_up_to = None;
         loop {
-            if let Some(body) = encode_append(&request, group) {
-                return Ok((sent_up_to, body));
+            if let Some(body) = encode_append(request, group) {
+                return Ok(body);
             }
             request.entries.truncate(request.entries.len() / 2);
-            sent_up_to = request.entries.last().map(|entry| entry.log_id);
-            if sent_up_to.is_none() {
+            if request.entries.is_empty() {
                 return Err(network_error("entry too large"));
             }
         }
@@ -199,34 +195,40 @@ impl RaftNetworkV2<LogTypes> for Peer {
         &mut self,
         request: AppendEntriesRequest<LogTypes>,
         option: RPCOption,
-    ) -> Result<Appended, RPCError<LogTypes>> {
+    ) -> Result<AppendResult<LogTypes>, RPCError<LogTypes>> {
         // openraft suggests the timeout of a heartbeat for entries too. A large batch needs more
         // time, and openraft doesn't abort it.
         let timeout = if request.entries.is_empty() { option.soft_ttl() } else { self.rpc_timeout };
-        let (sent_up_to, body) = self.encode_entries(request)?;
+        let mut request = Append::from(request);
+        let body = self.encode_entries(&mut request)?;
         // An entry with scripts must also get through a link of 8 Mbit/s, or no later entry could be committed.
         let timeout = timeout + Duration::from_micros(body.len() as u64);
-        let appended = self.exchange_encoded(RPCTypes::AppendEntries, body, timeout).await?;
-        Ok(match (sent_up_to, appended) {
-            (Some(last), Appended::Success) => Appended::PartialSuccess(Some(last)),
-            (_, appended) => appended,
-        })
+        let appended: Appended = self.exchange_encoded(RPCTypes::AppendEntries, body, timeout).await?;
+        appended.result_of(&request).ok_or_else(|| network_error("the response does not match the request"))
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<LogTypes>,
         option: RPCOption,
-    ) -> Result<Voted, RPCError<LogTypes>> {
-        self.exchange(RPCTypes::Vote, &Request::Vote(request), option.soft_ttl()).await
+    ) -> Result<VoteResponse<LogTypes>, RPCError<LogTypes>> {
+        let campaign = Campaign::from(request);
+        if campaign.is_transfer {
+            let term = campaign.vote.leader.term;
+            tracing::info!(term, voter = %self.target, "asking for a vote as the Raft leader's successor");
+        }
+        self.exchange::<Voted>(RPCTypes::Vote, &Request::Vote(campaign), option.soft_ttl())
+            .await
+            .map(Into::into)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<LogTypes>,
         option: RPCOption,
-    ) -> Result<Voted, RPCError<LogTypes>> {
-        self.exchange(RPCTypes::Vote, &Request::PreVote(request), option.soft_ttl()).await
+    ) -> Result<VoteResponse<LogTypes>, RPCError<LogTypes>> {
+        let request = Request::PreVote(request.into());
+        self.exchange::<Voted>(RPCTypes::Vote, &request, option.soft_ttl()).await.map(Into::into)
     }
 
     async fn full_snapshot(
@@ -235,11 +237,11 @@ impl RaftNetworkV2<LogTypes> for Peer {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<Installed, StreamingError<LogTypes>> {
-        let request = Request::InstallSnapshot(vote, snapshot);
-        let exchange = self.exchange(RPCTypes::InstallSnapshot, &request, option.soft_ttl());
+    ) -> Result<SnapshotResponse<LogTypes>, StreamingError<LogTypes>> {
+        let request = Request::InstallSnapshot(Install { vote: vote.into(), snapshot: snapshot.into() });
+        let exchange = self.exchange::<Installed>(RPCTypes::InstallSnapshot, &request, option.soft_ttl());
         tokio::select! {
-            result = exchange => result.map_err(StreamingError::from),
+            result = exchange => result.map(Into::into).map_err(StreamingError::from),
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
@@ -248,14 +250,17 @@ impl RaftNetworkV2<LogTypes> for Peer {
         &mut self,
         request: TransferLeaderRequest<LogTypes>,
         option: RPCOption,
-    ) -> Result<Transferred, RPCError<LogTypes>> {
-        self.exchange(RPCTypes::TransferLeader, &Request::TransferLeader(request), option.soft_ttl()).await
+    ) -> Result<TransferLeaderResponse<LogTypes>, RPCError<LogTypes>> {
+        let request = Request::TransferLeader(request.into());
+        self.exchange::<Transferred>(RPCTypes::TransferLeader, &request, option.soft_ttl())
+            .await
+            .map(Into::into)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::command::{LogCommand, LogEntry, Vote};
+    use super::super::command::{LogCommand, LogEntry, LogId, Vote};
     use super::super::config::ENTRY_BYTES_MAX;
     use super::super::wire::{RpcError, encode_response};
     use super::*;
@@ -320,11 +325,11 @@ mod tests {
         };
         let option = || RPCOption::new(Duration::from_secs(1));
         let few = peer.append_entries(request(3, 10), option()).await.unwrap();
-        assert_eq!(few, Appended::Success);
+        assert_eq!(few, Ok(Some(log_id(2))));
         let count = (RPC_BODY_BYTES_MAX / ENTRY_BYTES_MAX) as u64 + 2;
         let many = peer.append_entries(request(count, ENTRY_BYTES_MAX), option()).await.unwrap();
         let sent = count / 2;
-        assert_eq!(many, Appended::PartialSuccess(Some(log_id(sent - 1))));
+        assert_eq!(many, Ok(Some(log_id(sent - 1))));
         assert_eq!(*yes.entries.lock().unwrap(), [Ok(3), Ok(sent as usize)]);
         assert!(peer.append_entries(request(1, RPC_BODY_BYTES_MAX), option()).await.is_err());
     }

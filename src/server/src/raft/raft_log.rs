@@ -6,8 +6,9 @@ use super::disk::{Change, Saved};
 use super::instance::{RaftInstance, Resources};
 use super::loader::Loaded;
 use super::network::RpcSender;
+use super::responder::respond;
 use super::voters::{self, DesiredVoters};
-use super::wire::{GroupId, Request, Route, RpcError, encode_response};
+use super::wire::{GroupId, Request, Route, RpcError};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
@@ -286,22 +287,17 @@ impl RaftLog {
         if route.to != instance.me || instance.me == RaftLog::NO_VOTER {
             return Err(RpcError::OtherVoter);
         }
+        // openraft would become the leader if a request carried a leader's vote for its own id.
+        if route.from == instance.me {
+            return Err(RpcError::Malformed("in this node's name"));
+        }
         if !instance.is_running() {
             return Err(RpcError::Stopped);
         }
         if instance.left.contains(&group) || instance.join(group) != group {
             return Err(RpcError::Foreign { theirs: group });
         }
-        let response = match request {
-            Request::Append(request) => encoded(instance.raft.append_entries(request).await),
-            Request::Vote(request) => encoded(instance.raft.vote(request).await),
-            Request::PreVote(request) => encoded(instance.raft.pre_vote(request).await),
-            Request::InstallSnapshot(vote, snapshot) => {
-                encoded(instance.raft.install_full_snapshot(vote, snapshot).await)
-            }
-            Request::TransferLeader(request) => encoded(instance.raft.handle_transfer_leader(request).await),
-        };
-        response.ok_or(RpcError::Stopped)
+        respond(&instance.raft, request).await.ok_or(RpcError::Stopped)
     }
 
     /// Adds an entry to the log. Returns once the entry is committed and applied locally, and the resulting table is
@@ -436,7 +432,7 @@ impl RaftLog {
             applied_index: metrics.last_applied.map(|id| id.index),
             snapshot_index: metrics.snapshot.map(|id| id.index),
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
         }
     }
 
@@ -542,9 +538,4 @@ impl RaftLog {
 /// Whether `value` encodes to at most `bytes_max` bytes.
 fn fits<T: serde::Serialize>(value: &T, bytes_max: usize) -> bool {
     postcard::experimental::serialized_size(value).is_ok_and(|size| size <= bytes_max)
-}
-
-/// The encoded response, unless openraft has stopped.
-fn encoded<T: serde::Serialize, E>(response: Result<T, E>) -> Option<Bytes> {
-    encode_response(&response.ok()?)
 }

@@ -105,7 +105,7 @@ async fn change(
     }
     // Remove learners that were meant to become voters but are no longer wanted.
     let unwanted_learners: BTreeSet<VoterId> =
-        membership.learner_ids().filter(|id| !wanted.contains(id)).collect();
+        membership.non_write_voter_ids().filter(|id| !wanted.contains(id)).collect();
     if !unwanted_learners.is_empty() {
         submit(raft, ChangeMembers::RemoveNodes(unwanted_learners), false, timeout).await?;
     }
@@ -153,6 +153,13 @@ async fn submit(
     retain: bool,
     timeout: Duration,
 ) -> Result<(), ChangeError> {
+    // openraft refuses a change until the first entry of this leader is committed. Waiting for that entry is much
+    // shorter than waiting for the next attempt.
+    let is_established = |metrics: &Metrics| {
+        !metrics.state.is_leader()
+            || metrics.local_committed.is_some_and(|id| id.leader_id == metrics.vote.leader_id)
+    };
+    raft.wait(Some(timeout)).metrics(is_established, "the leader's first entry is committed").await?;
     tokio::time::timeout(timeout, raft.change_membership(change, retain)).await??;
     Ok(())
 }

@@ -1,24 +1,18 @@
-//! The wire format of the messages between voters.
+//! The framing of the messages between voters, whose bodies are defined in [`messages`](super::messages).
 //!
 //! A request is a fixed header (version, kind, the group it is meant for) and a postcard body; a
 //! response is a postcard body. The decoder also checks the content: openraft trusts its peers, so
 //! requests that it can't handle are refused here.
 
-use super::command::{
-    Address, LogCommand, LogEntry, LogId, LogTypes, Snapshot, SnapshotMeta, SnapshotTable, Vote,
-};
-use super::config::{ENTRIES_PER_RPC_MAX, RPC_BODY_BYTES_MAX};
+use super::command::LogCommand;
+use super::config::RPC_BODY_BYTES_MAX;
+use super::forms::{Entry, Payload};
+use super::messages::{Append, Appended, Campaign, Install, Installed, Transfer, Transferred, Voted};
 use bytes::{Buf, Bytes};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
-use openraft::{EntryPayload, Membership};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::table::Table;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// The version of this wire format.
 const WIRE_VERSION: u8 = 1;
@@ -115,34 +109,12 @@ pub enum RpcError {
 /// A request of one voter to another.
 #[derive(Debug)]
 pub(super) enum Request {
-    Append(AppendEntriesRequest<LogTypes>),
-    Vote(VoteRequest<LogTypes>),
-    PreVote(VoteRequest<LogTypes>),
-    InstallSnapshot(Vote, Snapshot),
-    TransferLeader(TransferLeaderRequest<LogTypes>),
+    Append(Append),
+    Vote(Campaign),
+    PreVote(Campaign),
+    InstallSnapshot(Install),
+    TransferLeader(Transfer),
 }
-
-/// The body of [`Request::InstallSnapshot`].
-#[derive(Serialize, Deserialize)]
-struct SnapshotBody<T> {
-    vote: Vote,
-    meta: SnapshotMeta,
-    table: Option<T>,
-}
-
-/// The body of [`Request::TransferLeader`]: openraft's own type has no serde.
-#[derive(Serialize, Deserialize)]
-struct TransferBody {
-    from_leader: Vote,
-    to: VoterId,
-    last_log_id: Option<LogId>,
-}
-
-/// The response to each request.
-pub(super) type Appended = AppendEntriesResponse<LogTypes>;
-pub(super) type Voted = VoteResponse<LogTypes>;
-pub(super) type Installed = SnapshotResponse<LogTypes>;
-pub(super) type Transferred = TransferLeaderResponse<LogTypes>;
 
 const KIND_APPEND: u8 = 1;
 const KIND_VOTE: u8 = 2;
@@ -157,19 +129,8 @@ impl Request {
             Request::Append(body) => encode_append(body, group),
             Request::Vote(body) => framed(KIND_VOTE, group, body),
             Request::PreVote(body) => framed(KIND_PRE_VOTE, group, body),
-            Request::InstallSnapshot(vote, Snapshot { meta, snapshot }) => {
-                let table = snapshot.as_deref();
-                let body = SnapshotBody { vote: *vote, meta: meta.clone(), table };
-                framed(KIND_SNAPSHOT, group, &body)
-            }
-            Request::TransferLeader(request) => {
-                let body = TransferBody {
-                    from_leader: *request.from_leader(),
-                    to: *request.to_node_id(),
-                    last_log_id: request.last_log_id().copied(),
-                };
-                framed(KIND_TRANSFER, group, &body)
-            }
+            Request::InstallSnapshot(body) => framed(KIND_SNAPSHOT, group, body),
+            Request::TransferLeader(body) => framed(KIND_TRANSFER, group, body),
         }
     }
 
@@ -190,15 +151,8 @@ impl Request {
             KIND_APPEND => Request::Append(whole(body)?),
             KIND_VOTE => Request::Vote(whole(body)?),
             KIND_PRE_VOTE => Request::PreVote(whole(body)?),
-            KIND_SNAPSHOT => {
-                let SnapshotBody::<Table> { vote, meta, table } = whole(body)?;
-                let snapshot: SnapshotTable = table.map(Arc::new);
-                Request::InstallSnapshot(vote, Snapshot { meta, snapshot })
-            }
-            KIND_TRANSFER => {
-                let TransferBody { from_leader, to, last_log_id } = whole(body)?;
-                Request::TransferLeader(TransferLeaderRequest::new(from_leader, to, last_log_id))
-            }
+            KIND_SNAPSHOT => Request::InstallSnapshot(whole(body)?),
+            KIND_TRANSFER => Request::TransferLeader(whole(body)?),
             _ => return Err(RpcError::Malformed("unknown kind")),
         };
         request.check(from)?;
@@ -211,17 +165,16 @@ impl Request {
                 check_entries(request)?;
                 (&request.vote, true)
             }
-            Request::InstallSnapshot(vote, Snapshot { meta, snapshot }) => {
-                check_membership(meta.last_membership.membership())?;
-                if snapshot.as_deref().is_some_and(|table| !is_valid(table)) {
+            Request::InstallSnapshot(Install { vote, snapshot }) => {
+                if snapshot.table.as_deref().is_some_and(|table| !is_valid(table)) {
                     return Err(RpcError::Malformed("table"));
                 }
                 (vote, true)
             }
             Request::Vote(request) | Request::PreVote(request) => (&request.vote, false),
-            Request::TransferLeader(request) => (request.from_leader(), true),
+            Request::TransferLeader(request) => (&request.vote, true),
         };
-        if vote.leader_id.node_id != from {
+        if vote.leader.voter != from {
             return Err(RpcError::Malformed("in another node's name"));
         }
         if vote.committed != committed {
@@ -233,7 +186,7 @@ impl Request {
 
 /// Like [`Request::encode`], but borrows the request, so that the caller can remove entries and retry if the result is
 /// too large.
-pub(super) fn encode_append(request: &AppendEntriesRequest<LogTypes>, group: GroupId) -> Option<Bytes> {
+pub(super) fn encode_append(request: &Append, group: GroupId) -> Option<Bytes> {
     framed(KIND_APPEND, group, request)
 }
 
@@ -285,34 +238,20 @@ fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
     }
 }
 
-/// Checks that the entries are consecutive, and that the tables and memberships in them are valid.
-fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), RpcError> {
-    if request.entries.len() > ENTRIES_PER_RPC_MAX {
-        return Err(RpcError::Malformed("too many entries"));
-    }
-    let mut previous = request.prev_log_id;
-    for LogEntry { log_id, payload } in &request.entries {
-        let expected_index = previous.map_or(Some(0), |id| id.index.checked_add(1));
-        if Some(log_id.index) != expected_index || previous.is_some_and(|id| id.leader_id > log_id.leader_id)
-        {
+/// Checks that the entries are consecutive, and that the tables in them are valid.
+fn check_entries(request: &Append) -> Result<(), RpcError> {
+    let mut previous = request.previous;
+    for Entry { id, payload } in &request.entries {
+        let expected_index = previous.map_or(Some(0), |previous| previous.index.checked_add(1));
+        if Some(id.index) != expected_index || previous.is_some_and(|previous| previous.leader > id.leader) {
             return Err(RpcError::Malformed("entries out of order"));
         }
-        match payload {
-            EntryPayload::Normal(LogCommand::Begin { table, .. }) if !is_valid(table) => {
-                return Err(RpcError::Malformed("table"));
-            }
-            EntryPayload::Membership(membership) => check_membership(membership)?,
-            EntryPayload::Normal(_) | EntryPayload::Blank => {}
+        if matches!(payload, Payload::Command(LogCommand::Begin { table, .. }) if !is_valid(table)) {
+            return Err(RpcError::Malformed("table"));
         }
-        previous = Some(*log_id);
+        previous = Some(*id);
     }
     Ok(())
-}
-
-/// Checks that every voter has an address, because openraft assumes that it has one.
-fn check_membership(membership: &Membership<VoterId, Address>) -> Result<(), RpcError> {
-    let complete = membership.voter_ids().all(|id| membership.get_node(&id).is_some());
-    if complete { Ok(()) } else { Err(RpcError::Malformed("membership")) }
 }
 
 /// Whether the table is valid.

@@ -4,6 +4,9 @@
 
 mod cluster;
 mod durability;
+mod encoding;
+mod requests;
+mod samples;
 
 use super::*;
 use bytes::Bytes;
