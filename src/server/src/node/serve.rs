@@ -296,9 +296,18 @@ fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixS
     UnixSocket::bind(path, mode.0).map_err(|error| DirectoryError::Io { path: path.clone(), what, error })
 }
 
+/// The environment variable with which a test sets the wait before the cluster's level rises, in milliseconds.
+#[cfg(feature = "testing")]
+pub const LEVEL_AFTER_MS: &str = "LEVEL_AFTER_MS";
+
 fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
     EngineConfig {
         holds_level: config.hold_level,
+        #[cfg(feature = "testing")]
+        level_after_us: std::env::var(LEVEL_AFTER_MS)
+            .ok()
+            .and_then(|ms| ms.parse::<u64>().ok()?.checked_mul(1_000))
+            .unwrap_or(EngineConfig::default().level_after_us),
         mode: config.announce_mode,
         keeps_journal: config.data.is_some(),
         rebuild_after_us: config.rebuild_after.as_micros() as u64,
