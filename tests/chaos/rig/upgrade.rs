@@ -2,15 +2,21 @@
 //! nodes at once, and an upgrade that is interrupted by outages.
 //!
 //! `RINGDOVE_RELEASED` holds the path of the released program. Each test ends by reading back every
-//! acknowledged write.
+//! acknowledged write. The rolling upgrade also checks that the two builds transfer the Raft leadership to each
+//! other, and continue each other's Raft logs.
 
 use super::nodes::wait;
 use super::rows::client_errors;
 use super::stage::Stage;
 use crate::harness::http;
+use crate::harness::process::Lines;
 use crate::harness::resp::Resp;
 use ringdove_core::ids::Level;
 use ringdove_core::resp::Reply;
+use ringdove_engine::node::recovery::StoredLog;
+use ringdove_server::node::serve::LEVEL_AFTER_MS;
+use ringdove_server::raft::{FILE_NAME, Loaded};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -24,6 +30,17 @@ const VARIABLE: &str = "RINGDOVE_RELEASED";
 const DEADLINE: Duration = Duration::from_secs(60);
 const PUBLISH_EVERY: Duration = Duration::from_millis(5);
 const CHANNEL: &str = "upgrade";
+const NODES: usize = 3;
+
+/// What the successor of a Raft leader logs when it campaigns, if it runs this build.
+const SUCCESSOR_CAMPAIGNS: &str = "asking for a vote as the Raft leader's successor";
+/// What a voter of this build logs when it receives the request of such a campaign.
+const SUCCESSOR_ASKS: &str = "the Raft leader's successor asks for a vote";
+/// What a new Raft leader logs. Version 0.1.0 has the second wording.
+const ELECTED: [&str; 2] = ["elected Raft leader", "leading the agreed log"];
+
+/// The Raft log of each place, as it was when the last node there had stopped.
+type RaftLogs = BTreeMap<usize, StoredLog>;
 
 /// The program that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +75,18 @@ pub fn release_has_directories() -> bool {
 pub fn begin_released(stage: &mut Stage) {
     stage.nodes.holds_level = true;
     stage.nodes.program = Some(released_program());
+    if let Some(wait) = shortened_level_wait(stage) {
+        for place in 0..NODES {
+            stage
+                .nodes
+                .set_environment(place, vec![(LEVEL_AFTER_MS.to_owned(), wait.as_millis().to_string())]);
+        }
+    }
+}
+
+/// The wait before the level rises in a smoke test. A full run keeps the real wait.
+fn shortened_level_wait(stage: &Stage) -> Option<Duration> {
+    stage.either(Some(Duration::from_secs(1)), None)
 }
 
 /// Like `begin_released`, but gives each node a data directory.
@@ -72,13 +101,11 @@ pub fn begin_released_with_directories(stage: &mut Stage) {
 pub fn there_and_back(stage: &mut Stage) -> Result<(), String> {
     let has_directories = stage.nodes.directories.is_some();
     stage.trouble_everywhere("upgrade");
-    let places = stage.nodes.running();
-    replace(stage, &places, Build::Current)?;
+    let mut logs = RaftLogs::new();
+    replace_all(stage, Build::Current, &mut logs)?;
     expect_level(stage, released_level())?;
-    // The released build has to open every directory, including that of the Raft leader.
-    let returning = if has_directories { &places } else { stage.either(&places[..1], &places) };
-    replace(stage, returning, Build::Released)?;
-    replace(stage, returning, Build::Current)?;
+    replace_all(stage, Build::Released, &mut logs)?;
+    replace_all(stage, Build::Current, &mut logs)?;
     raise_level(stage)?;
     if has_directories {
         outage(stage, &[Build::Current; 3])?;
@@ -106,7 +133,7 @@ pub fn outages_in_between(stage: &mut Stage) -> Result<(), String> {
     stage.trouble_everywhere("upgrade");
     let mut builds = [Build::Released; 3];
     for place in 0..2 {
-        replace(stage, &[place], Build::Current)?;
+        replace(stage, place, Build::Current, &mut RaftLogs::new())?;
         builds[place] = Build::Current;
         outage(stage, &builds)?;
     }
@@ -161,7 +188,8 @@ fn raise_level(stage: &mut Stage) -> Result<(), String> {
         }
     }
     let (_, took) = wait("the level rises", Duration::from_secs(90), || expect_level(stage, Level::NEWEST))?;
-    stage.report.at_most("level raised after s", took.as_secs_f64(), 40.0);
+    let wait_s = shortened_level_wait(stage).map_or(30.0, |wait| wait.as_secs_f64());
+    stage.report.at_most("level raised after s", took.as_secs_f64(), wait_s + 10.0);
     match client_errors(stage, None, from_us, stage.recorder.now_us()) {
         0 => Ok(()),
         errors => Err(format!("{errors} client errors while the level rose")),
@@ -189,30 +217,110 @@ fn expect_level(stage: &Stage, expected: Level) -> Result<(), String> {
     })
 }
 
-/// Replaces the nodes at `places` one after the other. Only clients of the stopped node may see an error.
-fn replace(stage: &mut Stage, places: &[usize], build: Build) -> Result<(), String> {
-    for &place in places {
-        let others: Vec<SocketAddr> = stage
-            .nodes
-            .running()
-            .into_iter()
-            .filter(|&other| other != place)
-            .map(|other| stage.nodes.at(other).resp)
-            .collect();
-        let messages = Messages::between(&others)?;
-        let step = format!("node {} becomes {build:?}", place + 1);
-        stage.mark(&step);
-        let from_us = stage.recorder.now_us();
-        stage.nodes.stop(place, DEADLINE)?;
-        start(stage, place, build);
-        await_readiness(stage).map_err(|reason| format!("{step}: {reason}"))?;
-        let errors = client_errors(stage, Some(place), from_us, stage.recorder.now_us());
-        messages.expect_all()?;
-        if errors > 0 {
-            return Err(format!("{step}: {errors} client errors"));
+/// Replaces all nodes, which run the other build, one after the other. The Raft leader is the last, so that it can only
+/// transfer its leadership to a node of `build`.
+fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Result<(), String> {
+    let mut remaining: Vec<usize> = stage.nodes.running();
+    let leader = loop {
+        let leader = stage.nodes.leader()?;
+        if !remaining.contains(&leader) {
+            return Err(format!("node {} became the Raft leader although no leader had stopped", leader + 1));
         }
+        match remaining.iter().position(|&place| place != leader) {
+            Some(at) => replace(stage, remaining.remove(at), build, logs)?,
+            None => break leader,
+        }
+    };
+    let output = |place: usize| Output::from_now(&stage.nodes.at(place).lines);
+    let former = output(leader);
+    let others: Vec<Output> = (0..NODES).filter(|&place| place != leader).map(output).collect();
+    replace(stage, leader, build, logs)?;
+    // A campaign after a timeout is not marked as a transfer, and has a term of its own. Only this build logs the mark.
+    let took_over = |successor: &Output| {
+        let marked = match build {
+            Build::Current => successor.terms(SUCCESSOR_CAMPAIGNS),
+            Build::Released => former.terms(SUCCESSOR_ASKS),
+        };
+        ELECTED.iter().flat_map(|elected| successor.terms(elected)).any(|term| marked.contains(&term))
+    };
+    match others.iter().any(took_over) {
+        true => Ok(()),
+        false => Err(format!("node {} did not transfer the Raft leadership to a {build:?} node", leader + 1)),
+    }
+}
+
+/// Replaces the node at `place`. Only clients of the stopped node may see an error.
+fn replace(stage: &mut Stage, place: usize, build: Build, logs: &mut RaftLogs) -> Result<(), String> {
+    let others: Vec<SocketAddr> = stage
+        .nodes
+        .running()
+        .into_iter()
+        .filter(|&other| other != place)
+        .map(|other| stage.nodes.at(other).resp)
+        .collect();
+    let messages = Messages::between(&others)?;
+    let step = format!("node {} becomes {build:?}", place + 1);
+    stage.mark(&step);
+    let from_us = stage.recorder.now_us();
+    stage.nodes.stop(place, DEADLINE)?;
+    expect_continued_log(stage, place, logs).map_err(|reason| format!("{step}: {reason}"))?;
+    start(stage, place, build);
+    await_readiness(stage).map_err(|reason| format!("{step}: {reason}"))?;
+    let errors = client_errors(stage, Some(place), from_us, stage.recorder.now_us());
+    messages.expect_all()?;
+    if errors > 0 {
+        return Err(format!("{step}: {errors} client errors"));
     }
     Ok(())
+}
+
+/// Checks that the node that has just stopped at `place` continued the Raft log of the node before it. A node that
+/// cannot use a log takes a new voter id, and a node that only reads a log adds no entries.
+fn expect_continued_log(stage: &Stage, place: usize, logs: &mut RaftLogs) -> Result<(), String> {
+    let Some(parent) = stage.nodes.directories.as_ref().filter(|_| released_level() >= Level::DURABLE) else {
+        return Ok(());
+    };
+    // Read a copy, so that the next node is the first to open the file.
+    let copy = tempfile::tempdir().expect("a directory");
+    let path = parent.path().join(place.to_string()).join(FILE_NAME);
+    std::fs::copy(path, copy.path().join(FILE_NAME)).map_err(|error| format!("{FILE_NAME}: {error}"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let loaded = runtime.block_on(Loaded::read(copy.path())).map_err(|error| error.to_string())?;
+    let log: StoredLog = loaded.as_ref().and_then(Loaded::summary).ok_or("the Raft log is empty")?;
+    let version = |log: &StoredLog| log.table.as_ref().map(|table| table.version);
+    if version(&log).is_none() || !log.voters.all().contains(&log.voter) {
+        return Err("the Raft log is not that of a voter".to_owned());
+    }
+    if let Some(before) = logs.get(&place) {
+        let is_same = (log.voter, log.incarnation) == (before.voter, before.incarnation);
+        if !is_same || log.writes <= before.writes || version(&log) <= version(before) {
+            let describe =
+                |log: &StoredLog| format!("{:?}", (log.voter, log.incarnation, log.writes, version(log)));
+            return Err(format!("the Raft log {} does not continue {}", describe(&log), describe(before)));
+        }
+    }
+    logs.insert(place, log);
+    Ok(())
+}
+
+/// The lines that a node logs from some moment on.
+struct Output {
+    lines: Lines,
+    skipped: usize,
+}
+
+impl Output {
+    fn from_now(lines: &Lines) -> Output {
+        Output { lines: lines.clone(), skipped: lines.all().len() }
+    }
+
+    /// The Raft terms in the lines that contain `message`.
+    fn terms(&self, message: &str) -> Vec<u64> {
+        let term = |line: &String| {
+            line.split_once(message)?.1.split_once("term=")?.1.split(' ').next()?.parse().ok()
+        };
+        self.lines.all().iter().skip(self.skipped).filter_map(term).collect()
+    }
 }
 
 /// A publisher on one node and a subscriber on another.
