@@ -6,13 +6,11 @@
 //!
 //! The servers take turns within each round, so that other work on the machine affects all of them.
 
-mod rig;
-
-use rig::load::Load;
-use rig::redis::{IN_MEMORY, Redis, TempDirectory};
-use rig::redis_benchmark::{Commands, RedisBenchmark};
-use rig::servers::{Node, Server, cpu_us_of, output};
-use rig::{Failure, block_on, median, results};
+use ringdove_testkit::bench::load::Load;
+use ringdove_testkit::bench::redis::{IN_MEMORY, Redis, TempDirectory};
+use ringdove_testkit::bench::redis_benchmark::{Commands, RedisBenchmark};
+use ringdove_testkit::bench::servers::{Node, Server, cpu_us_of, output};
+use ringdove_testkit::bench::{Failure, block_on, median, results};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::process::Command;

@@ -5,13 +5,11 @@
 //!
 //! Run with `cargo bench --bench embedded`.
 
-mod rig;
-
 use dashmap::DashMap;
-use rig::{Failure, block_on, median, results};
 use ringdove::embed::LocalCaller;
 use ringdove::map::Raw;
 use ringdove::{Map, Node};
+use ringdove_testkit::bench::{Failure, block_on, median, results};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::hint::black_box;

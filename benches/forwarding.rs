@@ -6,11 +6,9 @@
 //!
 //! Run with `cargo bench --bench forwarding`.
 
-mod rig;
-
-use rig::load::Load;
-use rig::servers::{Node, cpu_us_of};
-use rig::{Failure, block_on, median, results};
+use ringdove_testkit::bench::load::Load;
+use ringdove_testkit::bench::servers::{Node, cpu_us_of};
+use ringdove_testkit::bench::{Failure, block_on, median, results};
 
 const ROUNDS: usize = 3;
 /// Clients, GETs in flight per client, and number of GETs.

@@ -6,11 +6,10 @@
 //! Run with `cargo bench --bench growth`. `-- large` adds a run with ten million keys, which needs 4 GB of
 //! memory. To run only some parts, name them, as in `-- nodes`. The part `keys` also uses ten million keys.
 
-mod rig;
-
-use rig::load::Load;
-use rig::servers::{Node, Server, cpu_us_of, output};
-use rig::{Failure, block_on, median, program, results};
+use ringdove_testkit::bench::load::Load;
+use ringdove_testkit::bench::servers::{Node, Server, cpu_us_of, output};
+use ringdove_testkit::bench::{Failure, block_on, median, results};
+use ringdove_testkit::program;
 use serde_json::json;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -166,7 +165,7 @@ async fn starting() -> Result<(), Failure> {
     }
     report("start alone, until the first SET", median(alone), "s", 0.3)?;
     report("start as the third of an empty cluster, until ready", median(joined), "s", 2.0)?;
-    report("the program", std::fs::metadata(program()?)?.len() as f64 / MIB, "MiB", 20.0)
+    report("the program", std::fs::metadata(program::current())?.len() as f64 / MIB, "MiB", 20.0)
 }
 
 async fn idle() -> Result<(), Failure> {
@@ -304,7 +303,7 @@ async fn cost_over_quic(count: usize, clients: &[usize]) -> Result<Vec<f64>, Fai
     let mut costs = Vec::new();
     for clients in clients {
         let load = async || {
-            let mut command = tokio::process::Command::new(program()?);
+            let mut command = tokio::process::Command::new(program::current());
             command.args(["bench", "--quic", &quic, "--pipeline", "16", "--keys", "100000", "--json"]);
             command.args(["--clients", &clients.to_string(), "--requests", &OPERATIONS.to_string()]);
             output(&mut command).await.map(drop)

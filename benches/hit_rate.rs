@@ -7,12 +7,10 @@
 //! databases of different popularity. Both servers receive the same requests at the same rate. Ringdove runs first, and
 //! Valkey's memory limit is then adjusted until Valkey keeps as many keys.
 
-mod rig;
-
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rig::servers::{Node, START_TIMEOUT, Server};
-use rig::{Failure, block_on};
+use ringdove_testkit::bench::servers::{Node, START_TIMEOUT, Server};
+use ringdove_testkit::bench::{Failure, block_on};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};

@@ -10,13 +10,11 @@
 //!
 //! Run with `cargo bench --bench large_collections`. Add `-- hash`, `list`, `set` or `zset` to select a type.
 
-mod rig;
-
 use hdrhistogram::Histogram;
-use rig::client::Client;
-use rig::kinds::Kind;
-use rig::servers::Node;
-use rig::{Failure, block_on, results};
+use ringdove_testkit::bench::client::Client;
+use ringdove_testkit::bench::kinds::Kind;
+use ringdove_testkit::bench::servers::Node;
+use ringdove_testkit::bench::{Failure, block_on, results};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;

@@ -5,15 +5,10 @@
 //!
 //! Run with `cargo bench --bench resp`.
 
-#[path = "../tests/support/lone_node.rs"]
-#[expect(dead_code, reason = "the counting test needs more of it")]
-mod lone_node;
-mod rig;
-
-use lone_node::{Node, append, connect};
-use rig::{Failure, median, results};
 use ringdove_commands::session::{Connection, Host};
 use ringdove_core::resp::{CommandPrefix, CommonArgs, Decoder, DecoderLimits};
+use ringdove_sim::lone_node::{Node, append, connect};
+use ringdove_testkit::bench::{Failure, median, results};
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 

@@ -3,12 +3,10 @@
 //!
 //! Run with `cargo bench --bench returning`. It needs 5 GB of memory and 10 GB of disk space.
 
-mod rig;
-
-use rig::client::Client;
-use rig::load::Load;
-use rig::servers::Node;
-use rig::{Failure, block_on, median, results};
+use ringdove_testkit::bench::client::Client;
+use ringdove_testkit::bench::load::Load;
+use ringdove_testkit::bench::servers::Node;
+use ringdove_testkit::bench::{Failure, block_on, median, results};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

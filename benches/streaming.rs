@@ -3,14 +3,12 @@
 //!
 //! `cargo bench --bench streaming`
 
-mod rig;
-
-use rig::load::Load;
-use rig::servers::{Node, Server, cpu_us, cpu_us_of};
-use rig::{Failure, block_on, median, results};
 use ringdove::config::Credentials;
 use ringdove_client::pki::{NODE_NAME, Role};
 use ringdove_server::quic::raw;
+use ringdove_testkit::bench::load::Load;
+use ringdove_testkit::bench::servers::{Node, Server, cpu_us, cpu_us_of};
+use ringdove_testkit::bench::{Failure, block_on, median, results};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, BufReader};

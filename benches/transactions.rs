@@ -4,11 +4,9 @@
 //!
 //! Run with `cargo bench --bench transactions`.
 
-mod rig;
-
-use rig::client::Client;
-use rig::servers::{Node, cpu_us_of};
-use rig::{Failure, block_on, median, results};
+use ringdove_testkit::bench::client::Client;
+use ringdove_testkit::bench::servers::{Node, cpu_us_of};
+use ringdove_testkit::bench::{Failure, block_on, median, results};
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

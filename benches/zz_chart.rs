@@ -3,10 +3,8 @@
 //! `cargo bench` runs benchmarks in alphabetical order, so the name makes this one run last. To run it alone,
 //! use `cargo bench --bench zz_chart`.
 
-mod rig;
-
-use rig::chart::{Bar, Panel, svg};
-use rig::{Failure, results};
+use ringdove_testkit::bench::chart::{Bar, Panel, svg};
+use ringdove_testkit::bench::{Failure, results};
 use serde_json::Value;
 use std::path::Path;
 

@@ -19,22 +19,13 @@
 //! When run as root, this program creates a network namespace for each node. Otherwise the nodes use loopback
 //! addresses, and UDP relays inject the network faults. Clock faults need libfaketime (Debian: `faketime`).
 
-// The integration tests share this module. This example uses only a part of it.
-#[allow(dead_code)]
-#[path = "../tests/it/harness/mod.rs"]
-mod harness;
-#[path = "../tests/chaos/operations/mod.rs"]
-mod operations;
-#[path = "../tests/chaos/rig/mod.rs"]
-mod rig;
-
 use clap::Parser;
-use operations::results::{self, Line, Results};
-use operations::scenarios::{self, Scenario};
-use operations::{side_by_side, trial};
-use rig::report::{Report, table};
-use rig::rows::{ROWS, Row};
-use rig::stage::{Effort, Settings, run};
+use ringdove_testkit::faults::report::{Report, table};
+use ringdove_testkit::faults::rows::{ROWS, Row};
+use ringdove_testkit::faults::stage::{Effort, Settings, run};
+use ringdove_testkit::operations::results::{self, Line, Results};
+use ringdove_testkit::operations::scenarios::{self, Scenario};
+use ringdove_testkit::operations::{side_by_side, trial};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -48,6 +39,9 @@ struct Arguments {
     /// Inject every fault except the random ones
     #[arg(long)]
     all: bool,
+    /// Divide the chosen faults into COUNT parts, and inject only those of part NUMBER
+    #[arg(long, value_name = "NUMBER/COUNT", default_value = "1/1", value_parser = part)]
+    part: (usize, usize),
     /// Inject a sequence of random faults
     #[arg(long)]
     random: bool,
@@ -86,12 +80,21 @@ struct Arguments {
     folder: PathBuf,
 }
 
+/// Parses the value of `--part`.
+fn part(text: &str) -> Result<(usize, usize), String> {
+    let numbers =
+        text.split_once('/').and_then(|(number, count)| Some((number.parse().ok()?, count.parse().ok()?)));
+    numbers
+        .filter(|&(number, count)| (1..=count).contains(&number))
+        .ok_or("expected a value such as 2/4".to_owned())
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.list {
         println!("faults:");
         ROWS.iter().for_each(|row| println!("  {:<20} {}", row.name, row.title));
-        println!("operations scenarios (*: part of cargo test):");
+        println!("operations scenarios (*: part of the tests):");
         for scenario in scenarios::all() {
             let mark = if scenario.is_tested { '*' } else { ' ' };
             println!("{mark} {:<20} {}", scenario.name, scenario.title);
@@ -107,7 +110,8 @@ fn main() -> ExitCode {
             || (arguments.all && !is_random)
             || (arguments.random && is_random)
     };
-    let rows: Vec<&'static Row> = ROWS.iter().filter(chosen).collect();
+    let (part, parts) = arguments.part;
+    let rows: Vec<&'static Row> = ROWS.iter().filter(chosen).skip(part - 1).step_by(parts).collect();
     if rows.is_empty() {
         eprintln!("which fault? see --list and --help");
         return ExitCode::FAILURE;

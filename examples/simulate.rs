@@ -12,7 +12,7 @@
 //! - `--seconds T` injects faults for T simulated seconds in each run (default: 60).
 //! - `--operations` simulates only operator actions such as restarts, without clients.
 //! - `--outages` runs only the seeds that include outages of nodes with data directories.
-//! - `--mutant NAME` injects a deliberate bug. It needs the feature `mutants`.
+//! - `--mutant NAME` injects a deliberate bug. A release build needs the feature `mutants` for that.
 //! - `--threads N` sets the number of threads (default: one per core).
 //! - `--members N` runs a different experiment: it forms an empty cluster of N nodes, kills one node, and
 //!   reports how fast the cluster converges.
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
                 campaign.only_outages = true;
                 Some(())
             }
-            #[cfg(feature = "mutants")]
+            #[cfg(any(debug_assertions, feature = "mutants"))]
             "--mutant" => {
                 use ringdove_core::mutants::{Mutant, Mutation};
                 let name = args.next().unwrap_or_default();

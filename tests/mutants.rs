@@ -1,11 +1,16 @@
 //! Checks that the simulator detects each mutant, which is a bug that is deliberately injected into the
 //! engine.
 //!
-//! `cargo test --features mutants --test mutants -- --nocapture --include-ignored` prints which seed and which check
+//! `cargo test --test mutants -- --nocapture --include-ignored` prints which seed and which check
 //! caught each.
+#![cfg(any(debug_assertions, feature = "mutants"))]
 
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::campaign::Campaign;
+
+/// With the system allocator, the simulation would spend a tenth of its time on allocation.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.

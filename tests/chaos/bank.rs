@@ -1,11 +1,11 @@
 //! Redis clients move money among the accounts of a sharded database while nodes fail. The sum never changes.
 
-use crate::harness::cluster;
-use crate::harness::resp::{Resp, encode};
-use crate::rig::history::Recorder;
-use crate::rig::network::{Need, Network};
-use crate::rig::nodes::{Listeners, Nodes, wait};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::hosts::{Hosts, Listeners};
+use ringdove_testkit::network::Need;
+use ringdove_testkit::permits::busy_permits;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::wait;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -139,7 +139,7 @@ fn await_progress(phase: &str, shared: &Shared) {
     assert_eq!(*shared.breaches.lock().unwrap(), [""; 0], "{phase}");
 }
 
-fn inject_faults(nodes: &mut Nodes, shared: &Shared) {
+fn inject_faults(nodes: &mut Hosts, shared: &Shared) {
     await_progress("start", shared);
     nodes.kill(0);
     await_progress("kill", shared);
@@ -157,22 +157,22 @@ fn inject_faults(nodes: &mut Nodes, shared: &Shared) {
 
     // Pausing first makes all nodes stop at nearly the same instant.
     (0..4).for_each(|place| nodes.pause(place));
-    (0..4).for_each(|place| _ = nodes.kill(place));
+    (0..4).for_each(|place| nodes.kill(place));
     (0..4).for_each(|place| nodes.start(place));
     await_progress("restart of all nodes", shared);
 }
 
 #[test]
 fn the_sum_of_the_accounts_never_changes() {
-    let _turn = cluster::turn();
+    let _permits = busy_permits();
     let started = Instant::now();
     let flags = ["--threads", "2", "--partitions", "16"];
-    let mut nodes = Nodes::new(Network::make(Need::Any, 4), 4, &flags, Recorder::default());
+    let mut nodes = Hosts::new(4, Need::Any, &flags);
     nodes.directories = Some(tempfile::tempdir().unwrap());
     (0..3).for_each(|place| nodes.start(place));
     nodes.settle(DEADLINE).unwrap();
     let opening = (0..ACCOUNTS).map(|account| format!("SET account:{account} {OPENING_BALANCE}"));
-    let opened = exec(&mut Resp::connect(nodes.at(0).resp).unwrap(), opening).unwrap();
+    let opened = exec(&mut Resp::connect(nodes.resp(0)).unwrap(), opening).unwrap();
     assert!(matches!(opened, Reply::Array(_)), "{opened:?}");
 
     let (shared, listeners) = (&Shared::default(), &Arc::clone(&nodes.listeners));
@@ -190,7 +190,7 @@ fn the_sum_of_the_accounts_never_changes() {
         Some(locks) => Err(format!("{locks:?}")),
     };
     wait("the end of all locks", DEADLINE, || (0..4).try_for_each(has_no_locks)).unwrap();
-    let mut resp = Resp::connect(nodes.at(0).resp).unwrap();
+    let mut resp = Resp::connect(nodes.resp(0)).unwrap();
     let mut read = |key: String| number(&resp.call(&["GET", &key]).unwrap()).expect(&key);
     let sum: i64 = (0..ACCOUNTS).map(|account| read(format!("account:{account}"))).sum();
     assert_eq!(sum, i64::from(ACCOUNTS) * OPENING_BALANCE);

@@ -2,7 +2,8 @@
 //!
 //! The programs are in `examples/queue_failover`.
 
-use crate::harness::{cluster, process, tools};
+use ringdove_testkit::permits::busy_permits;
+use ringdove_testkit::{program, tools};
 use std::path::Path;
 use std::process::Command;
 
@@ -18,11 +19,11 @@ fn acknowledged_jobs_complete_after_the_primary_is_killed() {
         return tools::missing("dramatiq is not installed; `pip install 'dramatiq[redis]'` does it");
     }
 
-    let _turn = cluster::turn();
-    let output = process::without_settings(Command::new(python))
+    let _permits = busy_permits();
+    let output = program::without_settings(Command::new(python))
         .arg(root.join("examples/queue_failover/run.py"))
         .arg("--ringdove")
-        .arg(process::ringdove().get_program())
+        .arg(program::current())
         .env("NODE_PATH", modules)
         .output()
         .unwrap();

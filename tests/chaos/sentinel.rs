@@ -2,17 +2,17 @@
 //!
 //! `cargo test --test chaos sentinel -- --ignored --nocapture` prints the table in `docs/standalone.md`.
 
-use crate::harness::process::Lines;
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
-use crate::harness::{cluster, tools};
-use crate::rig::history::Recorder;
-use crate::rig::network::{Need, Network};
-use crate::rig::nodes::Nodes;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::child::Child;
+use ringdove_testkit::hosts::Hosts;
+use ringdove_testkit::network::Need;
+use ringdove_testkit::permits::{all_permits, busy_permits};
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 const PASSWORD: &str = "the password for the data";
@@ -54,8 +54,6 @@ fn are_clients_installed() -> bool {
 struct Writer {
     library: &'static str,
     child: Child,
-    output: Lines,
-    errors: Lines,
 }
 
 /// An acknowledged write.
@@ -73,28 +71,17 @@ impl Writer {
         };
         let mut command = Command::new(program);
         command.arg(scripts().join(script)).arg(library).args(passwords).args(sentinels);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (output, errors) = (Lines::default(), Lines::default());
-        output.collect(child.stdout.take().unwrap());
-        errors.collect(child.stderr.take().unwrap());
-        Writer { library, child, output, errors }
+        Writer { library, child: Child::start(&mut command) }
     }
 
+    /// The writes that the program has reported so far. Its other lines are error messages.
     fn writes(&self) -> Vec<Write> {
         let parse = |line: &String| {
-            let mut numbers = line.split(' ').map(|word| word.parse().expect(line));
-            let mut next = || numbers.next().expect(line);
-            Write { number: next(), began_ms: next(), ended_ms: next() }
+            let mut numbers = line.split(' ').map(|word| word.parse().ok());
+            let mut next = || numbers.next().flatten();
+            Some(Write { number: next()?, began_ms: next()?, ended_ms: next()? })
         };
-        self.output.all().iter().map(parse).collect()
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        let _gone = self.child.kill();
-        let _status = self.child.wait();
+        self.child.lines.all().iter().filter_map(parse).collect()
     }
 }
 
@@ -104,22 +91,22 @@ fn await_progress(writers: &[Writer]) {
     for writer in writers {
         eventually(&format!("{} writes", writer.library), DEADLINE, || {
             let count = writer.writes().iter().filter(|write| write.began_ms > since_ms).count();
-            if count >= 10 { Ok(()) } else { Err(writer.errors.all().join("\n")) }
+            if count >= 10 { Ok(()) } else { Err(format!("{count} writes")) }
         });
     }
 }
 
-fn connect(nodes: &Nodes, place: usize) -> Resp {
-    let mut resp = Resp::connect(nodes.at(place).resp).unwrap();
+fn connect(nodes: &Hosts, place: usize) -> Resp {
+    let mut resp = Resp::connect(nodes.resp(place)).unwrap();
     assert_eq!(resp.call(&["AUTH", PASSWORD]).unwrap(), Reply::Simple("OK".into()));
     resp
 }
 
 /// The node that the first node names as the master.
-fn master(nodes: &Nodes) -> usize {
+fn master(nodes: &Hosts) -> usize {
     let reply = connect(nodes, 0).words("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").unwrap();
     let Reply::Array(address) = &reply else { panic!("{reply:?}") };
-    let is_named = |&place: &usize| address[0] == Reply::Bulk(nodes.at(place).resp.ip().to_string().into());
+    let is_named = |&place: &usize| address[0] == Reply::Bulk(nodes.resp(place).ip().to_string().into());
     nodes.running().into_iter().find(is_named).expect("a member")
 }
 
@@ -134,19 +121,19 @@ fn run(fault: Fault, mode: &str) -> Vec<u64> {
     };
     let files = [file("require-pass-file", PASSWORD), file("sentinel-pass-file", SENTINEL_PASSWORD)];
     let flags = [mode, "--sentinel-open", &files[0], &files[1]];
-    let mut nodes = Nodes::new(Network::make(Need::Relays, 3), 3, &flags, Recorder::default());
+    let mut nodes = Hosts::new(3, Need::Relays, &flags);
     nodes.directories = Some(directory);
     (0..3).for_each(|place| nodes.start(place));
     nodes.settle(DEADLINE).unwrap();
 
     // The worst case: the master is also the first sentinel that the clients ask.
     let victim = master(&nodes);
-    let sentinels: Vec<String> = (0..3).map(|step| nodes.at((victim + step) % 3).resp.to_string()).collect();
+    let sentinels: Vec<String> = (0..3).map(|step| nodes.resp((victim + step) % 3).to_string()).collect();
     let writers = LIBRARIES.map(|library| Writer::start(library, &sentinels));
     await_progress(&writers);
     let began_ms = now_ms();
     match fault {
-        Fault::Kill => drop(nodes.kill(victim)),
+        Fault::Kill => nodes.kill(victim),
         Fault::Pause => nodes.pause(victim),
         Fault::Cut => nodes.network.cut(|from, to| from == victim || to == victim).unwrap(),
         Fault::RollingRestart => {
@@ -180,7 +167,7 @@ fn run(fault: Fault, mode: &str) -> Vec<u64> {
 #[test]
 fn clients_move_to_another_node() {
     if are_clients_installed() {
-        let _turn = cluster::turn();
+        let _permits = busy_permits();
         for fault in [Fault::Kill, Fault::Cut] {
             println!("{fault:?}: {LIBRARIES:?} paused for {:?} ms", run(fault, "--standalone"));
         }
@@ -192,7 +179,7 @@ fn clients_move_to_another_node() {
 fn table_of_all_faults() {
     const RUNS: usize = 3;
     assert!(are_clients_installed());
-    let _turn = cluster::turn();
+    let _permits = all_permits();
     let mut slowest_ms = 0;
     println!("| mode | fault | {} |", LIBRARIES.join(" | "));
     for mode in ["--standalone", "--announce-mode=cluster"] {

@@ -1,15 +1,17 @@
 //! Tests `ringdove backup` and `ringdove restore`, including the exchange of RDB files with Redis.
 
 use crate::data_directory::serve;
-use crate::harness::cluster::{Cluster, turn};
-use crate::harness::process::{Process, ringdove, start};
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
-use crate::redis_server::RedisServer;
 use ringdove::map::SetOptions;
 use ringdove::types::Reply;
 use ringdove::{Client, ClientConfig};
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{Process, start};
+use ringdove_testkit::program::{self, ringdove};
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
@@ -297,7 +299,7 @@ fn an_interrupted_backup_leaves_no_file() {
 fn a_dumb_terminal_gets_no_escape_sequences() {
     let Some(script) = tools::find(&["script"]) else { return };
     let cluster = Cluster::start(1);
-    let line = format!("{:?} backup /dev/null --quic {}", ringdove().get_program(), cluster.nodes[0].quic);
+    let line = format!("{:?} backup /dev/null --quic {}", program::current(), cluster.nodes[0].quic);
     for (term, has_escapes) in [("xterm", true), ("dumb", false)] {
         let mut command = Command::new(&script);
         command.args(["-qec", &line, "/dev/null"]).env("TERM", term).stdin(Stdio::null());
@@ -386,7 +388,7 @@ async fn the_directory_of_a_stopped_node_becomes_a_backup() {
 
 #[test]
 fn the_backup_of_one_directory_says_which_part_of_the_cluster_it_has() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let directories = ["0", "1"].map(|name| root.path().join(name));
     let mut first = serve(&directories[0], &["--replicas", "1"]);

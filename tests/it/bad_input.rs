@@ -1,12 +1,12 @@
 //! Input that no well-behaved peer sends. The node answers with an error or closes the connection,
 //! and keeps running.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::http;
-use crate::harness::resp::{Resp, encode};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::http;
+use ringdove_testkit::resp::{Resp, encode};
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 
@@ -209,7 +209,7 @@ fn random_datagrams_on_the_quic_port() {
         }
         socket.send_to(&bytes, patient.0.nodes[0].quic).unwrap();
     }
-    let output = crate::harness::process::ringdove()
+    let output = ringdove_testkit::program::ringdove()
         .args(["get", "pulse", "--quic", &patient.0.nodes[0].quic.to_string()])
         .output()
         .unwrap();

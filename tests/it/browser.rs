@@ -1,7 +1,7 @@
 //! The admin page in a real browser.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::tools;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::tools;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -49,7 +49,7 @@ fn dump(program: &Path, url: &str, more: &[&str]) -> String {
 fn the_admin_page_draws_three_members_and_the_ring() {
     let Some(program) = tools::find(&["chromium", "chromium-browser", "google-chrome"]) else { return };
     let cluster = Cluster::start(3);
-    crate::harness::load::touch_everything("page", cluster.nodes[0].resp);
+    ringdove_testkit::load::touch_everything("page", cluster.nodes[0].resp);
     let url = format!("http://{}/", cluster.nodes[0].admin);
     let document = dump(&program, &url, &[]);
     for node in &cluster.nodes {

@@ -1,10 +1,10 @@
 //! Tests client-side caching with redis-py, and the CLIENT commands that reach the connections of other nodes.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::{Resp, encode};
-use crate::harness::tools;
-use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::process::Command;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Tests with third-party Redis clients and with ringdove's Rust client.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::tools;
 use futures_util::future::{join, join_all};
 use ringdove::{Client, ClientConfig, Error, Node};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::tools;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -65,7 +65,9 @@ fn redis_cli_sends_a_file_of_commands() {
     let mut commands = tempfile::NamedTempFile::new().unwrap();
     for number in 0..5_000 {
         use std::io::Write;
-        commands.write_all(&crate::harness::resp::encode(&["SET", &format!("bulk:{number}"), "v"])).unwrap();
+        commands
+            .write_all(&ringdove_testkit::resp::encode(&["SET", &format!("bulk:{number}"), "v"]))
+            .unwrap();
     }
     let port = cluster.nodes[0].resp.port().to_string();
     let input = std::fs::File::open(commands.path()).unwrap();

@@ -1,27 +1,15 @@
 //! Machines whose wall clocks are an hour apart.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::process::start_with;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
-use crate::ports::free_port;
 use ringdove_core::resp::Reply;
-use std::path::Path;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::ports::free_port;
+use ringdove_testkit::process::start_with;
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{fake_clock, tools};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const TTL_S: u64 = 600;
 const KEYS: usize = 300;
-
-fn fake_clock() -> Option<String> {
-    let directories =
-        ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime", "/usr/lib/faketime"];
-    let found = directories.iter().map(|directory| format!("{directory}/libfaketimeMT.so.1"));
-    let found = found.into_iter().find(|library| Path::new(library).exists());
-    if found.is_none() {
-        tools::missing("libfaketime is not installed");
-    }
-    found
-}
 
 /// Checks that every node reports the correct remaining TTL for each key.
 fn check(cluster: &Cluster, stored: Instant) {
@@ -39,7 +27,7 @@ fn check(cluster: &Cluster, stored: Instant) {
 
 #[test]
 fn keys_expire_in_time_though_clocks_are_an_hour_apart() {
-    let Some(library) = fake_clock() else { return };
+    let Some(library) = fake_clock::library() else { return tools::missing("libfaketime is not installed") };
     let quic: Vec<String> = (0..3).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     let mut cluster = Cluster::start(0);
     // The first seed, which may form the cluster, is the one whose clock is wrong.
@@ -47,8 +35,7 @@ fn keys_expire_in_time_though_clocks_are_an_hour_apart() {
         let mut flags = vec!["--quic", &quic[own]];
         flags.extend(quic.iter().flat_map(|seed| ["--seed", seed.as_str()]));
         cluster.nodes.push(start_with(&flags, |command| {
-            command.env("LD_PRELOAD", &library).env("FAKETIME", ahead);
-            command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("DONT_FAKE_MONOTONIC", "1");
+            command.envs(fake_clock::environment(library.clone(), ("FAKETIME", ahead.to_owned())));
         }));
     }
     cluster.settle();

@@ -1,10 +1,12 @@
 //! Tests the subcommands, exit codes and messages of the `ringdove` program.
 
-use crate::harness::cluster::{Cluster, turn};
-use crate::harness::process::{Lines, ringdove};
-use crate::harness::wait::eventually;
 use ringdove_server::admin_http::ClusterStatus;
-use rustix::process::{Pid, Signal, kill_process};
+use ringdove_testkit::child::Child;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::wait::eventually;
+use rustix::process::Signal;
 use std::io::Write;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -136,17 +138,9 @@ fn refused_configurations_name_the_file_the_line_and_the_reason() {
 
 #[test]
 fn a_development_cluster_starts_and_stops() {
-    let _turn = turn();
-    let mut child = ringdove()
-        .args(["dev", "--nodes", "2"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = Lines::default();
-    lines.collect(child.stdout.take().unwrap());
-    lines.collect(child.stderr.take().unwrap());
+    let _permit = permit();
+    let mut child = Child::start(ringdove().args(["dev", "--nodes", "2"]));
+    let lines = child.lines.clone();
     let deadline = Duration::from_secs(60);
     eventually("its addresses are printed", deadline, || {
         lines.find(|line| line.starts_with("Ctrl-C").then_some(())).ok_or(lines.all().join("\n"))
@@ -158,15 +152,11 @@ fn a_development_cluster_starts_and_stops() {
         })
     };
     let resp = address("dev-2", 0).expect("a second node").parse().expect("an address");
-    let mut resp = crate::harness::resp::Resp::connect(resp).unwrap();
+    let mut resp = ringdove_testkit::resp::Resp::connect(resp).unwrap();
     resp.words("SET a 1").unwrap();
     assert!(resp.words("GET a").unwrap().error().is_none());
-    let pid = Pid::from_raw(child.id() as i32).unwrap();
-    kill_process(pid, Signal::INT).unwrap();
-    let (status, _) = eventually("it stops", deadline, || match child.try_wait() {
-        Ok(Some(status)) => Ok(status),
-        _ => Err(lines.all().join("\n")),
-    });
+    child.signal(Signal::INT);
+    let status = child.wait(deadline);
     assert!(status.success(), "{status}: {}", lines.all().join("\n"));
     assert!(resp.words("GET a").is_err(), "its nodes are gone too");
 }

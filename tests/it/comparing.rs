@@ -1,10 +1,11 @@
 //! Tests the output of `ringdove bench compare --redis`, and that it leaves no processes or files behind.
 
-use crate::harness::cluster::turn;
-use crate::harness::process::ringdove;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
-use rustix::process::{Pid, Signal, kill_process};
+use ringdove_testkit::child::Child;
+use ringdove_testkit::permits::busy_permits;
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
+use rustix::process::Signal;
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -41,11 +42,12 @@ fn children(parent: u32) -> Vec<u32> {
 }
 
 #[test]
+#[ignore = "CI runs it"]
 fn results_are_printed_and_saved() {
     if !is_installed() {
         return;
     }
-    let _turn = turn();
+    let _permits = busy_permits();
     let directory = tempfile::tempdir().unwrap();
     let [json, chart, page] =
         ["figures.json", "chart.svg", "page.md"].map(|name| directory.path().join(name));
@@ -77,25 +79,25 @@ fn an_interrupted_comparison_leaves_nothing_behind() {
     if !is_installed() {
         return;
     }
-    let _turn = turn();
+    let _permits = busy_permits();
     let temporary = tempfile::tempdir().unwrap();
     let mut command = compare();
     command.args(["--runs", "99"]).env("TMPDIR", temporary.path());
-    let mut comparison = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut comparison = Child::start(&mut command);
     let is_redis = |id: &u32| {
         fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|name| name.trim_end() == "redis-server")
     };
     // Wait for three child processes: a node, a Redis server and the load generator.
     let (started, _) = eventually("servers and a load", Duration::from_secs(60), || {
-        let started = children(comparison.id());
+        let started = children(comparison.pid());
         if started.len() >= 3 && started.iter().any(is_redis) {
             Ok(started)
         } else {
             Err(format!("{started:?}"))
         }
     });
-    kill_process(Pid::from_raw(comparison.id() as i32).unwrap(), Signal::INT).unwrap();
-    assert_eq!(comparison.wait().unwrap().code(), Some(1));
+    comparison.signal(Signal::INT);
+    assert_eq!(comparison.wait(Duration::from_secs(60)).code(), Some(1));
     // The children have been killed, but their new parent may take a moment to reap them.
     eventually("all of them are gone", Duration::from_secs(10), || {
         let left: Vec<_> = started.iter().filter(|id| is_running(**id)).collect();

@@ -1,13 +1,14 @@
 //! Many connections at once: idle ones, ones that don't read their replies, and unauthenticated ones.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE, turn};
-use crate::harness::process::{self, Process};
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
-use crate::harness::{http, tools};
 use ringdove_client::pki::{Secret, Trust};
 use ringdove_client::quic::ClientDialer;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{http, tools};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{Domain, Socket, Type};
 use std::io::Write;
@@ -185,14 +186,11 @@ fn flood(nodes: &[SocketAddr], stop: &AtomicBool, dialled: &AtomicU64) {
 fn clients_cannot_exhaust_the_file_descriptors() {
     const FILES_MAX: u64 = 300;
     let Some(prlimit) = tools::find(&["prlimit"]) else { return };
-    let _turn = turn();
+    let _permit = permit();
     let node = process::start_with(&[], |command| {
-        let own = std::mem::replace(command, Command::new(prlimit));
-        command.arg(format!("--nofile=64:{FILES_MAX}")).arg(own.get_program()).args(own.get_args());
-        own.get_envs().for_each(|(name, value)| match value {
-            Some(value) => drop(command.env(name, value)),
-            None => drop(command.env_remove(name)),
-        });
+        let mut limited = Command::new(prlimit);
+        limited.arg(format!("--nofile=64:{FILES_MAX}"));
+        ringdove_testkit::program::wrap(command, limited);
     });
     node.serve();
     let mut crowd: Vec<Resp> = (0..FILES_MAX).map(|_| Resp::connect(node.resp).expect("taken")).collect();

@@ -1,16 +1,17 @@
 //! Tests how a single node restarts from its data directory, and how it reports unusable directories.
 
-use crate::harness::cluster::turn;
-use crate::harness::process::{Process, ringdove, start, start_from};
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
 use crate::outages::number;
 use crate::returning::copy;
 use ringdove_core::ids::Level;
 use ringdove_core::resp::Reply;
 use ringdove_engine::journal::frame::{FORMAT, FRAME_HEAD_BYTES, SEGMENT_HEAD_BYTES};
 use ringdove_engine::journal::{Frame, SegmentHead};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{Process, start, start_from};
+use ringdove_testkit::program::{self, ringdove};
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::fs;
@@ -31,7 +32,7 @@ pub fn serve(directory: &Path, flags: &[&str]) -> Process {
 
 #[test]
 fn a_node_returns_with_all_kinds_of_data() {
-    let _turn = turn();
+    let _permit = permit();
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = serve(directory.path(), &[]);
     let mut client = Resp::connect(node.resp).expect("it accepts");
@@ -91,7 +92,7 @@ fn a_node_returns_with_all_kinds_of_data() {
 /// Returns a command that runs ringdove with a private tmpfs mounted at `at`. The tmpfs disappears when the
 /// process exits. Returns `None` if the system does not permit the mount.
 fn with_disk(at: &Path, options: &str) -> Option<Command> {
-    mounted(at, options, ringdove().get_program())
+    mounted(at, options, program::current().as_os_str())
 }
 
 /// Like `with_disk`, but for any program.
@@ -121,7 +122,7 @@ fn a_disk_that_is_mounted_for_reading_only_is_named_with_the_remedy() {
 
 #[test]
 fn a_full_disk_refuses_writes_until_space_is_freed() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let Some(command) = with_disk(root.path(), "size=100m") else { return };
     let disk = root.path().to_str().expect("UTF-8");
@@ -153,7 +154,7 @@ fn a_full_disk_refuses_writes_until_space_is_freed() {
 /// All of these directories contain this data, and those of releases contain more.
 #[test]
 fn directories_of_earlier_builds_are_opened() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let expected = [
         ("GET dove", "white"),
@@ -198,7 +199,7 @@ fn text(reply: Reply) -> String {
 
 #[test]
 fn missing_files_of_the_journal_are_noticed() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
@@ -235,7 +236,7 @@ fn overwritten_data_does_not_fill_the_disk() {
     const LIVE_BYTES: u64 = 100_000_000;
     // Compaction starts at 128 MiB of obsolete data, and disk space is allocated and freed in whole segments.
     const BYTES_MAX: u64 = 2 * LIVE_BYTES + (224 << 20);
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let mut node = serve(root.path(), &[]);
     let (mut client, value) = (Resp::connect(node.resp).expect("it accepts"), "x".repeat(50_000));
@@ -255,7 +256,7 @@ fn overwritten_data_does_not_fill_the_disk() {
 
 #[test]
 fn a_node_whose_directory_is_deleted_goes_on_and_says_so() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
@@ -284,7 +285,7 @@ fn segment(directory: &Path) -> PathBuf {
 
 #[test]
 fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
@@ -337,7 +338,7 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
 
 #[test]
 fn a_journal_of_a_later_version_is_refused_with_the_remedy() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     serve(&data, &[]).stop(STOP_DEADLINE);

@@ -1,9 +1,9 @@
 //! Tests numbered databases (`SELECT`, `SWAPDB`) in a real cluster.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! Checks that the files in `examples/deploy` are valid, and refer only to settings and metrics that exist.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::{self, Process};
-use crate::harness::{http, tools};
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::{http, tools};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,16 +1,14 @@
 //! Sends the same commands to ringdove and to a real Redis server, and compares the replies byte for byte.
 
-#[path = "../support/command_stream.rs"]
-pub mod command_stream;
-
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::redis_server::RedisServer;
-use command_stream::{CommandStream, encode, is_timed, is_unordered};
 use ringdove::types::Reply;
 use ringdove_commands::command::resolve;
 use ringdove_core::resp::ReplyLimits;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::command_stream::{CommandStream, is_timed, is_unordered};
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::encode;
+use ringdove_testkit::tools;
 
 const SEEDS: u64 = 4;
 const COMMANDS_PER_SEED: usize = 3_000;
@@ -341,6 +339,7 @@ fn transactions_are_those_of_a_redis_server() {
 
 /// Compares reads that span several slots. Writes use one key each, because they must stay within a slot.
 #[test]
+#[ignore = "CI runs it"]
 fn reads_of_several_slots_are_those_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     let cluster = Cluster::start(3);

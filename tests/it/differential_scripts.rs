@@ -4,11 +4,11 @@
 
 mod libraries;
 
-use crate::differential::command_stream::{CommandStream, is_timed, is_unordered};
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::{Resp, encode};
-use crate::harness::tools;
-use crate::redis_server::RedisServer;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::command_stream::{CommandStream, is_timed, is_unordered};
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::tools;
 
 /// Redis and a node, which receive the same commands.
 struct Servers {
@@ -20,10 +20,7 @@ struct Servers {
 impl Servers {
     /// Returns `None` if Redis 8 is not installed. Earlier versions have other error messages and fewer functions.
     fn start() -> Option<Servers> {
-        let Some(program) = tools::find_optional(&["redis-server-8"]) else {
-            eprintln!("SKIPPED: redis-server-8 is not installed");
-            return None;
-        };
+        let program = tools::find_optional(&["redis-server-8"])?;
         let cluster = Cluster::with_flags(1, &["--together", "0"]);
         let redis = RedisServer::start(&program);
         let connections = [redis.connect(), cluster.connect(0)];

@@ -1,10 +1,10 @@
 //! Sends the same stream commands to ringdove and to Redis 8, and compares the replies and the keyspace events.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::{Resp, encode};
-use crate::harness::tools;
-use crate::redis_server::RedisServer;
 use ringdove_core::random::next_random;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::tools;
 
 /// The forms of random commands. `a|b` is a choice, `_` is nothing, and `,` separates the words of one choice.
 /// [`Generator::word`] replaces the placeholders in lower case.

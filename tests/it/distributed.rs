@@ -1,10 +1,10 @@
 //! Tests transactions, commands, scripts and blocking pops on keys of several nodes. `differential.rs` compares their
 //! replies with those of Redis, and the simulator injects faults.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -1,12 +1,12 @@
 //! Calls of an embedded node, most of which run on the caller's thread.
 
-use crate::harness::resp::Resp;
 use futures_util::FutureExt;
 use ringdove::config::NodeConfig;
 use ringdove::embed::LocalCaller;
 use ringdove::engine::resp::Reply;
 use ringdove::map::Text;
 use ringdove::{Error, Event, Map, Node};
+use ringdove_testkit::resp::Resp;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -129,7 +129,7 @@ async fn a_loop_of_calls_lets_other_tasks_run() {
             }
         });
         assert!(calls.poll(&mut Context::from_waker(&Waker::from(woken.clone()))).is_pending());
-        crate::harness::wait::eventually("the task is woken", PATIENCE, || {
+        ringdove_testkit::wait::eventually("the task is woken", PATIENCE, || {
             woken.0.load(Relaxed).then_some(()).ok_or(String::new())
         });
     };
@@ -146,13 +146,13 @@ async fn concurrent_callers_get_the_replies_to_their_replicated_writes() {
     let second = Node::builder().ephemeral_ports().seed(&seed).unwrap().start().await.unwrap();
     let admin = first.addresses().admin;
     let has_two_replicas = move || {
-        let status = crate::harness::http::cluster(admin)?;
+        let status = ringdove_testkit::http::cluster(admin)?;
         let is_settled = status.members.len() == 2
             && status.under_replicated_partitions == 0
             && status.members.iter().all(|member| member.backups > 0);
         is_settled.then_some(()).ok_or(String::new())
     };
-    crate::harness::wait::eventually("every partition has two replicas", PATIENCE, has_two_replicas);
+    ringdove_testkit::wait::eventually("every partition has two replicas", PATIENCE, has_two_replicas);
     let map: Counts = first.unnamed();
     let caller = || async {
         let mut sums: Vec<i64> = Vec::new();

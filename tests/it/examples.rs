@@ -1,14 +1,14 @@
 //! Runs the examples as their documentation describes.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::ringdove;
-use crate::harness::tools;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::program;
+use ringdove_testkit::tools;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The built example, if it is there: `cargo test` builds them all, `cargo test --test it` doesn't.
 fn built(name: &str) -> Option<PathBuf> {
-    let directory = Path::new(ringdove().get_program()).parent()?.join("examples");
+    let directory = program::build_directory().join("examples");
     let program = directory.join(name);
     if !program.is_file() {
         tools::missing(&format!("example {name} is not built; `cargo build --examples` does it"));
@@ -40,7 +40,7 @@ fn session_cache_against_a_cluster() {
 
 #[test]
 fn examples_that_start_their_own_nodes() {
-    let _turn = crate::harness::cluster::turn();
+    let _permit = ringdove_testkit::permits::permit();
     for name in ["embedded", "three_nodes", "bank"] {
         if Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("examples/{name}.rs")).exists() {
             run(name, &[]);

@@ -1,9 +1,9 @@
 //! Compares the expiry of hash fields in ringdove and in Redis 8, by sending both the same commands.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::tools;
-use crate::redis_server::RedisServer;
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::tools;
 
 const SEEDS: u64 = 4;
 const COMMANDS_PER_SEED: usize = 4_000;
@@ -147,8 +147,7 @@ fn replies_equal_those_of_redis_8() {
     let redis = RedisServer::start(&program);
     let mut theirs = redis.connect();
     if theirs.words("COMMAND INFO HSETEX").unwrap() == Reply::Array(vec![Reply::Null]) {
-        eprintln!("SKIPPED: {} is older than version 8", program.display());
-        return;
+        return tools::skip(&format!("{} is older than version 8", program.display()));
     }
     let cluster = Cluster::start(1);
     for proto in ["2", "3"] {

@@ -1,14 +1,14 @@
 //! Nodes that are killed under load.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::http;
-use crate::harness::load::{Load, touch_everything};
-use crate::harness::process::ringdove;
-use crate::harness::resp::encode;
-use crate::harness::wait::eventually;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{ClusterStatus, MemberView};
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::http;
+use ringdove_testkit::load::{Load, touch_everything};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::encode;
+use ringdove_testkit::wait::eventually;
 use std::time::Duration;
 
 /// The target for a failover is 6 s. This limit adds a margin for unoptimised builds on a busy machine.
@@ -167,10 +167,10 @@ fn killing_the_source_or_the_target_of_migrations_loses_nothing() {
         let load = Load::start("migration", &cluster.resp());
         load.run(1_000);
         let newcomer = cluster.add();
-        crate::harness::wait::eventually("copies are under way", Duration::from_secs(30), || {
+        ringdove_testkit::wait::eventually("copies are under way", Duration::from_secs(30), || {
             let status = cluster.status();
             let moving = status.migrations.len();
-            if moving > 0 { Ok(()) } else { Err(crate::harness::cluster::describe(&status)) }
+            if moving > 0 { Ok(()) } else { Err(ringdove_testkit::cluster::describe(&status)) }
         });
         let victim = if kill_newcomer { newcomer } else { 1 };
         cluster.nodes.remove(victim).kill();

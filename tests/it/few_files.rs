@@ -1,25 +1,23 @@
 //! Tests a node that has a low limit on open files.
 
-use crate::harness::cluster::{HEAL_DEADLINE, turn};
-use crate::harness::process::{start, start_with};
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
-use crate::harness::{http, tools};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::HEAL_DEADLINE;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{start, start_with};
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{http, tools};
 use std::net::TcpStream;
 use std::process::Command;
 
 #[test]
 fn a_node_with_few_files_keeps_links_and_the_admin_server() {
     let Some(prlimit) = tools::find(&["prlimit"]) else { return };
-    let _turn = turn();
+    let _permit = permit();
     let node = start_with(&[], |command| {
-        let own = std::mem::replace(command, Command::new(prlimit));
-        command.arg("--nofile=64:64").arg(own.get_program()).args(own.get_args());
-        own.get_envs().for_each(|(name, value)| match value {
-            Some(value) => drop(command.env(name, value)),
-            None => drop(command.env_remove(name)),
-        });
+        let mut limited = Command::new(prlimit);
+        limited.arg("--nofile=64:64");
+        ringdove_testkit::program::wrap(command, limited);
     });
     node.serve();
     node.lines.wait_for("files_max=64");

@@ -1,13 +1,13 @@
 //! Tests how clusters of one, two and three nodes form.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::http;
-use crate::harness::load::touch_everything;
-use crate::harness::wait::eventually;
-use crate::ports::free_port;
 use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{Health, Standing};
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::http;
+use ringdove_testkit::load::touch_everything;
+use ringdove_testkit::ports::free_port;
+use ringdove_testkit::wait::eventually;
 use std::time::Duration;
 
 const PARTITIONS: u32 = PARTITION_COUNT_DEFAULT as u32;
@@ -87,7 +87,7 @@ fn a_node_without_its_seed_waits_and_then_joins() {
     let mut cluster = Cluster::start(1);
     let nobody = format!("127.0.0.1:{}", free_port());
     let seed = cluster.nodes[0].quic.to_string();
-    let node = crate::harness::process::start(&["--seed", &nobody, "--seed", &seed]);
+    let node = ringdove_testkit::process::start(&["--seed", &nobody, "--seed", &seed]);
     cluster.nodes.push(node);
     cluster.settle();
     cluster.nodes[1].serve();
@@ -104,7 +104,7 @@ fn nodes_started_at_once_form_one_cluster_whatever_seeds_they_name() {
         for (own, seeds) in [a, b].into_iter().zip(&seeds) {
             let flags = seeds.iter().flat_map(|seed| ["--seed", seed]);
             let flags: Vec<&str> = ["--quic", own].into_iter().chain(flags).collect();
-            cluster.nodes.push(crate::harness::process::start(&flags));
+            cluster.nodes.push(ringdove_testkit::process::start(&flags));
         }
         cluster.settle();
         touch_everything("together", cluster.nodes[1].resp);
@@ -119,7 +119,7 @@ fn the_first_node_rejoins_after_a_restart_without_seeds() {
     let mut first = cluster.nodes.remove(0);
     let quic = first.quic.to_string();
     first.kill();
-    let again = crate::harness::process::start(&["--quic", &quic]);
+    let again = ringdove_testkit::process::start(&["--quic", &quic]);
     cluster.nodes.push(again);
     cluster.settle();
     let mut resp = cluster.connect(2);

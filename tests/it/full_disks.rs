@@ -2,12 +2,12 @@
 //! disks that another program fills.
 
 use crate::data_directory::{mounted, serve};
-use crate::harness::cluster::turn;
-use crate::harness::process::{Process, start};
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
 use crate::outages::number;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::permits::{busy_permits, permit};
+use ringdove_testkit::process::{Process, start};
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -95,7 +95,7 @@ fn accepts_writes(client: &mut Resp) {
 /// Runs a steady load with about 100 MiB of entries on a disk of the prescribed size, less the space for the Raft log.
 /// `write` gets the number of the write, and returns its bytes. The node is killed in the middle.
 fn sustains(flags: &[&str], mut write: impl FnMut(&mut Resp, usize) -> Result<usize, String>) {
-    let _turn = turn();
+    let _permits = busy_permits();
     let Some(disk) = Disk::new(2 * 100 + 256 - 16) else { return };
     let (mut count, mut bytes) = (0, 0);
     for until_mib in [500, 800] {
@@ -119,6 +119,7 @@ fn overwrites_never_fill_a_disk_of_the_prescribed_size() {
 }
 
 #[test]
+#[ignore = "CI runs it"]
 fn a_cache_never_fills_a_disk_of_the_prescribed_size() {
     let value = "x".repeat(100_000);
     sustains(&["--max-memory", "100mb", "--eviction", "allkeys-lru"], |client, count| {
@@ -127,6 +128,7 @@ fn a_cache_never_fills_a_disk_of_the_prescribed_size() {
 }
 
 #[test]
+#[ignore = "CI runs it"]
 fn a_queue_never_fills_a_disk_of_the_prescribed_size() {
     let item = "x".repeat(4_000);
     let push = [&["RPUSH", "queue"][..], &[item.as_str(); 50]].concat();
@@ -137,6 +139,7 @@ fn a_queue_never_fills_a_disk_of_the_prescribed_size() {
 }
 
 #[test]
+#[ignore = "CI runs it"]
 fn large_values_never_fill_a_disk_of_the_prescribed_size() {
     let value = "x".repeat(48 * MIB);
     sustains(&[], |client, count| {
@@ -155,7 +158,7 @@ fn pair(disk: &Disk) -> [Process; 2] {
 
 #[test]
 fn a_replica_never_fills_a_disk_of_the_prescribed_size() {
-    let _turn = turn();
+    let _permits = busy_permits();
     let Some(disk) = Disk::new(2 * 50 + 256 - 16) else { return };
     let nodes = pair(&disk);
     let (mut client, value) = (connect(&nodes[0]), "x".repeat(100_000));
@@ -170,7 +173,7 @@ fn a_replica_never_fills_a_disk_of_the_prescribed_size() {
 
 #[test]
 fn primaries_refuse_writes_for_which_a_replica_has_no_room() {
-    let _turn = turn();
+    let _permit = permit();
     let Some(disk) = Disk::new(150) else { return };
     let mut nodes = pair(&disk);
     let (mut client, value) = (connect(&nodes[0]), "x".repeat(100_000));
@@ -190,7 +193,7 @@ fn primaries_refuse_writes_for_which_a_replica_has_no_room() {
 
 #[test]
 fn a_node_survives_another_program_that_fills_its_disk() {
-    let _turn = turn();
+    let _permit = permit();
     let Some(disk) = Disk::new(200) else { return };
     let mut node = serve(&disk.data(), &[]);
     let (mut client, value) = (connect(&node), "x".repeat(300_000));
@@ -211,7 +214,7 @@ fn a_node_survives_another_program_that_fills_its_disk() {
 
 #[test]
 fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
-    let _turn = turn();
+    let _permit = permit();
     let Some(disk) = Disk::new(200) else { return };
     let mut node = serve(&disk.data(), &[]);
     let mut client = connect(&node);
@@ -254,7 +257,7 @@ fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
 
 #[test]
 fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
-    let _turn = turn();
+    let _permit = permit();
     let Some(disk) = Disk::new(200) else { return };
     let mut node = serve(&disk.data(), &[]);
     let value = "x".repeat(100_000);
@@ -273,7 +276,7 @@ fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
 
 #[test]
 fn a_value_that_is_longer_than_the_free_space_is_refused() {
-    let _turn = turn();
+    let _permit = permit();
     let Some(disk) = Disk::new(100) else { return };
     let node = serve(&disk.data(), &[]);
     let mut client = connect(&node);
@@ -290,7 +293,7 @@ fn peak_kib(node: &Process) -> Option<u64> {
 
 #[test]
 fn a_start_needs_little_more_memory_than_the_running_node() {
-    let _turn = turn();
+    let _permits = busy_permits();
     let root = tempfile::tempdir().expect("a directory");
     let flags = ["--max-memory", "64mb", "--eviction", "allkeys-lru"];
     let mut node = serve(root.path(), &flags);

@@ -1,11 +1,6 @@
 //! A short, deterministic fuzz test that feeds mutations of valid inputs to every decoder. Use the targets in
 //! `.fuzz/` for longer runs.
 
-#[path = "../../.fuzz/decoders.rs"]
-mod decoders;
-#[path = "../../.fuzz/script_libraries.rs"]
-mod script_libraries;
-
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use ringdove_client::pki::Role;
@@ -29,6 +24,7 @@ use ringdove_engine::message::{
 };
 use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
+use ringdove_testkit::fuzz::{decoders, script_libraries};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const ROUNDS: usize = 20_000;

@@ -1,9 +1,9 @@
 //! Tests that a node executes all commands that it has read before it closes a connection.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::resp::encode;
-use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::resp::encode;
+use ringdove_testkit::wait::eventually;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;

@@ -1,19 +1,20 @@
 //! Tests `ringdove import` against real servers of Redis and Valkey.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::{Lines, Process, ringdove};
-use crate::harness::wait::eventually;
-use crate::ports::free_port;
 use crate::redis_source::{DEADLINE, Source, assert_same, load_library, run};
 use ringdove::types::Reply;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use ringdove_testkit::child::Child;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::ports::free_port;
+use ringdove_testkit::process::Process;
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::wait::eventually;
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use std::fs;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// A running import.
 struct Import {
     child: Child,
-    lines: Lines,
 }
 
 fn command(url: &str, node: &Process, flags: &[&str]) -> Command {
@@ -34,21 +35,13 @@ fn assert_ends(command: &mut Command, code: i32, part: &str) -> String {
 
 impl Import {
     fn follow(source: &Source, node: &Process, flags: &[&str]) -> Import {
-        let mut command = command(&source.url(), node, flags);
-        let mut child = command.arg("--follow").stderr(Stdio::piped()).spawn().expect("it starts");
-        let lines = Lines::default();
-        lines.collect(child.stderr.take().expect("piped"));
-        Import { child, lines }
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("our own child");
+        Import { child: Child::start(command(&source.url(), node, flags).arg("--follow")) }
     }
 
     /// Suspends the import, and waits until all its threads have stopped.
     fn pause(&self) {
-        self.signal(Signal::STOP);
-        waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).expect("our own child");
+        self.child.signal(Signal::STOP);
+        waitpid(Pid::from_raw(self.child.pid().cast_signed()), WaitOptions::UNTRACED).expect("our own child");
     }
 
     /// Waits until the source knows that the cluster has all writes so far.
@@ -57,31 +50,22 @@ impl Import {
         let mut client = source.connect();
         run(&mut client, &["INCR marker"]);
         eventually("WAIT counts the import", DEADLINE, || {
-            assert!(matches!(self.child.try_wait(), Ok(None)), "{:#?}", self.lines.all());
+            assert!(self.child.is_running());
             (run(&mut client, &["WAIT 1 200"]) == Reply::Integer(1)).then_some(()).ok_or(String::new())
         });
     }
 
     #[track_caller]
     fn exits(&mut self, code: i32) {
-        let (status, _) = eventually("the import exits", DEADLINE, || {
-            self.child.try_wait().expect("a child").ok_or_else(|| self.lines.all().join("\n"))
-        });
-        self.lines.wait_for(if code == 0 { "ready for clients" } else { "start the import again" });
-        assert_eq!(status.code(), Some(code), "{:#?}", self.lines.all());
+        let status = self.child.wait(DEADLINE);
+        self.child.lines.wait_for(if code == 0 { "ready for clients" } else { "start the import again" });
+        assert_eq!(status.code(), Some(code), "{:#?}", self.child.lines.all());
     }
 
     #[track_caller]
     fn switch_over(mut self) {
-        self.signal(Signal::TERM);
+        self.child.signal(Signal::TERM);
         self.exits(0);
-    }
-}
-
-impl Drop for Import {
-    fn drop(&mut self) {
-        let _gone = self.child.kill();
-        let _status = self.child.wait();
     }
 }
 
@@ -97,7 +81,7 @@ fn follows_all_writes(program: &str) {
         load_library(&mut client, "early");
         source.write(seed, 1_000);
         let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-        import.lines.wait_for("loading");
+        import.child.lines.wait_for("loading");
         source.write(seed + 1, 1_000);
         load_library(&mut client, "late");
         run(&mut client, &["FUNCTION DELETE early", "SWAPDB 0 1", "SELECT 2", "FLUSHDB", "SELECT 9"]);
@@ -107,7 +91,7 @@ fn follows_all_writes(program: &str) {
         // Stopping the import must also apply the writes that it has not received yet.
         import.pause();
         source.write(seed + 2, 1_000);
-        import.signal(Signal::CONT);
+        import.child.signal(Signal::CONT);
         import.switch_over();
         assert_same(source.address, cluster.nodes[0].resp, 60);
     }
@@ -134,7 +118,7 @@ fn a_key_that_the_source_renews_survives_a_delay() {
     let (cluster, mut client) = (Cluster::start(1), source.connect());
     run(&mut client, &["SET flushed 1"]);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.lines.wait_for("following");
+    import.child.lines.wait_for("following");
     let mut target = cluster.connect(0);
     // On a slow machine, the keys may expire at the source before they are renewed. The contents must then agree too.
     run(&mut client, &["FLUSHALL", "SET kept 1 PX 1500", "HSETEX hash PX 1500 FIELDS 2 kept 1 gone 1"]);
@@ -146,7 +130,7 @@ fn a_key_that_the_source_renews_survives_a_delay() {
         (run(&mut client, &["EXISTS gone"]) == Reply::Integer(0)).then_some(()).ok_or(String::new())
     });
     assert_eq!(run(&mut client, &["SET unseen 1", "WAIT 1 50"]), Reply::Integer(0));
-    import.signal(Signal::CONT);
+    import.child.signal(Signal::CONT);
     import.catches_up(&source);
     assert_eq!(run(&mut target, &["EXISTS gone unseen"]), Reply::Integer(1));
     import.switch_over();
@@ -158,12 +142,12 @@ fn a_broken_connection_is_continued_while_the_backlog_allows() {
     let Some(source) = Source::start("redis-server", &["--repl-backlog-size", "16kb"]) else { return };
     let (cluster, mut client) = (Cluster::start(1), source.connect());
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.lines.wait_for("following");
+    import.child.lines.wait_for("following");
     run(
         &mut client,
         &["SELECT 3", "SET lease 1 EX 140", "RPUSH list 1", "CLIENT KILL TYPE replica", "RPUSH list 2"],
     );
-    import.lines.wait_for("reconnected");
+    import.child.lines.wait_for("reconnected");
     import.catches_up(&source);
     assert_eq!(run(&mut cluster.connect(0), &["SELECT 3", "LLEN list"]), Reply::Integer(2));
 
@@ -172,9 +156,9 @@ fn a_broken_connection_is_continued_while_the_backlog_allows() {
     for _ in 0..100 {
         run(&mut client, &[&format!("SET long {}", "x".repeat(10_000))]);
     }
-    import.signal(Signal::CONT);
+    import.child.signal(Signal::CONT);
     import.exits(1);
-    import.lines.wait_for("repl-backlog-size");
+    import.child.lines.wait_for("repl-backlog-size");
     let expiry = ["SELECT 3", "PEXPIRETIME lease"];
     assert_eq!(run(&mut cluster.connect(0), &expiry), run(&mut client, &expiry));
 }
@@ -184,13 +168,13 @@ fn stopping_without_the_source_is_not_reported_as_success() {
     let Some(source) = Source::start("redis-server", &[]) else { return };
     let cluster = Cluster::start(1);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.lines.wait_for("following");
+    import.child.lines.wait_for("following");
     import.catches_up(&source);
     drop(source);
-    import.lines.wait_for("reconnecting");
-    import.signal(Signal::INT);
+    import.child.lines.wait_for("reconnecting");
+    import.child.signal(Signal::INT);
     import.exits(1);
-    import.lines.wait_for("lacks any later ones");
+    import.child.lines.wait_for("lacks any later ones");
     assert_eq!(run(&mut cluster.connect(0), &["EXISTS marker"]), Reply::Integer(1));
 }
 
@@ -199,7 +183,7 @@ fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
     let Some(source) = Source::start("redis-server", &[]) else { return };
     let mut cluster = Cluster::with_flags(3, &["--partitions", "16"]);
     let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
-    import.lines.wait_for("following");
+    import.child.lines.wait_for("following");
     let write =
         |database: u32| [format!("SELECT {database}"), "INCR counter".to_owned(), "RPUSH list x".to_owned()];
     let commands = (0..1_000).flat_map(|_| (0..16).flat_map(write));
@@ -209,10 +193,10 @@ fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
     for commands in commands.chunks(48 * 50) {
         source.connect().pipeline(commands).expect("replies");
     }
-    import.signal(Signal::CONT);
+    import.child.signal(Signal::CONT);
     let mut target = cluster.connect(0);
     while run(&mut target, &["EXISTS counter"]) == Reply::Integer(0) {
-        assert!(matches!(import.child.try_wait(), Ok(None)), "{:#?}", import.lines.all());
+        assert!(import.child.is_running());
     }
     cluster.nodes[2].kill();
     import.switch_over();
@@ -236,7 +220,7 @@ fn unsupported_data_is_refused_or_skipped() {
     assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(0));
 
     let import = Import::follow(&source, node, &["--skip-unsupported"]);
-    import.lines.wait_for("following");
+    import.child.lines.wait_for("following");
     run(&mut client, &["SET high 2", "SELECT 0", "RENAME array moved", "SADD set a", "HSET hash a 1"]);
     run(&mut client, &[&format!("HSET hash {long} 1"), "HSET hash b 1", "INCR plain"]);
     import.switch_over();
@@ -249,10 +233,10 @@ fn unsupported_data_is_refused_or_skipped() {
     {
         run(&mut client, &["DEL array"]);
         let mut import = Import::follow(&source, node, &["--over"]);
-        import.lines.wait_for("following");
+        import.child.lines.wait_for("following");
         run(&mut client, &[write]);
         import.exits(1);
-        import.lines.wait_for(reason);
+        import.child.lines.wait_for(reason);
     }
     assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(1));
 }

@@ -1,11 +1,8 @@
 //! Instructions of the hot paths, counted by valgrind: a change that makes them longer is noticed here,
 //! however busy the machine is. `benches/` measures times.
 
-#[path = "../support/lone_node.rs"]
-mod lone_node;
-
-use crate::harness::tools;
-use lone_node::{Node, append, connect};
+use ringdove_sim::lone_node::{Node, append, connect};
+use ringdove_testkit::tools;
 use std::hint::black_box;
 use std::process::Command;
 
@@ -51,7 +48,7 @@ fn workload() {
     for key in 0..KEYS {
         let mut bytes = Vec::new();
         append(&mut bytes, "SET", key);
-        connection.receive(&bytes, &mut primary);
+        primary.receive(&mut connection, &bytes);
         if key % BATCH == BATCH - 1 {
             exchange(&mut primary, &mut backup);
             primary.reply(&mut connection);
@@ -62,7 +59,7 @@ fn workload() {
     for _ in 0..COMMANDS / BATCH {
         let bytes = batch(if workload == "GET" { "GET" } else { "SET" }, &mut seed);
         let mut run = |primary: &mut Node| {
-            connection.receive(&bytes, primary);
+            primary.receive(&mut connection, &bytes);
             primary.flush();
         };
         if workload == "apply" {

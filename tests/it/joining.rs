@@ -1,7 +1,7 @@
 //! Planned joins and leaves under load: no client gets an error.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::load::Load;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::load::Load;
 
 #[test]
 fn joins_and_graceful_leaves_cost_no_client_an_error() {

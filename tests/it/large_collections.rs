@@ -2,14 +2,14 @@
 //! depend only on the elements that they need. Their replies must match those of Redis, also in pipelines.
 
 use crate::differential::in_order;
-use crate::harness::cluster::Cluster;
-use crate::harness::resp::{Resp, encode};
-use crate::harness::tools;
-use crate::harness::wait::eventually;
-use crate::redis_server::RedisServer;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::time::{Duration, Instant};
 
 const LARGE: usize = 100_000;

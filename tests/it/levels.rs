@@ -1,7 +1,5 @@
-//! Feature levels as users see them. `tests/chaos/rig/upgrade.rs` replaces nodes of one build with nodes of another.
+//! Feature levels as users see them. `tests/support/src/faults/upgrade.rs` replaces nodes of one build with nodes of another.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::ringdove;
 use bytes::Bytes;
 use ringdove_client::pki::{Secret, Trust};
 use ringdove_client::quic::{ClientConnection, DownReason, Hello};
@@ -10,6 +8,8 @@ use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::resp::Reply;
 use ringdove_server::clock::Clock;
 use ringdove_server::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::program::ringdove;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 use std::rc::Rc;

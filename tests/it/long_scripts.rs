@@ -1,9 +1,9 @@
 //! Scripts that never end, on real nodes with real clocks.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 
 fn start(cluster: &Cluster, node: usize, key: &str, rest: &str) -> Resp {
     let mut client = cluster.connect(node);

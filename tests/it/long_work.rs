@@ -1,12 +1,12 @@
 //! Checks which commands run as jobs, and how a node reports its threads, its jobs and its hottest partitions.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::http;
-use crate::harness::process::{self, Process};
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::http;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -1,13 +1,11 @@
 //! Integration tests that run nodes as separate processes, and use them as operators and clients would.
 //!
-//! All tests share one binary, because linking takes longer than most tests. Tests that start nodes run one
-//! at a time (see [`harness::cluster`]), so that they do not disturb each other's timing.
+//! All tests share one binary, because linking takes longer than most tests. They run side by side, as far as
+//! [`ringdove_testkit::permits`] allows.
 //!
 //! A test is skipped, with a message, if it needs a program that is not installed. With
 //! `RINGDOVE_REQUIRE_CLIENTS=1`, the test fails instead. With `RINGDOVE_TEST_THREADS=4`, all nodes run with
 //! `--threads 4`, unless a test asks for another number.
-
-mod harness;
 
 mod backups;
 mod bad_input;
@@ -48,16 +46,13 @@ mod long_scripts;
 mod long_work;
 mod manual;
 mod memory_of_results;
-mod model;
 mod monitoring;
 mod notifications;
 mod offline;
 mod olric;
 mod outages;
-mod ports;
 mod pubsub;
 mod redis_files;
-mod redis_server;
 mod redis_source;
 mod released;
 mod resp_tls;

@@ -1,9 +1,9 @@
 //! The manual: its commands run, its links lead somewhere, and its tables are complete.
 
-use crate::harness::cluster::turn;
-use crate::harness::{process, tools};
 use clap::Args;
 use ringdove::config::{Change, Settings, change_of};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::{program, tools};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::fs;
@@ -74,7 +74,7 @@ fn run(page: &str, cluster: bool) {
     }
     for block in blocks {
         // This test runs in CI, so it must not start CI again.
-        for line in block.lines().filter(|line| !line.contains(".ci/run")) {
+        for line in block.lines().filter(|line| !line.contains(".ci/")) {
             script += &checked(line);
             script += "\n";
         }
@@ -111,7 +111,7 @@ fn run(page: &str, cluster: bool) {
         .arg(at("script"))
         .current_dir(at("work"))
         .env("PATH", format!("{}:{path}", at("bin").display()))
-        .env("PROGRAM", process::ringdove().get_program())
+        .env("PROGRAM", program::current())
         .env("PROJECT", root())
         .env("NODES", at("nodes"))
         .output()
@@ -132,7 +132,7 @@ fn commands_run() {
     if !namespace.is_ok_and(|status| status.success()) {
         return tools::missing("networks of one's own are not allowed here");
     }
-    let _turn = turn();
+    let _permit = permit();
     let on_a_cluster = [
         "README.md",
         "docs/redis.md",

@@ -1,6 +1,6 @@
 //! Commands whose results are far larger than their arguments stay within the memory limit.
 
-use crate::harness::cluster::Cluster;
+use ringdove_testkit::cluster::Cluster;
 
 #[test]
 fn a_result_that_does_not_fit_is_refused_and_nothing_is_written() {

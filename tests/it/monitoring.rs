@@ -1,12 +1,12 @@
 //! Checks the statistics of running nodes against their actual data, and against the replies of Redis.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::Process;
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
-use crate::harness::{http, tools};
-use crate::redis_server::RedisServer;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::process::Process;
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{http, tools};
 use rustix::process::Signal;
 use std::time::Duration;
 

@@ -1,12 +1,13 @@
 //! Tests that keyspace notifications match those of Redis, and reach subscribers on every node.
 
-use crate::differential::command_stream::{CommandStream, encode};
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
-use crate::redis_server::RedisServer;
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::command_stream::CommandStream;
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::encode;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,10 +1,9 @@
 //! QUIC clients and offline partitions.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::ringdove;
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
-use crate::returning::{Fault, Group};
+use ringdove_testkit::cluster::{Cluster, Fault};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
@@ -46,18 +45,18 @@ fn commands_on_a_lost_partition_fail_early_and_say_why() {
 
 #[test]
 fn commands_wait_for_a_node_that_returns_with_its_data_directory() {
-    let mut group = Group::start(3, &FLAGS, Fault::Kill);
+    let mut cluster = Cluster::with_directories(3, &FLAGS, Fault::Kill);
     eventually("the last node leads partitions", DEADLINE, || {
-        let status = group.nodes[0].status()?;
-        let leads = status.member(&group.nodes[2].node).is_some_and(|member| member.primaries > 0);
+        let status = cluster.nodes[0].status()?;
+        let leads = status.member(&cluster.nodes[2].node).is_some_and(|member| member.primaries > 0);
         (leads && status.migrations.is_empty() && status.moves_wanted == 0).then_some(()).ok_or(String::new())
     });
-    group.nodes[2].kill();
-    let key = offline_key(group.client(0));
-    let set = spawn(&["set", &key, "v"], &group.nodes[0].quic.to_string());
+    cluster.nodes[2].kill();
+    let key = offline_key(cluster.connect(0));
+    let set = spawn(&["set", &key, "v"], &cluster.nodes[0].quic.to_string());
     // Sleep longer than the client would wait for an offline partition if the node had no data directory.
     std::thread::sleep(Duration::from_secs(6));
-    group.restart(2);
+    cluster.restart(2);
     let output = set.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{output:?}");
 }

@@ -1,8 +1,8 @@
 //! Kills all nodes, or simulates a power cut, while clients write. Acknowledged writes must survive as the
 //! `--sync` setting promises.
 
-use crate::returning::{Fault, Group};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, Fault};
 use std::fmt;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -65,16 +65,16 @@ impl Outages {
     /// Runs the outages. After each one, every counter must include all durable increments, and must not
     /// exceed the number of increments that were sent.
     fn run(self) -> Seen {
-        let mut group = Group::start(self.nodes, &["--sync", self.sync], self.fault);
+        let mut cluster = Cluster::with_directories(self.nodes, &["--sync", self.sync], self.fault);
         let counters: Vec<Acknowledged> = (0..8).map(|_| Mutex::default()).collect();
         let mut seen = Seen::default();
         for round in 0..self.rounds {
-            let killed = self.kill_under_load(&mut group, &counters);
+            let killed = self.kill_under_load(&mut cluster, &counters);
             // Restart the nodes in a different order in each round.
-            (0..self.nodes).for_each(|index| group.restart((index + round) % self.nodes));
-            group.serves();
+            (0..self.nodes).for_each(|index| cluster.restart((index + round) % self.nodes));
+            cluster.serves();
             seen.away_max = seen.away_max.max(killed.elapsed());
-            let mut client = group.client(0);
+            let mut client = cluster.connect(0);
             for (index, acknowledged) in counters.iter().enumerate() {
                 let found = number(client.words(&format!("GET counter{index}")).unwrap());
                 let mut acknowledged = acknowledged.lock().unwrap();
@@ -94,11 +94,11 @@ impl Outages {
     }
 
     /// Kills all nodes while clients write, and returns the time of the first kill.
-    fn kill_under_load(self, group: &mut Group, counters: &[Acknowledged]) -> Instant {
+    fn kill_under_load(self, cluster: &mut Cluster, counters: &[Acknowledged]) -> Instant {
         let began = Instant::now();
         std::thread::scope(|scope| {
             for (index, acknowledged) in counters.iter().enumerate() {
-                let mut client = group.client(index % self.nodes);
+                let mut client = cluster.connect(index % self.nodes);
                 scope.spawn(move || {
                     while let Ok(reply) = client.words(&format!("INCR counter{index}")) {
                         acknowledged.lock().unwrap().push((Instant::now(), number(reply)));
@@ -111,7 +111,7 @@ impl Outages {
                 std::thread::sleep(Duration::from_millis(5));
             }
             let killed = Instant::now();
-            group.kill_all();
+            cluster.kill_all();
             killed
         })
     }
@@ -153,6 +153,7 @@ fn a_power_cut_takes_at_most_two_seconds_from_a_cluster() {
 #[test]
 #[ignore = "it takes half an hour"]
 fn fifty_outages_with_each_setting() {
+    let _permits = ringdove_testkit::permits::all_permits();
     println!("| nodes | `--sync` | fault | outages | acknowledged | lost | earliest lost | ready after |");
     println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
     for nodes in [1, 3] {

@@ -1,12 +1,12 @@
 //! Publish/subscribe through real nodes.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::process::ringdove;
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
 use ringdove::{Client, ClientConfig, Error, Event, Node, Subscription};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -1,12 +1,12 @@
 //! Tests `ringdove restore` with the files that Redis and Valkey leave behind.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::process::ringdove;
-use crate::harness::resp::encode;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
 use crate::redis_source::{DEADLINE, Source, assert_same, load_library, run};
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::encode;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -1,12 +1,12 @@
 //! A real Redis or Valkey server as the source of a move: starting it, writing data of all types to it, and comparing
 //! its contents with those of a cluster.
 
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::redis_server::RedisServer;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! Tests TLS for Redis clients: the supported protocol versions, and the reporting of failed handshakes.
 
-use crate::harness::cluster::turn;
-use crate::harness::process::start_with;
-use crate::harness::wait::eventually;
-use crate::harness::{http, tls};
 use ringdove_client::pki::{Role, files};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::start_with;
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{http, tls};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Like Redis, a node must accept TLS 1.2 as well as TLS 1.3.
 #[test]
 fn both_tls_versions_work_and_failed_handshakes_are_reported() {
-    let _turn = turn();
+    let _permit = permit();
     let directory = tempfile::tempdir().expect("a directory");
     let [ours, foreign] = ["ours", "foreign"].map(|name| directory.path().join(name));
     files::init(&ours).expect("an authority");

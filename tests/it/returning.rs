@@ -2,136 +2,24 @@
 //! down or a directory is damaged or copied.
 
 use crate::data_directory::refusal;
-use crate::harness::cluster::turn;
-use crate::harness::http;
-use crate::harness::process::{Process, ringdove, start_with};
-use crate::harness::resp::Resp;
-use crate::harness::wait::eventually;
 use crate::outages::number;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
-use ringdove_server::journal::segment_file::UNSYNCED_IN_PROCESS;
+use ringdove_testkit::cluster::{Cluster, Fault};
+use ringdove_testkit::http;
+use ringdove_testkit::process::{Process, start_with};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
 use std::fs;
-use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 const RETURN_DEADLINE: Duration = Duration::from_secs(60);
-
-/// How nodes fail.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    /// The processes are killed.
-    Kill,
-    /// The processes are killed, and unsynced bytes are lost.
-    PowerCut,
-}
-
-/// Nodes with data directories, each of which keeps its addresses.
-pub struct Group {
-    root: tempfile::TempDir,
-    flags: Vec<String>,
-    fault: Fault,
-    pub nodes: Vec<Process>,
-    // Declared last, so that the lock is released after the nodes have been killed.
-    _turn: MutexGuard<'static, ()>,
-}
-
-impl Group {
-    pub fn start(count: usize, flags: &[&str], fault: Fault) -> Group {
-        let turn = turn();
-        let root = tempfile::tempdir().expect("a directory");
-        let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let mut group = Group { root, flags, fault, nodes: Vec::new(), _turn: turn };
-        (0..count).for_each(|_| group.add());
-        group.serves();
-        group
-    }
-
-    /// Starts one more node.
-    pub fn add(&mut self) {
-        let node = self.node(self.nodes.len(), None);
-        self.nodes.push(node);
-    }
-
-    pub fn directory(&self, index: usize) -> PathBuf {
-        // The node creates this directory itself.
-        self.root.path().join(format!("new/{index}"))
-    }
-
-    /// Starts a node. For a restart, `at` holds the node's previous addresses.
-    fn node(&self, index: usize, at: Option<[SocketAddr; 3]>) -> Process {
-        let mut flags = self.flags.clone();
-        let name = format!("dove-{index}");
-        flags.extend(["--name", &name, "--data"].map(str::to_owned));
-        flags.push(self.directory(index).to_str().expect("UTF-8").to_owned());
-        for (flag, address) in ["--resp", "--quic", "--admin"].iter().zip(at.iter().flatten()) {
-            flags.extend([(*flag).to_owned(), address.to_string()]);
-        }
-        for other in self.nodes.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, node)| node)
-        {
-            flags.extend(["--seed".to_owned(), other.quic.to_string()]);
-        }
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        start_with(&flags, |command| {
-            if self.fault == Fault::PowerCut {
-                command.env(UNSYNCED_IN_PROCESS, "1");
-            }
-        })
-    }
-
-    pub fn kill_all(&mut self) {
-        for node in &mut self.nodes {
-            node.kill();
-        }
-    }
-
-    pub fn restart(&mut self, index: usize) {
-        let Process { resp, quic, admin, .. } = self.nodes[index];
-        self.nodes[index] = self.node(index, Some([resp, quic, admin]));
-    }
-
-    /// Waits until each running node reads and writes keys of many partitions.
-    pub fn serves(&mut self) {
-        let mut running: Vec<&mut Process> = self.nodes.iter_mut().collect();
-        running.retain_mut(|node| node.is_running());
-        for node in running {
-            eventually("all partitions are served", RETURN_DEADLINE, || {
-                let mut client = Resp::connect(node.resp).map_err(|error| error.to_string())?;
-                for number in 0..30 {
-                    let reply = client
-                        .words(&format!("APPEND probe{number} x"))
-                        .map_err(|error| error.to_string())?;
-                    if let Some(error) = reply.error() {
-                        return Err(error.to_string());
-                    }
-                }
-                Ok(())
-            });
-        }
-    }
-
-    /// Waits until each node reports that all partitions are fully replicated.
-    pub fn has_all_copies(&self) {
-        for node in &self.nodes {
-            eventually("all copies are there", RETURN_DEADLINE, || {
-                match http::get(node.admin, "/readyz?cluster=1") {
-                    Ok(response) if response.status == 200 => Ok(()),
-                    other => Err(format!("{other:?}")),
-                }
-            });
-        }
-    }
-
-    pub fn client(&self, index: usize) -> Resp {
-        Resp::connect(self.nodes[index].resp).expect("it accepts")
-    }
-}
 
 fn run(command: &str, args: &[&str]) -> String {
     let output = ringdove().arg(command).args(args).output().expect("the program starts");
@@ -142,76 +30,75 @@ fn run(command: &str, args: &[&str]) -> String {
 
 #[test]
 fn one_of_two_nodes_continues_alone_once_an_operator_says_so() {
-    let mut group = Group::start(2, &[], Fault::Kill);
-    assert!(group.client(1).words("SET dove grey").unwrap().error().is_none());
-    group.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
-    group.restart(0);
+    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
+    assert!(cluster.connect(1).words("SET dove grey").unwrap().error().is_none());
+    cluster.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
+    cluster.restart(0);
     // The node must not serve yet, because its peer may have continued alone.
-    let reply = group.client(0).words("GET dove").unwrap();
+    let reply = cluster.connect(0).words("GET dove").unwrap();
     assert!(reply.error().is_some_and(|error| error.to_string().starts_with("LOADING")), "{reply:?}");
-    let quic = group.nodes[0].quic.to_string();
+    let quic = cluster.nodes[0].quic.to_string();
     run("accept-loss", &["--of-members", "--yes", "--quic", &quic]);
-    group.serves();
-    assert_eq!(group.client(0).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
+    cluster.serves();
+    assert_eq!(cluster.connect(0).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
     // The peer returns after all, and receives the writes that it missed.
-    assert!(group.client(0).words("SET dove white").unwrap().error().is_none());
-    group.restart(1);
-    group.serves();
-    assert_eq!(group.client(1).words("GET dove").unwrap(), Reply::Bulk(b"white".to_vec()));
+    assert!(cluster.connect(0).words("SET dove white").unwrap().error().is_none());
+    cluster.restart(1);
+    cluster.serves();
+    assert_eq!(cluster.connect(1).words("GET dove").unwrap(), Reply::Bulk(b"white".to_vec()));
 }
 
-impl Group {
-    /// Writes a number to each of 300 keys, and waits until all partitions are fully replicated.
-    pub fn write_numbers(&self) {
-        for key in 0..300 {
-            let reply = self.client(key % self.nodes.len()).words(&format!("SET key{key} {key}"));
-            assert!(reply.unwrap().error().is_none());
-        }
-        self.has_all_copies();
+/// Writes a number to each of 300 keys, and waits until all partitions are fully replicated.
+pub fn write_numbers(cluster: &Cluster) {
+    for key in 0..300 {
+        let reply = cluster.connect(key % cluster.nodes.len()).words(&format!("SET key{key} {key}"));
+        assert!(reply.unwrap().error().is_none());
     }
+    cluster.has_all_copies();
+}
 
-    pub fn has_numbers(&self) {
-        for key in 0..300 {
-            let reply = self.client(key % self.nodes.len()).words(&format!("GET key{key}")).unwrap();
-            assert_eq!(number(reply), key as u64);
-        }
+pub fn has_numbers(cluster: &Cluster) {
+    for key in 0..300 {
+        let reply = cluster.connect(key % cluster.nodes.len()).words(&format!("GET key{key}")).unwrap();
+        assert_eq!(number(reply), key as u64);
     }
 }
 
 #[test]
 fn a_node_that_kept_running_lets_the_others_in_again() {
-    let mut group = Group::start(3, &[], Fault::Kill);
-    group.write_numbers();
-    (0..2).for_each(|index| group.nodes[index].stop(STOP_DEADLINE));
+    let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
+    write_numbers(&cluster);
+    (0..2).for_each(|index| cluster.nodes[index].stop(STOP_DEADLINE));
     std::thread::sleep(Duration::from_secs(4));
-    (0..2).for_each(|index| group.restart(index));
-    group.serves();
-    group.has_numbers();
+    (0..2).for_each(|index| cluster.restart(index));
+    cluster.serves();
+    has_numbers(&cluster);
 }
 
 #[test]
 fn accept_loss_keeps_the_data_of_running_and_restarted_nodes() {
-    let mut group = Group::start(4, &[], Fault::Kill);
-    group.write_numbers();
+    let mut cluster = Cluster::with_directories(4, &[], Fault::Kill);
+    write_numbers(&cluster);
     eventually("copies stay where they are", RETURN_DEADLINE, || {
-        let status = group.nodes[0].status()?;
+        let status = cluster.nodes[0].status()?;
         let moves = status.moves_wanted as usize + status.migrations.len();
         if moves == 0 { Ok(()) } else { Err(format!("{moves} moves")) }
     });
-    let partitions = http::partitions(group.nodes[0].admin).expect("partitions").partitions;
+    let partitions = http::partitions(cluster.nodes[0].admin).expect("partitions").partitions;
     // The node that keeps running must not vote. Otherwise it would form a majority with the node that returns.
     let (stopped, _) = eventually("three nodes vote", RETURN_DEADLINE, || {
-        let members = group.nodes[0].status()?.members;
-        let votes = |index: &usize| members.iter().any(|it| it.voter && it.node == group.nodes[*index].node);
+        let members = cluster.nodes[0].status()?.members;
+        let votes =
+            |index: &usize| members.iter().any(|it| it.voter && it.node == cluster.nodes[*index].node);
         let voters: Vec<usize> = (0..4).filter(votes).collect();
         <[usize; 3]>::try_from(voters).map_err(|voters| format!("the voters are {voters:?}"))
     });
     let running = (0..4).find(|index| !stopped.contains(index)).expect("a node that doesn't vote");
-    let remaining = [stopped[0], running].map(|index| group.nodes[index].node.clone());
-    stopped.iter().for_each(|&index| group.nodes[index].stop(STOP_DEADLINE));
-    group.restart(stopped[0]);
+    let remaining = [stopped[0], running].map(|index| cluster.nodes[index].node.clone());
+    stopped.iter().for_each(|&index| cluster.nodes[index].stop(STOP_DEADLINE));
+    cluster.restart(stopped[0]);
     // The two absent voters may have continued together, so an operator has to accept their loss.
-    let quic = group.nodes[stopped[0]].quic.to_string();
+    let quic = cluster.nodes[stopped[0]].quic.to_string();
     eventually("an operator decides", RETURN_DEADLINE, || {
         let args = ["accept-loss", "--of-members", "--yes", "--quic", &quic];
         let output = ringdove().args(args).output().map_err(|error| error.to_string())?;
@@ -221,8 +108,8 @@ fn accept_loss_keeps_the_data_of_running_and_restarted_nodes() {
             Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     });
-    stopped[1..].iter().for_each(|&index| group.restart(index));
-    group.serves();
+    stopped[1..].iter().for_each(|&index| cluster.restart(index));
+    cluster.serves();
     let mut kept = 0;
     for key in 0..300 {
         let name = format!("key{key}");
@@ -231,7 +118,7 @@ fn accept_loss_keeps_the_data_of_running_and_restarted_nodes() {
         // Check only partitions with a replica on the remaining nodes. Other partitions may have been reset
         // before their nodes returned.
         if held.primary.iter().chain(&held.backups).any(|holder| remaining.contains(holder)) {
-            let reply = group.client(key % 4).words(&format!("GET {name}")).unwrap();
+            let reply = cluster.connect(key % 4).words(&format!("GET {name}")).unwrap();
             assert_eq!(number(reply), key as u64, "{held:?}");
             kept += 1;
         }
@@ -241,30 +128,30 @@ fn accept_loss_keeps_the_data_of_running_and_restarted_nodes() {
 
 #[test]
 fn a_node_with_a_damaged_directory_gets_everything_from_the_others() {
-    let mut group = Group::start(2, &[], Fault::Kill);
+    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
     for key in 0..50 {
-        let written = group.client(key % 2).words(&format!("SET key{key} {key}{}", "0".repeat(1_000)));
+        let written = cluster.connect(key % 2).words(&format!("SET key{key} {key}{}", "0".repeat(1_000)));
         assert!(written.unwrap().error().is_none());
     }
-    group.has_all_copies();
-    group.nodes[1].kill();
-    let directory = group.directory(1);
+    cluster.has_all_copies();
+    cluster.nodes[1].kill();
+    let directory = cluster.directory(1);
     let segment = directory.join("journal/000000000001.log");
     let file = fs::File::options().write(true).open(segment).expect("a segment");
     file.write_all_at(b"!", 20_000).expect("it is written");
-    let said = refusal(&directory, &["--seed", &group.nodes[0].quic.to_string()]);
+    let said = refusal(&directory, &["--seed", &cluster.nodes[0].quic.to_string()]);
     assert!(
         said.contains("damaged at byte") && said.contains("start this node with an empty directory"),
         "{said}"
     );
 
     fs::remove_dir_all(&directory).expect("it is removed");
-    group.restart(1);
-    group.has_all_copies();
-    group.nodes[0].kill();
-    group.serves();
+    cluster.restart(1);
+    cluster.has_all_copies();
+    cluster.nodes[0].kill();
+    cluster.serves();
     for key in 0..50 {
-        let value = group.client(1).words(&format!("GET key{key}")).unwrap();
+        let value = cluster.connect(1).words(&format!("GET key{key}")).unwrap();
         assert_eq!(value, Reply::Bulk(format!("{key}{}", "0".repeat(1_000)).into_bytes()));
     }
 }
@@ -275,118 +162,118 @@ pub fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn a_node_leaves_for_good_and_a_copied_directory_is_noticed() {
-    let mut group = Group::start(3, &[], Fault::Kill);
+    let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
     for key in 0..50 {
-        assert!(group.client(key % 3).words(&format!("SET key{key} {key}")).unwrap().error().is_none());
+        assert!(cluster.connect(key % 3).words(&format!("SET key{key} {key}")).unwrap().error().is_none());
     }
     // Start another node on a copy of the first node's directory. `--data-moved` claims that the original is
     // gone, but the cluster must notice that it is still in use.
-    let copied = group.root.path().join("copied");
-    copy(&group.directory(0), &copied);
-    let (seed, directory) = (group.nodes[1].quic.to_string(), copied.to_str().expect("UTF-8"));
+    let copied = cluster.root().join("copied");
+    copy(&cluster.directory(0), &copied);
+    let (seed, directory) = (cluster.nodes[1].quic.to_string(), copied.to_str().expect("UTF-8"));
     let mut twin = start_with(&["--data", directory, "--data-moved", "--seed", &seed], |_| ());
     let status = twin.wait(RETURN_DEADLINE);
     assert!(!status.success());
     twin.lines.wait_for("copy of this data directory");
 
-    let quic = format!("localhost:{}", group.nodes[2].quic.port());
+    let quic = format!("localhost:{}", cluster.nodes[2].quic.port());
     let said = run("leave", &["--quic", &quic]);
     assert!(said.contains("has left the cluster"), "{said}");
-    assert!(group.nodes[2].wait(STOP_DEADLINE).success());
-    let members = group.nodes[0].status().expect("a status").members;
-    assert!(members.iter().all(|member| member.node != group.nodes[2].node), "it is no member any more");
+    assert!(cluster.nodes[2].wait(STOP_DEADLINE).success());
+    let members = cluster.nodes[0].status().expect("a status").members;
+    assert!(members.iter().all(|member| member.node != cluster.nodes[2].node), "it is no member any more");
     for key in 0..50 {
-        assert_eq!(number(group.client(key % 2).words(&format!("GET key{key}")).unwrap()), key as u64);
+        assert_eq!(number(cluster.connect(key % 2).words(&format!("GET key{key}")).unwrap()), key as u64);
     }
     // A node that has left joins as a new member when it restarts with its old directory.
-    group.restart(2);
-    group.serves();
+    cluster.restart(2);
+    cluster.serves();
 }
 
 #[test]
 fn an_original_directory_takes_precedence_over_its_copy() {
-    let mut group = Group::start(3, &[], Fault::Kill);
-    assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
-    group.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
-    let copied = group.root.path().join("copied");
-    copy(&group.directory(0), &copied);
-    group.restart(0);
-    let (seed, directory) = (group.nodes[0].quic.to_string(), copied.to_str().expect("UTF-8"));
+    let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
+    assert!(cluster.connect(0).words("SET dove grey").unwrap().error().is_none());
+    cluster.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
+    let copied = cluster.root().join("copied");
+    copy(&cluster.directory(0), &copied);
+    cluster.restart(0);
+    let (seed, directory) = (cluster.nodes[0].quic.to_string(), copied.to_str().expect("UTF-8"));
     let mut twin = start_with(&["--data", directory, "--data-moved", "--seed", &seed], |_| ());
     assert!(!twin.wait(RETURN_DEADLINE).success());
-    (1..3).for_each(|index| group.restart(index));
-    group.serves();
-    assert_eq!(group.client(0).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
+    (1..3).for_each(|index| cluster.restart(index));
+    cluster.serves();
+    assert_eq!(cluster.connect(0).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
 }
 
 #[test]
 fn moved_directories_are_trusted_with_data_moved() {
-    let mut group = Group::start(2, &[], Fault::Kill);
-    group.has_all_copies();
-    assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
-    group.kill_all();
+    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
+    cluster.has_all_copies();
+    assert!(cluster.connect(0).words("SET dove grey").unwrap().error().is_none());
+    cluster.kill_all();
     // Simulate a move to another disk, by copying the files and deleting the originals.
     let elsewhere = tempfile::tempdir().expect("a directory");
-    copy(&group.root.path().join("new"), &elsewhere.path().join("new"));
-    std::mem::replace(&mut group.root, elsewhere).close().expect("it is removed");
+    copy(&cluster.root().join("new"), &elsewhere.path().join("new"));
+    cluster.replace_root(elsewhere).close().expect("it is removed");
     let remedy =
         |node: &Process| node.lines.find(|line| line.contains("start with --data-moved").then_some(()));
-    group.restart(0);
-    eventually("it names the flag", RETURN_DEADLINE, || remedy(&group.nodes[0]).ok_or(String::new()));
-    group.nodes[0].kill();
+    cluster.restart(0);
+    eventually("it names the flag", RETURN_DEADLINE, || remedy(&cluster.nodes[0]).ok_or(String::new()));
+    cluster.nodes[0].kill();
 
-    group.flags.push("--data-moved".to_owned());
-    (0..2).for_each(|index| group.restart(index));
-    group.serves();
-    assert_eq!(group.client(1).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
-    assert!(group.nodes.iter().all(|node| remedy(node).is_none()));
+    cluster.flags.push("--data-moved".to_owned());
+    (0..2).for_each(|index| cluster.restart(index));
+    cluster.serves();
+    assert_eq!(cluster.connect(1).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
+    assert!(cluster.nodes.iter().all(|node| remedy(node).is_none()));
 }
 
 #[test]
 fn a_restored_directory_stays_a_copy_until_the_node_is_back() {
-    let mut group = Group::start(3, &[], Fault::Kill);
-    let backup = group.root.path().join("backup");
-    let write = |group: &Group, text: &str| {
+    let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
+    let backup = cluster.root().join("backup");
+    let write = |cluster: &Cluster, text: &str| {
         for key in 0..50 {
-            let reply = group.client(key % 3).words(&format!("SET key{key} {text}")).unwrap();
+            let reply = cluster.connect(key % 3).words(&format!("SET key{key} {text}")).unwrap();
             assert!(reply.error().is_none(), "{reply:?}");
         }
     };
-    write(&group, "old");
-    group.kill_all();
-    copy(&group.directory(0), &backup);
-    (0..3).for_each(|index| group.restart(index));
-    group.serves();
-    write(&group, "new");
-    group.kill_all();
-    std::fs::remove_dir_all(group.directory(0)).expect("it was there");
-    copy(&backup, &group.directory(0));
+    write(&cluster, "old");
+    cluster.kill_all();
+    copy(&cluster.directory(0), &backup);
+    (0..3).for_each(|index| cluster.restart(index));
+    cluster.serves();
+    write(&cluster, "new");
+    cluster.kill_all();
+    std::fs::remove_dir_all(cluster.directory(0)).expect("it was there");
+    copy(&backup, &cluster.directory(0));
     // A service manager may restart the node several times before its peer returns.
     for start in 0..3 {
-        group.restart(0);
+        cluster.restart(0);
         eventually("it knows that its data may be old", RETURN_DEADLINE, || {
-            let node = &group.nodes[0];
+            let node = &cluster.nodes[0];
             node.lines
                 .find(|line| line.contains("the data directory is a copy").then_some(()))
                 .ok_or(format!("start {start}"))
         });
-        group.nodes[0].kill();
+        cluster.nodes[0].kill();
     }
-    (0..3).for_each(|index| group.restart(index));
-    group.serves();
+    (0..3).for_each(|index| cluster.restart(index));
+    cluster.serves();
     for key in 0..50 {
-        let found = group.client(key % 3).words(&format!("GET key{key}")).unwrap();
+        let found = cluster.connect(key % 3).words(&format!("GET key{key}")).unwrap();
         assert_eq!(found, Reply::Bulk(b"new".to_vec()), "key{key}");
     }
 }
 
 #[test]
 fn a_directory_serves_clusters_with_different_numbers_of_partitions() {
-    let mut group = Group::start(2, &[], Fault::Kill);
-    assert!(group.client(0).words("SET former 1").unwrap().error().is_none());
-    run("leave", &["--quic", &group.nodes[1].quic.to_string()]);
-    assert!(group.nodes[1].wait(STOP_DEADLINE).success());
-    let directory = group.directory(1);
+    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
+    assert!(cluster.connect(0).words("SET former 1").unwrap().error().is_none());
+    run("leave", &["--quic", &cluster.nodes[1].quic.to_string()]);
+    assert!(cluster.nodes[1].wait(STOP_DEADLINE).success());
+    let directory = cluster.directory(1);
     for start in 1..=3 {
         let mut node =
             start_with(&["--partitions", "64", "--data", directory.to_str().expect("UTF-8")], |_| ());
@@ -401,14 +288,14 @@ fn a_directory_serves_clusters_with_different_numbers_of_partitions() {
 #[test]
 fn clients_see_no_error_while_nodes_restart_one_after_the_other() {
     // In a pair, only one node is a voter. Restart both the voter and the other node.
-    let mut group = Group::start(2, &[], Fault::Kill);
+    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
     let mut acknowledged = 0;
     for index in [0, 1, 0] {
         eventually("all copies are complete", RETURN_DEADLINE, || {
-            let answer = http::get(group.nodes[index].admin, "/readyz?cluster=1")?;
+            let answer = http::get(cluster.nodes[index].admin, "/readyz?cluster=1")?;
             if answer.status == 200 { Ok(()) } else { Err(answer.body) }
         });
-        let mut client = group.client(1 - index);
+        let mut client = cluster.connect(1 - index);
         let is_over = AtomicBool::new(false);
         acknowledged = std::thread::scope(|scope| {
             let writing = scope.spawn(|| {
@@ -422,12 +309,12 @@ fn clients_see_no_error_while_nodes_restart_one_after_the_other() {
                 }
                 last
             });
-            group.nodes[index].stop(STOP_DEADLINE);
-            group.restart(index);
-            group.serves();
+            cluster.nodes[index].stop(STOP_DEADLINE);
+            cluster.restart(index);
+            cluster.serves();
             is_over.store(true, Ordering::Relaxed);
             writing.join().expect("no error")
         });
     }
-    assert_eq!(number(group.client(0).words("GET counter19").unwrap()), acknowledged);
+    assert_eq!(number(cluster.connect(0).words("GET counter19").unwrap()), acknowledged);
 }

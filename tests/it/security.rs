@@ -1,11 +1,14 @@
 //! Secrets: nodes with another secret can't join, and secrets are never shown.
 
-use crate::harness::cluster::{Cluster, turn};
-use crate::harness::process::{Lines, Process, START_DEADLINE, ringdove, start_with};
-use crate::harness::tools::find;
-use crate::harness::wait::eventually;
-use crate::harness::{http, tls};
 use ringdove_client::pki::{Role, files};
+use ringdove_testkit::child::Lines;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{Process, START_DEADLINE, start_with};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::tools::find;
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{http, tls};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
@@ -38,7 +41,7 @@ fn the_wrong_secret_joins_nothing_and_is_mentioned_once() {
     let (right, wrong) = (file(SECRET), file(OTHER_SECRET));
     let cluster = Cluster::with_flags(2, &["--secret-file", path(&right)]);
     let seed = cluster.nodes[0].quic.to_string();
-    let stranger = crate::harness::process::start(&[
+    let stranger = ringdove_testkit::process::start(&[
         "--seed",
         &seed,
         "--secret-file",
@@ -46,7 +49,7 @@ fn the_wrong_secret_joins_nothing_and_is_mentioned_once() {
         "--name",
         "stranger",
     ]);
-    let unprotected = crate::harness::process::start(&["--seed", &seed, "--name", "unprotected"]);
+    let unprotected = ringdove_testkit::process::start(&["--seed", &seed, "--name", "unprotected"]);
     eventually("the member has refused the strangers", Duration::from_secs(30), || {
         match refusals(&cluster.nodes[0]) {
             0 => Err("nothing logged".to_owned()),
@@ -98,14 +101,14 @@ fn beyond_loopback_a_secret_is_needed() {
 
 #[test]
 fn secrets_and_passwords_are_never_shown() {
-    let _turn = turn();
+    let _permit = permit();
     let password = file(PASSWORD);
     // The secret is in a variable: a flag could not hide it from `ps`.
     let node = start_with(&["--require-pass-file", path(&password), "--log", "trace"], |command| {
         command.env("RINGDOVE_SECRET", SECRET);
     });
     node.serve();
-    let mut resp = crate::harness::resp::Resp::connect(node.resp).unwrap();
+    let mut resp = ringdove_testkit::resp::Resp::connect(node.resp).unwrap();
     let refused = resp.words("GET key").unwrap();
     assert!(refused.error().is_some_and(|text| text.starts_with("NOAUTH")), "{refused:?}");
     let wrong = resp.words("AUTH not-the-password").unwrap();
@@ -209,7 +212,7 @@ fn issued_certificates_pass_strict_verification() {
 
 #[test]
 fn a_closed_terminal_ends_no_node() {
-    let _turn = turn();
+    let _permit = permit();
     let mut node = ringdove()
         .args(["node", "--exit-with-stdin"])
         .args(["--resp", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
@@ -247,11 +250,11 @@ fn a_hangup_ends_no_node() {
 
 #[test]
 fn a_password_is_replaced_while_a_node_runs() {
-    let _turn = turn();
+    let _permit = permit();
     let password = file("the first password");
     let node = start_with(&["--require-pass-file", path(&password)], |_| ());
     node.serve();
-    let connect = || crate::harness::resp::Resp::connect(node.resp).unwrap();
+    let connect = || ringdove_testkit::resp::Resp::connect(node.resp).unwrap();
     let takes = |password: &str| connect().call(&["AUTH", password]).unwrap().error().is_none();
     let mut connected = connect();
     assert!(connected.call(&["AUTH", "the first password"]).unwrap().error().is_none());
@@ -267,7 +270,7 @@ fn a_password_is_replaced_while_a_node_runs() {
     node.lines.wait_for("password file refused; the old password stays in use");
     assert!(takes("the second password"));
 
-    let set = |connection: &mut crate::harness::resp::Resp, password: &str| {
+    let set = |connection: &mut ringdove_testkit::resp::Resp, password: &str| {
         assert!(connection.call(&["CONFIG", "SET", "requirepass", password]).unwrap().error().is_none());
     };
     set(&mut connected, "the third password");

@@ -1,7 +1,7 @@
 //! Notifications from a node to systemd.
 
-use crate::harness::cluster::turn;
-use crate::harness::process::start_with;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::start_with;
 use rustix::process::Signal;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[test]
 fn a_node_says_when_it_is_ready_reloads_and_stops() {
-    let _turn = turn();
+    let _permit = permit();
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("notify");
     let abstract_name = format!("ringdove-test-{}", std::process::id());

@@ -3,12 +3,13 @@
 use crate::backups::{back_up_directory, restored};
 use crate::data_directory::serve;
 use crate::full_disks::{Disk, connect, run};
-use crate::harness::cluster::turn;
-use crate::harness::http;
-use crate::harness::process::{Process, ringdove};
-use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{AsideView, Health};
+use ringdove_testkit::http;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::Process;
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::wait::eventually;
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub fn settled(nodes: &[&Process]) {
             let status = node.status()?;
             let is_newest = status.level == ringdove_core::ids::Level::NEWEST.0;
             if status.health != Health::Healthy || status.members.len() != nodes.len() || !is_newest {
-                return Err(crate::harness::cluster::describe(&status));
+                return Err(ringdove_testkit::cluster::describe(&status));
             }
         }
         Ok(())
@@ -68,7 +69,7 @@ fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, As
 
 #[test]
 fn the_loser_of_a_split_brain_keeps_its_writes_for_a_backup() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let directories = ["0", "1"].map(|name| root.path().join(name));
     let (mut nodes, loser, set) = conflict(&directories, "value");
@@ -114,7 +115,7 @@ fn the_loser_of_a_split_brain_keeps_its_writes_for_a_backup() {
 
 #[test]
 fn data_that_is_set_aside_is_given_up_before_writes_are_refused() {
-    let _turn = turn();
+    let _permit = permit();
     let (Some(first), Some(second)) = (Disk::new(230), Disk::new(230)) else { return };
     let value = "x".repeat(300_000);
     let (nodes, loser, set) = conflict(&[first.data(), second.data()], &value);

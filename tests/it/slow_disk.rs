@@ -1,12 +1,12 @@
 //! Nodes whose disks are slow, or fail.
 
-use crate::harness::cluster::turn;
-use crate::harness::process::{Process, start_with};
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
 use ringdove_server::journal::Directory;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{Process, start_with};
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,7 +30,7 @@ fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
         return None;
     }
     let (library, disk) = (root.join("slow_disk.so"), root.join("disk"));
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/slow_disk.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/slow_disk.c");
     let made =
         Command::new(cc).args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl").status();
     assert!(made.expect("a compiler").success());
@@ -40,7 +40,7 @@ fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
 
 #[test]
 fn a_failed_sync_of_the_directory_is_not_taken_for_a_full_disk() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let Some((library, disk)) = slow_disk(root.path()) else { return };
     let data = root.path().join("data");
@@ -62,7 +62,7 @@ fn a_failed_sync_of_the_directory_is_not_taken_for_a_full_disk() {
 
 #[test]
 fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let Some((library, disk)) = slow_disk(root.path()) else { return };
     let mut nodes: Vec<Process> = Vec::new();

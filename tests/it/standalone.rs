@@ -1,11 +1,12 @@
 //! What the users of a single Redis server expect: the whole dataset in INFO, stored parameters, saving, a Unix socket,
 //! idle timeouts and long pipelines.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE, turn};
-use crate::harness::process;
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 
@@ -119,7 +120,7 @@ fn saving_syncs_the_journals_of_all_replicas() {
 
 #[test]
 fn a_unix_socket_serves_clients_and_is_removed() {
-    let _turn = turn();
+    let _permit = permit();
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("ringdove.sock");
     let flags = ["--unix-socket", path.to_str().unwrap()];

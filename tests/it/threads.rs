@@ -3,15 +3,16 @@
 //! A node gives each new connection to the thread that has the fewest, so the first four connections to a node with four
 //! threads are all on different threads.
 
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE, turn};
-use crate::harness::http;
-use crate::harness::load::Load;
-use crate::harness::process::{self, Process};
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::Standing;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::http;
+use ringdove_testkit::load::Load;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -190,7 +191,7 @@ fn nodes_with_different_thread_counts_form_one_cluster() {
 
 #[test]
 fn a_data_directory_opens_under_any_thread_count() {
-    let (_turn, directory) = (turn(), tempfile::tempdir().unwrap());
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
     for (run, threads) in ["4", "1", "9", "4"].into_iter().enumerate() {
         let data = directory.path().to_str().unwrap();
         let mut node = process::start(&["--data", data, "--partitions", "32", "--threads", threads]);

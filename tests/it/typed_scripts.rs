@@ -1,10 +1,10 @@
 //! Scripts and functions in the Rust API, through QUIC and at an embedded node.
 
-use crate::harness::cluster::turn;
 use crate::typed_streams::block_on;
 use ringdove::error::WriteOutcome;
 use ringdove::map::{Coded, Libraries};
 use ringdove::{Caller, Client, ClientConfig, Error, Map, Node, Script};
+use ringdove_testkit::permits::permit;
 
 const LIBRARY: &str = "#!lua name=counters
 redis.register_function('bump', function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end)
@@ -46,7 +46,7 @@ async fn use_scripts<C: Caller>(map: Map<str, (u8, bool), C>, libraries: Librari
 
 #[test]
 fn scripts_and_functions_work_through_quic_and_embedded() {
-    let _turn = turn();
+    let _permit = permit();
     block_on(async {
         let node = Node::builder().ephemeral_ports().start().await?;
         let client = Client::connect(ClientConfig::new([node.client_address().to_string()])).await?;

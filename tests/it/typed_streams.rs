@@ -1,11 +1,12 @@
 //! Streams and consumer groups in the Rust API, through QUIC and at an embedded node.
 
-use crate::harness::cluster::{Cluster, turn};
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove::map::{Fields, StreamEntry, StreamId, Trim};
 use ringdove::types::Reply;
 use ringdove::{Caller, Client, ClientConfig, Error, Map, Node};
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
@@ -125,7 +126,7 @@ pub fn block_on(test: impl Future<Output = Result<(), Box<dyn std::error::Error>
 
 #[test]
 fn streams_work_for_all_kinds_of_clients() {
-    let _turn = turn();
+    let _permit = permit();
     block_on(async {
         let node = Node::builder().ephemeral_ports().start().await?;
         let client = Client::connect(ClientConfig::new([node.client_address().to_string()])).await?;
@@ -142,7 +143,7 @@ fn every_entry_is_added_and_delivered_once_although_its_primary_dies() {
     block_on(async {
         let seeds = cluster.nodes.iter().map(|node| node.quic.to_string());
         let client = Client::connect(ClientConfig::new(seeds).deadline(MINUTE)).await?;
-        let partitions = crate::harness::http::partitions(cluster.nodes[0].admin)?.partitions;
+        let partitions = ringdove_testkit::http::partitions(cluster.nodes[0].admin)?.partitions;
         let partition = ringdove::types::Slot::of(b"jobs").partition(partitions.len() as u16);
         let primary = partitions[partition.index()].primary.as_ref();
         let victim = cluster.nodes.iter_mut().find(|node| Some(&node.node) == primary).expect("a primary");

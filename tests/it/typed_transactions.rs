@@ -1,6 +1,5 @@
 //! Transactions in the Rust API, through QUIC and at an embedded node.
 
-use crate::harness::cluster::{Cluster, turn};
 use crate::typed_streams::block_on;
 use futures_util::future::{try_join, try_join_all};
 use ringdove::config::NodeConfig;
@@ -9,6 +8,8 @@ use ringdove::map::{Raw, TimeToLive};
 use ringdove::{Caller, Client, ClientConfig, Error, Map, Node};
 use ringdove_core::ids::MapId;
 use ringdove_server::admin_http::Health;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
@@ -96,7 +97,7 @@ async fn use_transactions<C: Caller>(
 
 #[test]
 fn transactions_work_through_quic_and_embedded() {
-    let _turn = turn();
+    let _permit = permit();
     block_on(async {
         let mut config = NodeConfig::default();
         config.limits.value_bytes_max = 4_096;
@@ -119,7 +120,7 @@ fn transactions_work_through_quic_and_embedded() {
 
 #[test]
 fn a_transaction_that_always_conflicts_gives_up() {
-    let _turn = turn();
+    let _permit = permit();
     block_on(async {
         let node = Node::builder().ephemeral_ports().partitions(4).start().await?;
         let numbers = node.map::<str, u32>("numbers").await?;

@@ -1,12 +1,13 @@
 //! Tests users with real processes: the ACL file, closed connections, and the permissions that each command needs.
 
 use crate::data_directory::refusal;
-use crate::harness::cluster::{Cluster, turn};
-use crate::harness::process::{Process, start};
-use crate::harness::resp::Resp;
-use crate::harness::tools;
-use crate::redis_server::RedisServer;
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{Process, start};
+use ringdove_testkit::redis_server::RedisServer;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::tools;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -42,7 +43,7 @@ fn assert_closed(client: &mut Resp) {
 
 #[test]
 fn a_file_seeds_all_nodes_and_is_saved_and_loaded() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let path = root.path().join("users.acl");
     fs::write(&path, FILE).expect("a file");
@@ -92,7 +93,7 @@ fn a_file_seeds_all_nodes_and_is_saved_and_loaded() {
 
 #[test]
 fn a_node_refuses_to_start_without_the_users_of_its_file() {
-    let _turn = turn();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let (data, path) = (root.path().join("data"), root.path().join("users.acl"));
     let flags = ["--acl-file", path.to_str().expect("UTF-8"), "--hold-level"];

@@ -1,6 +1,6 @@
 /*
  * A model of how a cluster with data directories restarts, grows, shrinks, takes over and changes
- * its level. README.md describes the abstractions, and tests/it/model.rs lists the configurations.
+ * its level. README.md describes the abstractions, and main.rs lists the configurations.
  *
  * One process runs the whole cluster. In each round it checks the properties, lists the steps that
  * are possible, and takes any one of them. Sets of nodes are bit masks.

@@ -24,6 +24,10 @@ mod status;
 mod transfer;
 mod usage;
 
+/// For the benchmarks of this workspace. These items may change at any time.
+#[doc(hidden)]
+pub use bench::rig;
+
 use clap::{Parser, Subcommand};
 use std::fmt;
 use std::process::ExitCode;

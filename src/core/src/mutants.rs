@@ -1,7 +1,8 @@
-//! Bugs that can be injected (feature `mutants`), to check that the simulator catches each.
+//! Bugs that can be injected, to check that the simulator catches each.
 //!
-//! A mutant is part of the engine's configuration, like everything else that determines the engine's behaviour. Without
-//! the feature, no mutant can be set, and every check for one is resolved at compile time.
+//! A mutant is part of the engine's configuration, like everything else that determines the engine's behaviour. Mutants
+//! exist in builds with debug assertions, so that all tests share one build, and in builds with the feature `mutants`. In
+//! other builds no mutant can be set, and every check for one is resolved at compile time.
 
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,21 +233,21 @@ impl Mutant {
 
 /// The bug injected into an engine, if any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mutation(#[cfg(feature = "mutants")] Option<Mutant>);
+pub struct Mutation(#[cfg(any(debug_assertions, feature = "mutants"))] Option<Mutant>);
 
 impl Mutation {
     /// Selects `mutant` as the bug to inject.
-    #[cfg(feature = "mutants")]
+    #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn of(mutant: Mutant) -> Mutation {
         Mutation(Some(mutant))
     }
 
-    /// Whether `mutant` is the injected bug. Always false without the feature `mutants`.
+    /// Whether `mutant` is the injected bug. Always false in a build without mutants.
     #[inline(always)]
     pub fn is(self, mutant: Mutant) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(any(debug_assertions, feature = "mutants"))]
         let has = self.0 == Some(mutant);
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(any(debug_assertions, feature = "mutants")))]
         let has = {
             let _ = mutant;
             false

@@ -14,6 +14,7 @@
 //!   virtual time to log lines.
 //! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable, and
 //!   [`serializability`] whether a history of transactions is strictly serializable.
+//! - [`lone_node`] runs engines outside a simulation, to measure the cost of a command.
 //!
 //! Start with [`cluster`]. The directed tests in `tests/directed` show how to use it.
 #![forbid(unsafe_code)]
@@ -29,6 +30,7 @@ pub mod disk;
 pub mod faults;
 pub mod fleet;
 pub mod linearizability;
+pub mod lone_node;
 pub mod network;
 pub mod operations;
 pub mod partial;

@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    #[cfg(feature = "mutants")]
+    #[cfg(any(debug_assertions, feature = "mutants"))]
     #[test]
     fn the_mutants_are_detected() {
         use ringdove_core::mutants::Mutant;

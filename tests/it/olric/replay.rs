@@ -15,9 +15,9 @@
 //! `table`, `page`, `json` and `tokenN` match values that vary between runs; see `expected.rs`.
 
 use super::expected::Tokens;
-use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
-use crate::harness::resp::{Resp, encode};
 use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::resp::{Resp, encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Commands and flags as `--help` lists them, and the exit codes and output of commands.
 
 use super::lists::{changed, missing};
-use crate::harness::cluster::Cluster;
-use crate::harness::process::ringdove;
 use crate::returning::copy;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::program::ringdove;
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};

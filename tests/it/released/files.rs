@@ -7,11 +7,13 @@
 use super::lists::changed;
 use super::resp::{arguments, shown};
 use crate::data_directory::serve;
-use crate::harness::cluster::{Cluster, turn};
-use crate::harness::process::{Process, ringdove};
-use crate::harness::resp::Resp;
 use crate::returning::copy;
 use ringdove::types::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::Process;
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::Resp;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -49,7 +51,7 @@ fn expect_lock(node: &Process) {
 
 #[test]
 fn the_data_directory_of_0_1_1_is_opened() {
-    let _turn = turn();
+    let _permit = permit();
     let (_root, data) = copied("513a220");
     let node = serve(&data, &[]);
     expect_recorded_data(&node, &["stored.txt"]);
@@ -60,7 +62,7 @@ fn the_data_directory_of_0_1_1_is_opened() {
 /// log after this build has added to it.
 #[test]
 fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
-    let _turn = turn();
+    let _permit = permit();
     let (_root, data) = copied("adb3b3e8");
     for _ in 0..2 {
         let mut node = serve(&data, &["--hold-level"]);
@@ -78,7 +80,7 @@ fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
 /// Shows that the test above would notice a Raft log that is discarded.
 #[test]
 fn without_its_raft_log_that_directory_begins_another_incarnation() {
-    let _turn = turn();
+    let _permit = permit();
     let (_root, data) = copied("adb3b3e8");
     std::fs::remove_file(data.join("raft.redb")).expect("a Raft log");
     let node = serve(&data, &[]);

@@ -1,13 +1,13 @@
 //! The HTTP interface: routes, JSON and metrics.
 
 use super::lists::{changed, missing};
-use crate::harness::cluster::turn;
-use crate::harness::http::{get, send};
-use crate::harness::process::{self, Process};
-use crate::harness::resp::{Resp, encode};
-use crate::harness::wait::eventually;
 use ringdove::drivers::admin_http::{AsideView, ClusterStatus, DataDirectoryView, LocksView};
 use ringdove::drivers::pki::{Role, files};
+use ringdove_testkit::http::{get, send};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::wait::eventually;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
@@ -88,7 +88,11 @@ fn metrics(text: &str, found: &mut BTreeSet<String>) {
 
 fn bench(address: SocketAddr) -> Value {
     let words = ["bench", "--requests", "100", "--clients", "2", "--json", "--resp"];
-    let output = process::ringdove().args(words).arg(address.to_string()).output().expect("the program runs");
+    let output = ringdove_testkit::program::ringdove()
+        .args(words)
+        .arg(address.to_string())
+        .output()
+        .expect("the program runs");
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
@@ -187,7 +191,7 @@ fn parts_under_load(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>
 
 #[test]
 fn http_clients_find_what_they_found() {
-    let _turn = turn();
+    let _permit = permit();
     let first = process::start(&["--name", "one", "--partitions", "4", "--copy-rate", "10kb"]);
     first.serve();
     // Waits for a cluster at an address where no node answers.

@@ -1,6 +1,5 @@
 //! Every operation of versions 0.1.0 to 0.2.0 on maps, through the client and through a node in this process.
 
-use super::super::harness::cluster::turn;
 use super::{atomic, collections, streams};
 use ringdove::config::NodeConfig;
 use ringdove::drivers::node::serve::Addresses;
@@ -15,6 +14,7 @@ use ringdove::map::{
     Versioned,
 };
 use ringdove::{Caller, Client, ClientConfig, Error, Event, Map, Message, Node, NodeBuilder, Subscription};
+use ringdove_testkit::permits::permit;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -176,7 +176,7 @@ async fn use_client(client: Client) -> Result<(), Error> {
 
 #[test]
 fn programs_use_nodes_clients_and_maps() {
-    let _turn = turn();
+    let _permit = permit();
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "correct horse battery staple").expect("a file");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -1,10 +1,10 @@
 //! The interface for Redis clients: commands, parameters, INFO, and the replies of commands.
 
 use super::lists::{changed, missing};
-use crate::harness::cluster::Cluster;
-use crate::harness::process::{self, Process};
-use crate::harness::resp::Resp;
 use ringdove::engine::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::resp::Resp;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

@@ -11,7 +11,8 @@
 //! - `quic`: load over ringdove's own client;
 //! - `pace`: timing at a given rate;
 //! - `report`: measurements and their output;
-//! - `compare`: ringdove compared with Redis, with this and other loads.
+//! - `compare`: ringdove compared with Redis, with this and other loads;
+//! - `rig`: the child processes of that comparison.
 
 mod cluster;
 mod compare;
@@ -20,6 +21,7 @@ mod plan;
 mod quic;
 mod report;
 mod resp;
+pub mod rig;
 
 use crate::client::Connection;
 use crate::{Failure, Outcome, block_on};

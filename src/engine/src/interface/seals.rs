@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "mutants")]
+    #[cfg(any(debug_assertions, feature = "mutants"))]
     #[should_panic(expected = "µs")]
     fn a_promise_that_does_not_wait_is_noticed() {
         use ringdove_core::mutants::{Mutant, Mutation};

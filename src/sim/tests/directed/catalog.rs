@@ -206,7 +206,7 @@ fn the_journal_keeps_the_catalog_through_compaction() {
 }
 
 #[test]
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 #[should_panic = "earlier changes of its catalog are missing"]
 fn a_segment_without_the_catalog_is_caught() {
     restart_from_a_compacted_journal(Mutation::of(ringdove_core::mutants::Mutant::SegmentWithoutCatalog));

@@ -224,7 +224,7 @@ fn new_epoch(mutation: Mutation) {
     assert_eq!(stage.received(reader, 5_000), [invalidation(&key)]);
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 #[test]
 fn the_tests_of_caches_catch_their_mutants() {
     use ringdove_core::mutants::Mutant;

@@ -672,7 +672,7 @@ fn the_data_of_a_dead_node_is_copied_only_after_rebuild_after() {
 }
 
 #[test]
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 fn the_mutants_lose_writes() {
     use ringdove_core::mutants::Mutant;
     let loses =

@@ -328,7 +328,7 @@ fn a_thread_does_not_overtake_parked_operations() {
     assert!(!overtakes_parked_operation(Mutation::default()));
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 #[test]
 fn the_mistakes_of_threads_are_noticed() {
     use ringdove_core::mutants::Mutant;

@@ -324,7 +324,7 @@ fn a_full_node_runs_scripts_that_need_no_memory() {
     assert_eq!(eval("redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], 2)"), "+OK");
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 #[test]
 fn the_tests_of_paused_scripts_catch_their_mutants() {
     use ringdove_core::mutants::Mutant;

@@ -368,7 +368,7 @@ fn deliveries_across_a_failover(mutation: Mutation) -> usize {
 #[test]
 fn a_delivery_is_answered_only_after_its_commit() {
     assert_eq!(deliveries_across_a_failover(Mutation::default()), 1);
-    #[cfg(feature = "mutants")]
+    #[cfg(any(debug_assertions, feature = "mutants"))]
     assert_eq!(
         deliveries_across_a_failover(Mutation::of(ringdove_core::mutants::Mutant::DeliverUncommitted)),
         2

@@ -191,7 +191,7 @@ fn transactions_read_unexpired_keys_without_enough_replicas() {
 }
 
 /// Checks that `are_seen_apart` detects the injected bug of replicating one operation's records separately.
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 #[test]
 fn groups_that_are_split_in_an_operation_are_noticed() {
     use ringdove_core::mutants::Mutant;

@@ -4,11 +4,11 @@
 
 use super::Failure;
 use super::cost::Side;
-use super::load::Load;
 use super::measure::{CLIENTS, Comparison, KEYS, VALUE_BYTES};
-use super::redis::Redis;
-use super::redis_benchmark::{Commands, RedisBenchmark};
-use super::servers::Node;
+use crate::bench::rig::load::Load;
+use crate::bench::rig::redis::Redis;
+use crate::bench::rig::redis_benchmark::{Commands, RedisBenchmark};
+use crate::bench::rig::servers::Node;
 
 /// Each row has the commands in flight per client, the number of commands, and the target ratios of ringdove's CPU time
 /// to Redis's for SET and for GET. Shorter measurements omit the last row.

@@ -1,13 +1,13 @@
 //! Hashes, lists, sets and sorted sets: processor time per command, and memory per element.
 
 use super::Failure;
-use super::client::Client;
-use super::kinds::Kind;
 use super::measure::{CLIENTS, Comparison, KEYS, VALUE_BYTES};
 use super::memory::REST;
 use super::one_node::{Servers, load};
-use super::redis_benchmark::Commands;
 use super::rows::{Bar, Row, Samples, Unit};
+use crate::bench::rig::client::Client;
+use crate::bench::rig::kinds::Kind;
+use crate::bench::rig::redis_benchmark::Commands;
 use std::io;
 use std::net::SocketAddr;
 

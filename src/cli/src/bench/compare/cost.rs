@@ -1,9 +1,9 @@
 //! Measures the CPU time that servers spend on a load.
 
 use super::Failure;
-use super::load::Load;
-use super::redis_benchmark::RedisBenchmark;
-use super::servers::{Server, cpu_us_of};
+use crate::bench::rig::load::Load;
+use crate::bench::rig::redis_benchmark::RedisBenchmark;
+use crate::bench::rig::servers::{Server, cpu_us_of};
 use std::net::SocketAddr;
 
 /// One side of a comparison: the address that receives the load, and all server processes that take part.

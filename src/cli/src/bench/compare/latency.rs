@@ -1,11 +1,11 @@
 //! Latency for one client that waits for each reply.
 
 use super::Failure;
-use super::load::{Latency, Load, Measured};
 use super::measure::{Comparison, VALUE_BYTES};
-use super::redis::{IN_MEMORY, Redis};
 use super::rows::{Bar, Pair, Row, Samples, Unit};
-use super::servers::Node;
+use crate::bench::rig::load::{Latency, Load, Measured};
+use crate::bench::rig::redis::{IN_MEMORY, Redis};
+use crate::bench::rig::servers::Node;
 use std::net::SocketAddr;
 
 const REQUESTS: u64 = 40_000;

@@ -2,9 +2,9 @@
 //! Each row is printed as soon as it is complete.
 
 use super::cost::{Cost, Side, Workload};
-use super::redis::TempDirectory;
 use super::rows::{Bar, Pair, Row, Samples, Section, Unit};
 use super::{Failure, table};
+use crate::bench::rig::redis::TempDirectory;
 use crate::progress::Progress;
 use std::io::Write;
 

@@ -2,11 +2,11 @@
 //! process.
 
 use super::Failure;
-use super::load::Load;
 use super::measure::{CLIENTS, Comparison, VALUE_BYTES};
-use super::redis::{IN_MEMORY, Redis};
 use super::rows::{Bar, Row, Samples, Unit};
-use super::servers::{Node, Server};
+use crate::bench::rig::load::Load;
+use crate::bench::rig::redis::{IN_MEMORY, Redis};
+use crate::bench::rig::servers::{Node, Server};
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -1,31 +1,25 @@
 //! `ringdove bench compare --redis`: ringdove compared with the Redis of this machine.
 //!
-//! - `servers`, `redis`: ringdove's nodes and Redis's servers as child processes;
-//! - `load`, `redis_benchmark`: the loads for both, sent by separate processes; `client`, `kinds`: filling collections;
+//! The servers and their loads are child processes, which [`rig`](super::rig) runs.
+//!
 //! - `cost`: the processor time of the servers; `measure`: alternating runs, and the rows of the
 //!   table;
 //! - `one_node`, `collections`, `cluster`, `memory`, `latency`: the comparisons and their targets;
-//! - `rows`: the figures; `table`, `chart`: their output.
+//! - `rows`: the figures; `table`: their output.
 
-mod chart;
-mod client;
 mod cluster;
 mod collections;
 mod cost;
-mod kinds;
 mod latency;
-mod load;
 mod measure;
 mod memory;
 mod one_node;
-mod redis;
-mod redis_benchmark;
 mod rows;
-mod servers;
 mod table;
 
+use super::rig::{chart, redis, servers};
 use crate::signals::Signals;
-use crate::{Failure, Outcome, block_on, http, ready};
+use crate::{Failure, Outcome, block_on};
 use measure::{Comparison, KEYS};
 use rows::{Report, Row, Section};
 use std::io;
@@ -215,9 +209,4 @@ fn panels(report: &Report) -> Vec<chart::Panel> {
         reference: Some(1.0),
     };
     report.sections.iter().map(panel).collect()
-}
-
-/// The path of the program under test, which is the current executable.
-fn program() -> io::Result<PathBuf> {
-    std::env::current_exe()
 }

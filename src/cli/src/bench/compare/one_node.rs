@@ -2,12 +2,12 @@
 
 use super::Failure;
 use super::cost::{Cost, Side};
-use super::load::{Load, Measured};
 use super::measure::{CLIENTS, Comparison, KEYS, VALUE_BYTES};
-use super::redis::{IN_MEMORY, ON_DISK, Redis};
-use super::redis_benchmark::{Commands, RedisBenchmark};
 use super::rows::{Bar, Pair, Row, Samples, Unit};
-use super::servers::Node;
+use crate::bench::rig::load::{Load, Measured};
+use crate::bench::rig::redis::{IN_MEMORY, ON_DISK, Redis};
+use crate::bench::rig::redis_benchmark::{Commands, RedisBenchmark};
+use crate::bench::rig::servers::Node;
 
 /// Each row has the commands in flight per client, the number of commands, and the target ratio of ringdove's CPU time
 /// to Redis's.

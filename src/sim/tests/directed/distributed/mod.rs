@@ -130,7 +130,7 @@ fn place_of(cluster: &Cluster, key: String) -> Place {
 }
 
 /// Random runs detect the other mutants of transactions.
-#[cfg(feature = "mutants")]
+#[cfg(any(debug_assertions, feature = "mutants"))]
 #[test]
 fn the_tests_of_transactions_catch_their_mutants() {
     use failures::{Fault, Victim, sweep};

@@ -1,0 +1,63 @@
+//! The builds of ringdove that tests run.
+
+use crate::tools;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The variable with the path of a released program, or with `none` if the checkout lacks the release's commit.
+const RELEASED: &str = "RINGDOVE_RELEASED";
+
+/// The path of the program under test: `RINGDOVE_PROGRAM` if it is set, for instance to test another build. Otherwise
+/// Cargo names the program to tests and benchmarks, and an example finds the program in the directory above its own.
+pub fn current() -> PathBuf {
+    let named = ["RINGDOVE_PROGRAM", "CARGO_BIN_EXE_ringdove"].into_iter().find_map(std::env::var_os);
+    named.map_or_else(|| build_directory().join("ringdove"), PathBuf::from)
+}
+
+/// The directory of the profile with which the caller was built, such as `target/debug`.
+pub fn build_directory() -> PathBuf {
+    let caller: PathBuf = std::env::current_exe().expect("a program");
+    caller.parent().and_then(Path::parent).expect("a program below the target directory").to_owned()
+}
+
+/// The released program to test upgrades from. If there is none, reports that the test is skipped.
+#[track_caller]
+pub fn released() -> Option<PathBuf> {
+    match std::env::var_os(RELEASED).map(PathBuf::from) {
+        Some(path) if path.is_file() => return Some(path),
+        Some(path) if path == Path::new("none") => tools::skip("this checkout lacks the released commit"),
+        _ => tools::missing(&format!("{RELEASED} names no released program; see CONTRIBUTING.md")),
+    }
+    None
+}
+
+/// Returns a command for the program under test. Its nodes get the number of threads in `RINGDOVE_TEST_THREADS`.
+pub fn ringdove() -> Command {
+    let mut command: Command = without_settings(Command::new(current()));
+    if let Some(threads) = std::env::var_os("RINGDOVE_TEST_THREADS") {
+        command.env("RINGDOVE_THREADS", threads);
+    }
+    command
+}
+
+/// Removes `RINGDOVE_*` and `RUST_LOG` from the environment of a command.
+pub fn without_settings(mut command: Command) -> Command {
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("RINGDOVE_") || name == "RUST_LOG" {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// Makes `wrapper`, such as `prlimit` with its options, run `command`. The arguments and the environment are kept.
+pub fn wrap(command: &mut Command, mut wrapper: Command) {
+    wrapper.arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => wrapper.env(name, value),
+            None => wrapper.env_remove(name),
+        };
+    }
+    *command = wrapper;
+}
