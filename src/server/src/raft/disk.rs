@@ -23,7 +23,8 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableHand
 use ringdove_core::ids::VoterId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::mpsc;
 use tokio::sync::{oneshot, watch};
@@ -32,6 +33,10 @@ use tokio::sync::{oneshot, watch};
 pub const FILE_NAME: &str = "raft.redb";
 /// Nothing is read while the node runs, so the cache only needs the pages that a change touches.
 const CACHE_BYTES: usize = 256 << 10;
+/// The version of redb's file format that all releases read and write.
+pub(super) const VERSION: u8 = 3;
+/// The offsets of that version in the two commit slots of the file's header.
+pub(super) const VERSION_OFFSETS: [usize; 2] = [64, 192];
 
 const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
@@ -58,12 +63,7 @@ impl From<redb::Error> for OpenError {
                 }
                 _ => OpenError::Io(error),
             },
-            // redb reports a later version of its own format as corruption, so only the text tells the two apart.
-            redb::Error::Corrupted(reason) if reason.contains("file format version") => {
-                OpenError::UnknownFormat(reason)
-            }
-            redb::Error::UpgradeRequired(_)
-            | redb::Error::TableTypeMismatch(_)
+            redb::Error::TableTypeMismatch(_)
             | redb::Error::TableIsMultimap(_)
             | redb::Error::TypeDefinitionChanged(_) => OpenError::UnknownFormat(error.to_string()),
             other => OpenError::Damaged(other.to_string()),
@@ -130,7 +130,10 @@ impl Disk {
         let file = ReservedFile::open(path).map_err(OpenError::Io)?;
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-        let database = builder.create_with_backend(file).map_err(redb::Error::from)?;
+        let database = builder.create_with_backend(file).map_err(|error| match other_version(path) {
+            Some(version) => OpenError::UnknownFormat(format!("database format version {version}")),
+            None => OpenError::from(redb::Error::from(error)),
+        })?;
         let saved = read(&database)?;
         let (jobs, queue) = mpsc::channel();
         let (report, synced) = watch::channel(Synced {
@@ -173,6 +176,15 @@ impl Disk {
             let _closed_before = is_closed.await;
         }
     }
+}
+
+/// The version of a database that has another format than this build's. redb reports the same errors for such a file and
+/// for a damaged version number, so only the header tells them apart: an intact file has the same number twice.
+fn other_version(path: &Path) -> Option<u8> {
+    let mut header = [0_u8; VERSION_OFFSETS[1] + 1];
+    File::open(path).and_then(|mut file| file.read_exact(&mut header)).ok()?;
+    let [first, second] = VERSION_OFFSETS.map(|at| header[at]);
+    (header.starts_with(b"redb") && first == second && ![0, VERSION].contains(&first)).then_some(first)
 }
 
 fn closed() -> io::Error {

@@ -81,7 +81,7 @@ struct VoterSet(#[serde(deserialize_with = "at_most::<NODES_MAX, _, _>")] Vec<Vo
 /// The state that results from the entries up to `last`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Snapshot {
-    last: Option<LogId>,
+    pub last: Option<LogId>,
     /// The entry that introduced `membership`.
     membership_id: Option<LogId>,
     membership: Membership,

@@ -5,6 +5,7 @@ use super::config::{ENTRY_BYTES_MAX, LogConfig, TABLE_BYTES_MAX};
 use super::disk::{Change, Saved};
 use super::instance::{RaftInstance, Resources};
 use super::loader::Loaded;
+use super::messages::Install;
 use super::network::RpcSender;
 use super::responder::respond;
 use super::voters::{self, DesiredVoters};
@@ -290,6 +291,12 @@ impl RaftLog {
         // openraft would become the leader if a request carried a leader's vote for its own id.
         if route.from == instance.me {
             return Err(RpcError::Malformed("in this node's name"));
+        }
+        // openraft would panic on a snapshot that ends in a later term than that of its sender.
+        if let Request::InstallSnapshot(Install { vote, snapshot }) = &request
+            && snapshot.last.is_some_and(|last| last.leader > vote.leader)
+        {
+            return Err(RpcError::Malformed("snapshot of a later leader"));
         }
         if !instance.is_running() {
             return Err(RpcError::Stopped);

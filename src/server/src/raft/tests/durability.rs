@@ -1,7 +1,7 @@
 //! The Raft log of a data directory.
 
 use super::super::command::LogTypes;
-use super::super::disk::{Change, Disk};
+use super::super::disk::{Change, Disk, VERSION, VERSION_OFFSETS};
 use super::super::log_store::LogStore;
 use super::super::state_machine::TableMachine;
 use super::super::*;
@@ -93,7 +93,13 @@ async fn a_damaged_log_is_renamed_and_replaced_by_an_empty_one() {
     let path = directories[2].path().join(FILE_NAME);
     let whole = std::fs::read(&path).unwrap();
     let renamed: Vec<u8> = whole.iter().map(|&byte| if byte == b'm' { b'n' } else { byte }).collect();
-    let files: [&[u8]; 4] = [&whole[..whole.len() / 3], &whole[..7], b"some other file", &renamed];
+    let [later, earlier, zeroed] = [[3, 4], [2, 3], [0, 0]].map(|versions| {
+        let mut bytes = whole.clone();
+        VERSION_OFFSETS.into_iter().zip(versions).for_each(|(at, version)| bytes[at] = version);
+        bytes
+    });
+    let files: [&[u8]; 7] =
+        [&whole[..whole.len() / 3], &whole[..7], b"some other file", &renamed, &later, &earlier, &zeroed];
     for damaged in files {
         std::fs::write(&path, damaged).unwrap();
         let loaded = Loaded::read(directories[2].path()).await.unwrap().unwrap();
@@ -118,13 +124,11 @@ async fn expect_unknown_format(directory: &Path, reason: &str) {
 
 #[tokio::test]
 async fn a_log_with_another_version_of_the_database_format_is_refused_and_left_unchanged() {
-    /// The offsets of the version in the two commit slots of redb's header.
-    const VERSION_OFFSETS: [usize; 2] = [64, 192];
     let (cluster, directories, _) = three_voters(1).await;
     cluster.log(3).shutdown().await;
     let path = directories[2].path().join(FILE_NAME);
     let mut bytes = std::fs::read(&path).unwrap();
-    assert_eq!(VERSION_OFFSETS.map(|at| bytes[at]), [3, 3], "the releases read and write version 3");
+    assert_eq!(VERSION_OFFSETS.map(|at| bytes[at]), [VERSION; 2]);
     for version in [2, 4] {
         VERSION_OFFSETS.iter().for_each(|&at| bytes[at] = version);
         std::fs::write(&path, &bytes).unwrap();

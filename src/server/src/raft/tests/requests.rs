@@ -1,9 +1,11 @@
 //! Single requests and responses: the votes of a transfer, and input that no voter sends.
 
-use super::super::command::{Address, LogEntry, LogTypes, Membership, Vote};
+use super::super::command::{
+    Address, LeaderId, LogEntry, LogId, LogTypes, Membership, Snapshot, SnapshotMeta, StoredMembership, Vote,
+};
 use super::super::config::ENTRIES_PER_RPC_MAX;
 use super::super::forms;
-use super::super::messages::{Append, Appended, Campaign, Voted};
+use super::super::messages::{Append, Appended, Campaign, Install, Voted};
 use super::super::wire::{Request, decode_response, encode_response};
 use super::super::*;
 use super::samples::{GROUP, RECEIVER, SENDER, append, heartbeat, leader_vote, log_id};
@@ -57,6 +59,23 @@ async fn a_request_in_the_name_of_its_receiver_is_refused() {
         Request::Append(Append { vote: Vote::new_committed(400, RECEIVER).into(), ..heartbeat().into() });
     let response = log.handle(Route { from: RECEIVER, to: RECEIVER }, request.encode(GROUP).unwrap()).await;
     assert_eq!(response, Err(RpcError::Malformed("in this node's name")));
+    log.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_snapshot_that_ends_in_a_later_term_than_its_vote_is_refused() {
+    let log = follower().await;
+    let meta = SnapshotMeta {
+        last_log_id: Some(LogId::new(LeaderId { term: 400, node_id: SENDER }, 5)),
+        last_membership: StoredMembership::new(
+            None,
+            Membership::new_with_defaults(vec![[SENDER].into()], []),
+        ),
+    };
+    let snapshot = Snapshot { meta, snapshot: None }.into();
+    let request = Request::InstallSnapshot(Install { vote: leader_vote().into(), snapshot });
+    let response = log.handle(Route { from: SENDER, to: RECEIVER }, request.encode(GROUP).unwrap()).await;
+    assert_eq!(response, Err(RpcError::Malformed("snapshot of a later leader")));
     log.shutdown().await;
 }
 
