@@ -196,10 +196,11 @@ fn operate(arguments: &Arguments) -> ExitCode {
 }
 
 /// Builds `ringdove` with the same profile as this example, because `cargo run --example` does not build it.
+/// Naming the example too gives the program the same features, so that the libraries are not compiled again.
 fn build() -> bool {
     let Some(cargo) = std::env::var_os("CARGO") else { return true };
     let mut command = Command::new(cargo);
-    command.args(["build", "--quiet", "--features", "chaos", "--bin", "ringdove"]);
+    command.args(["build", "--quiet", "--features", "chaos", "--bin", "ringdove", "--example", "chaos"]);
     if !cfg!(debug_assertions) {
         command.arg("--release");
     }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[cfg(feature = "testing")]
 use std::sync::{Mutex, PoisonError};
 
-/// The environment variable that makes a killed process lose what a power cut would.
-#[cfg(feature = "testing")]
+/// The environment variable that makes a killed process lose what a power cut would. Only builds with the
+/// feature `testing` read it.
 pub const UNSYNCED_IN_PROCESS: &str = "UNSYNCED_IN_PROCESS";
 
 /// True if the end of a process is treated as a power cut followed by a reboot.

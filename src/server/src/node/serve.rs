@@ -296,8 +296,8 @@ fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixS
     UnixSocket::bind(path, mode.0).map_err(|error| DirectoryError::Io { path: path.clone(), what, error })
 }
 
-/// The environment variable with which a test sets the wait before the cluster's level rises, in milliseconds.
-#[cfg(feature = "testing")]
+/// The environment variable with which a test sets the wait before the cluster's level rises, in milliseconds. Only
+/// builds with the feature `testing` read it.
 pub const LEVEL_AFTER_MS: &str = "LEVEL_AFTER_MS";
 
 fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
