@@ -3,7 +3,7 @@
 //! `cargo test --test chaos sentinel -- --ignored --nocapture` prints the table in `docs/standalone.md`.
 
 use ringdove_core::resp::Reply;
-use ringdove_testkit::child::Child;
+use ringdove_testkit::child::{Child, Lines};
 use ringdove_testkit::hosts::Hosts;
 use ringdove_testkit::network::Need;
 use ringdove_testkit::permits::{all_permits, busy_permits};
@@ -12,7 +12,7 @@ use ringdove_testkit::tools;
 use ringdove_testkit::wait::eventually;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
 const PASSWORD: &str = "the password for the data";
@@ -54,6 +54,7 @@ fn are_clients_installed() -> bool {
 struct Writer {
     library: &'static str,
     child: Child,
+    errors: Lines,
 }
 
 /// An acknowledged write.
@@ -71,17 +72,19 @@ impl Writer {
         };
         let mut command = Command::new(program);
         command.arg(scripts().join(script)).arg(library).args(passwords).args(sentinels);
-        Writer { library, child: Child::start(&mut command) }
+        let ((reader, writer), errors) = (std::io::pipe().unwrap(), Lines::default());
+        errors.collect(reader);
+        Writer { library, child: Child::spawn(command.stdout(Stdio::piped()).stderr(writer)), errors }
     }
 
-    /// The writes that the program has reported so far. Its other lines are error messages.
+    /// The writes that the program has reported so far.
     fn writes(&self) -> Vec<Write> {
         let parse = |line: &String| {
-            let mut numbers = line.split(' ').map(|word| word.parse().ok());
-            let mut next = || numbers.next().flatten();
-            Some(Write { number: next()?, began_ms: next()?, ended_ms: next()? })
+            let mut numbers = line.split(' ').map(|word| word.parse().expect(line));
+            let mut next = || numbers.next().expect(line);
+            Write { number: next(), began_ms: next(), ended_ms: next() }
         };
-        self.child.lines.all().iter().filter_map(parse).collect()
+        self.child.lines.all().iter().map(parse).collect()
     }
 }
 
@@ -91,7 +94,7 @@ fn await_progress(writers: &[Writer]) {
     for writer in writers {
         eventually(&format!("{} writes", writer.library), DEADLINE, || {
             let count = writer.writes().iter().filter(|write| write.began_ms > since_ms).count();
-            if count >= 10 { Ok(()) } else { Err(format!("{count} writes")) }
+            if count >= 10 { Ok(()) } else { Err(writer.errors.all().join("\n")) }
         });
     }
 }

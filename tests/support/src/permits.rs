@@ -1,8 +1,8 @@
 //! Limits how many tests of one test program run nodes at the same time.
 //!
 //! Most tests of real processes wait for timers, so several of them share a core. A test takes one permit, or more if it
-//! keeps its nodes busy. A test that needs a quiet machine takes all permits. Smaller requests overtake larger ones, so
-//! those tests run last, and no core idles while they wait.
+//! keeps its nodes busy. A measurement that needs a quiet machine takes all permits. Smaller requests overtake
+//! larger ones, so that no core idles while a large request waits.
 
 use std::cell::Cell;
 use std::marker::PhantomData;

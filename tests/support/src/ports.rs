@@ -22,8 +22,8 @@ static RESERVED: Mutex<Reserved> = Mutex::new(Reserved { listeners: Vec::new(), 
 /// not even a test in another program.
 pub fn free_port() -> u16 {
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
-    // Probe ports long before their use. A process that another thread is starting holds a copy of each probing socket
-    // until that process executes its program.
+    // Probe ports ahead of their use, because a process that another thread is starting holds a copy of each probing
+    // socket until that process executes its program.
     while reserved.unused.len() < usize::from(BLOCK_LENGTH / 2) {
         let mut blocks = PORTS.step_by(BLOCK_LENGTH.into());
         let (first, listener) =
