@@ -15,8 +15,9 @@ use std::marker::PhantomData;
 
 /// The largest term or index. openraft adds to these numbers without checking for an overflow.
 const COUNTER_MAX: u64 = u64::MAX / 2;
-/// A membership has one set of voters, or two while the voters change.
-const VOTER_SETS_MAX: usize = 2;
+/// The maximum number of sets of voters in a membership. A leader writes one set, or two while the voters change. The limit
+/// is higher because openraft allows more, and an entry that the followers refuse would stop all commits.
+const VOTER_SETS_MAX: usize = 16;
 /// The maximum number of voters and learners in a membership. A group has far fewer.
 const NODES_MAX: usize = 1 << 10;
 

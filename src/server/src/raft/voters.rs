@@ -1,7 +1,7 @@
 //! The task that changes the Raft voters to those chosen by the controller (the leader's component that manages the
 //! cluster).
 
-use super::command::{Address, LogTypes, Raft};
+use super::command::{Address, LogTypes, Membership, Raft};
 use super::raft_log::RaftLog;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -46,7 +46,7 @@ pub(super) async fn follow(log: RaftLog, mut desired: watch::Receiver<Option<Des
             let raft = log.instance().raft.clone();
             if leads(&raft, target.term) {
                 // A newer request interrupts this change. The next change starts from whichever membership has been
-                // reached by then.
+                // reached by then, which may be joint.
                 tokio::select! {
                     result = change(&raft, &target.voters, timeout) => if let Err(error) = result {
                         tracing::info!(%error, "cannot change the Raft voters yet; trying again");
@@ -84,9 +84,6 @@ async fn change(
 ) -> Result<(), ChangeError> {
     let wanted: BTreeSet<VoterId> = voters.keys().copied().collect();
     let metrics = raft.metrics().borrow_watched().clone();
-    let membership = metrics.membership_config.membership().clone();
-    let known: BTreeSet<VoterId> = membership.nodes().map(|(id, _)| *id).collect();
-
     let successor = successor(&metrics, |id| wanted.contains(&id));
     if !wanted.contains(&metrics.id)
         && let Some(successor) = successor
@@ -98,6 +95,8 @@ async fn change(
         return Ok(());
     }
 
+    let membership: Membership = leave_joint_membership(raft, &wanted, timeout).await?;
+    let known: BTreeSet<VoterId> = membership.nodes().map(|(id, _)| *id).collect();
     let newcomers: BTreeMap<VoterId, Address> =
         voters.iter().filter(|(id, _)| !known.contains(id)).map(|(id, address)| (*id, *address)).collect();
     if !newcomers.is_empty() {
@@ -110,9 +109,8 @@ async fn change(
         submit(raft, ChangeMembers::RemoveNodes(unwanted_learners), false, timeout).await?;
     }
 
-    let is_joint = membership.get_joint_config().len() > 1;
     let current: BTreeSet<VoterId> = membership.voter_ids().collect();
-    if current == wanted && !is_joint {
+    if current == wanted {
         return Ok(());
     }
     // A node must catch up before it gets a vote: without the log it can't help to commit, and this change itself
@@ -120,6 +118,26 @@ async fn change(
     let promoted: Vec<VoterId> = wanted.difference(&current).copied().collect();
     caught_up(raft, &promoted, timeout).await?;
     submit(raft, ChangeMembers::ReplaceAllVoters(wanted), false, timeout).await
+}
+
+/// Ends the joint membership that an interrupted change has left, and returns a membership with a single set of voters.
+///
+/// Every change begins from a single set. From a joint membership, openraft would add the wanted voters as a further set,
+/// and each commit would then need a majority of every set.
+async fn leave_joint_membership(
+    raft: &Raft,
+    wanted: &BTreeSet<VoterId>,
+    timeout: Duration,
+) -> Result<Membership, ChangeError> {
+    loop {
+        // Unlike the metrics, this answer includes the effect of every request that an interrupted change has sent.
+        let membership: Membership =
+            raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await?;
+        let sets: &[BTreeSet<VoterId>] = membership.get_joint_config();
+        let [_, .., incoming] = sets else { return Ok(membership) };
+        let voters: &BTreeSet<VoterId> = if sets.contains(wanted) { wanted } else { incoming };
+        submit(raft, ChangeMembers::ReplaceAllVoters(voters.clone()), false, timeout).await?;
+    }
 }
 
 /// Picks the next leader: the voter with the longest log among those that `may_lead` accepts.

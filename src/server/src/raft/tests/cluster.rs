@@ -35,6 +35,8 @@ struct Traffic {
     from: BTreeMap<VoterId, usize>,
     to: BTreeMap<VoterId, usize>,
     refusals: usize,
+    /// The most sets of voters that a membership in any request has had.
+    voter_sets_max: usize,
 }
 
 /// One node's end of the links.
@@ -54,6 +56,7 @@ impl RpcSender for Link {
             links.traffic.send_modify(|traffic| {
                 *traffic.from.entry(from).or_default() += 1;
                 *traffic.to.entry(to).or_default() += 1;
+                traffic.voter_sets_max = traffic.voter_sets_max.max(voter_sets_in(from, &body));
             });
             links.pass(from, to).await;
             let log = links.logs.lock().unwrap().get(&to).cloned().ok_or(RpcFailure::Unreachable)?;
@@ -67,6 +70,16 @@ impl RpcSender for Link {
         async move { tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(RpcFailure::Timeout)) }
             .boxed()
     }
+}
+
+/// The most sets of voters that a membership in this request has.
+fn voter_sets_in(from: VoterId, body: &[u8]) -> usize {
+    let Ok((_, wire::Request::Append(append))) = wire::Request::decode(from, body) else { return 0 };
+    let sets = append.entries.into_iter().map(|entry| match command::LogEntry::from(entry).payload {
+        openraft::EntryPayload::Membership(membership) => membership.get_joint_config().len(),
+        _ => 0,
+    });
+    sets.max().unwrap_or(0)
 }
 
 impl Links {
@@ -158,6 +171,10 @@ impl Cluster {
 
     pub fn refusals(&self) -> usize {
         self.links.traffic.borrow().refusals
+    }
+
+    pub fn voter_sets_max(&self) -> usize {
+        self.links.traffic.borrow().voter_sets_max
     }
 
     pub fn table_of(&self, node: u64) -> Arc<Table> {

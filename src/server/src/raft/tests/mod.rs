@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cluster::{Cluster, TIMEOUT, entry, member, table};
 use ringdove_core::ids::{Incarnation, NodeId, TableVersion, VoterId};
 use ringdove_core::table::TableChange;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const ROUTE: Route = Route { from: VoterId(1), to: VoterId(7) };
@@ -196,6 +197,25 @@ async fn an_unreachable_newcomer_never_votes_and_can_be_given_up() {
     cluster.grow(1, &[1, 2]).await;
     cluster.log(1).propose(entry("together")).await.unwrap();
     assert!(cluster.log(1).status().learners.is_empty());
+}
+
+#[tokio::test]
+async fn an_interrupted_change_of_the_voters_is_finished_before_the_next_begins() {
+    let cluster = Cluster::new(5).await;
+    cluster.form(1).await;
+    // The state after the first of the two steps from one voter to three.
+    let ids = |nodes: &[u64]| cluster.addresses(nodes).into_keys().collect();
+    let nodes =
+        cluster.addresses(&[1, 2, 3]).into_iter().map(|(id, address)| (id, command::Address(address)));
+    let joint =
+        command::Membership::new(vec![ids(&[1]), ids(&[1, 2, 3])], BTreeMap::from_iter(nodes)).unwrap();
+    let raft = cluster.log(1).instance().raft.clone();
+    raft.append_membership(joint, openraft::EntryPayload::Blank, []).await.unwrap();
+
+    cluster.grow(1, &[1, 2, 3, 4, 5]).await;
+    cluster.log(1).propose(entry("grown")).await.unwrap();
+    cluster.wait_for_map(5, "grown").await;
+    assert_eq!(cluster.voter_sets_max(), 2);
 }
 
 #[tokio::test]

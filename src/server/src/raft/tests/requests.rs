@@ -104,7 +104,7 @@ fn lists_and_counters_are_bounded() {
     assert!(decodes(with_entries(ENTRIES_PER_RPC_MAX, EntryPayload::Blank)));
     assert!(!decodes(with_entries(ENTRIES_PER_RPC_MAX + 1, EntryPayload::Blank)));
 
-    for (sets, nodes, is_valid) in [(2, 1_024, true), (3, 1, false), (1, 1_025, false)] {
+    for (sets, nodes, is_valid) in [(16, 1_024, true), (17, 1, false), (1, 1_025, false)] {
         let membership =
             Membership::new_with_defaults(vec![BTreeSet::from([VoterId(0)]); sets], (0..nodes).map(VoterId));
         assert_eq!(
