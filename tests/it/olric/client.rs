@@ -200,11 +200,26 @@ fn a_disconnected_waiter_does_not_acquire_the_lock() {
     let mut client = OlricClient::new(&cluster.nodes[0].resp.to_string());
     let Reply::Simple(token) = client.on_key("dm.lock", "m", "l", &["1"]) else { panic!("it is free") };
     for node in [0, 1, 0, 1] {
-        let mut waiting = cluster.connect(node);
-        waiting.send(&encode(&["dm.lock", "m", "l", "5"])).expect("sent");
-        std::thread::sleep(Duration::from_millis(50));
+        let (mut waiting, mut observer) = (cluster.connect(node), cluster.connect(node));
+        let mut await_waiters = |count: usize| {
+            eventually(&format!("{count} waiters"), HEAL_DEADLINE, || {
+                let Ok(Reply::Bulk(list)) = observer.words("CLIENT LIST") else { panic!("no list") };
+                let list = String::from_utf8_lossy(&list).into_owned();
+                let is_waiter = |line: &&str| line.contains("name=waiter") && line.contains("cmd=dm.lock");
+                if list.lines().filter(is_waiter).count() == count { Ok(()) } else { Err(list) }
+            });
+        };
+        waiting.words("CLIENT SETNAME waiter").expect("a reply");
+        waiting.send(&encode(&["dm.lock", "m", "l", "600"])).expect("sent");
+        await_waiters(1);
+        drop(waiting);
+        await_waiters(0);
+        // This request reaches the primary after the waiter's last attempt, which may still be under way.
+        let refusal = observer.words("dm.lock m l 0").expect("a reply");
+        assert!(refusal.error().is_some_and(|error| error.starts_with("LOCKNOTACQUIRED")), "{refusal:?}");
     }
     assert_eq!(client.on_key("dm.unlock", "m", "l", &[&token]), Reply::Simple("OK".to_owned()));
+    // A waiter that still ran would take the lock in this time.
     std::thread::sleep(Duration::from_millis(100));
     let Reply::Simple(again) = client.on_key("dm.lock", "m", "l", &["0", "PX", "60000"]) else {
         panic!("somebody who has gone has the lock")

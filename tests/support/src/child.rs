@@ -47,6 +47,15 @@ impl Lines {
         self.0.lock().unwrap().clone()
     }
 
+    /// Prints the last lines, under a heading that names their `source`.
+    pub fn print_end(&self, source: &str) {
+        let lines: Vec<String> = self.all();
+        eprintln!("--- {source}, the end of its output:");
+        for line in &lines[lines.len().saturating_sub(TAIL_LINES)..] {
+            eprintln!("    {line}");
+        }
+    }
+
     /// Applies `choose` to each line, and returns the first result that is not `None`.
     pub fn find<T>(&self, choose: impl Fn(&str) -> Option<T>) -> Option<T> {
         self.0.lock().unwrap().iter().find_map(|line| choose(line))
@@ -156,11 +165,7 @@ impl Child {
 impl Drop for Child {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let lines: Vec<String> = self.lines.all();
-            eprintln!("--- {} ({:?}), the end of its output:", self.command_line, self.process.try_wait());
-            for line in &lines[lines.len().saturating_sub(TAIL_LINES)..] {
-                eprintln!("    {line}");
-            }
+            self.lines.print_end(&format!("{} ({:?})", self.command_line, self.process.try_wait()));
         }
         // Both calls do nothing if the process has been reaped.
         let _gone = self.process.kill();

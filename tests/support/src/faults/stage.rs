@@ -301,6 +301,9 @@ impl Stage {
             report.take(checks::check(&records, &bounds));
         }
         (report.row.goals)(&mut report);
+        if !report.breaches.is_empty() && self.settings.folder.is_none() {
+            self.nodes.print_output();
+        }
         if let Some(folder) = &self.settings.folder
             && let Err(error) = self.save(&report, &records, folder)
         {

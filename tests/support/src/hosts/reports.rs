@@ -157,6 +157,15 @@ impl Hosts {
         found
     }
 
+    /// Prints the end of the output of every process, to explain a failure.
+    pub fn print_output(&self) {
+        for (host, starts) in self.output.iter().enumerate() {
+            for (start, lines) in starts.iter().enumerate() {
+                lines.print_end(&format!("start {} of p{}", start + 1, host + 1));
+            }
+        }
+    }
+
     /// Writes the output of every process into a directory.
     ///
     /// # Errors

@@ -336,6 +336,10 @@ impl Trial {
     /// Looks for panics, and writes steps and logs into the directory.
     fn finish(mut self, scenario: &Scenario) -> (Vec<String>, BTreeMap<&'static str, f64>) {
         self.hosts.lines_with("panicked at").into_iter().for_each(|panic| self.fault(panic));
+        if !self.faults.is_empty() && self.options.folder.is_none() {
+            eprintln!("{}", self.steps.join("\n"));
+            self.hosts.print_output();
+        }
         if let Some(folder) = self.options.folder.clone()
             && let Err(error) = self.save(&folder.join(format!("{}-{}", scenario.name, self.run)))
         {
