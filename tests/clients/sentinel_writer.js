@@ -36,6 +36,8 @@ const connectors = {
       socketTimeout: 2000,
     });
     client.on('error', report);
+    // ioredis gives up for good if `+switch-master` arrives while it is asking a sentinel for the master.
+    client.on('end', () => client.connect().catch(report));
     return (member) => client.sadd(library, member);
   },
 
