@@ -6,6 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
 use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::{all_permits, busy_permits};
 use ringdove_testkit::redis_server::RedisServer;
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::tools;
@@ -57,6 +58,7 @@ fn shortest(resp: &mut Resp, command: &str, runs: usize) -> Duration {
 
 #[test]
 fn cost_depends_only_on_the_accessed_elements() {
+    let _permits = all_permits();
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
     let sets = fill_all(&mut resp, LARGE);
@@ -72,8 +74,12 @@ fn cost_depends_only_on_the_accessed_elements() {
         "LREM l# -1 last",
         "SORT l# BY nosort DESC LIMIT 0 2",
     ] {
-        let [large, tiny] =
-            ["large", "tiny"].map(|size| shortest(&mut resp, &command.replace('#', size), 50));
+        // The two sizes take turns, so that a busy period of the machine slows down both.
+        let (mut large, mut tiny) = (Duration::MAX, Duration::MAX);
+        for _ in 0..50 {
+            large = large.min(shortest(&mut resp, &command.replace('#', "large"), 1));
+            tiny = tiny.min(shortest(&mut resp, &command.replace('#', "tiny"), 1));
+        }
         assert!(large < 10 * tiny, "{command}: {large:?} against {tiny:?}");
     }
     let reading = shortest(&mut resp, "SUNIONSTORE all slarge stiny", 3);
@@ -221,6 +227,7 @@ fn pipelines_have_the_replies_of_a_redis_server() {
 
 #[test]
 fn a_range_delete_is_faster_than_a_read_and_frees_memory() {
+    let _permits = busy_permits();
     let cluster = Cluster::start(2);
     let mut resp = cluster.connect(0);
     fill(&mut resp, "{k}", 0..2 * LARGE);
