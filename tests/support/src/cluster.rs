@@ -35,7 +35,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` nodes, and waits until each reports that all replicas are complete.
+    /// Starts `count` nodes, and waits until each is ready and reports that all replicas are complete.
     pub fn start(count: usize) -> Cluster {
         Cluster::with_flags(count, &[])
     }
@@ -44,6 +44,7 @@ impl Cluster {
     pub fn with_flags(count: usize, flags: &[&str]) -> Cluster {
         let cluster = Cluster::launch(count, flags, None);
         cluster.settle();
+        cluster.nodes.iter().for_each(Process::serve);
         cluster
     }
 
