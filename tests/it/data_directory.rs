@@ -6,7 +6,7 @@ use ringdove_core::ids::Level;
 use ringdove_core::resp::Reply;
 use ringdove_engine::journal::frame::{FORMAT, FRAME_HEAD_BYTES, SEGMENT_HEAD_BYTES};
 use ringdove_engine::journal::{Frame, SegmentHead};
-use ringdove_testkit::permits::permit;
+use ringdove_testkit::permits::{all_permits, permit};
 use ringdove_testkit::process::{Process, start, start_from};
 use ringdove_testkit::program::{self, ringdove};
 use ringdove_testkit::resp::Resp;
@@ -122,7 +122,8 @@ fn a_disk_that_is_mounted_for_reading_only_is_named_with_the_remedy() {
 
 #[test]
 fn a_full_disk_refuses_writes_until_space_is_freed() {
-    let _permit = permit();
+    // On a busy machine, the first refusal can come earlier.
+    let _permits = all_permits();
     let root = tempfile::tempdir().expect("a directory");
     let Some(command) = with_disk(root.path(), "size=100m") else { return };
     let disk = root.path().to_str().expect("UTF-8");
