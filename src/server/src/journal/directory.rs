@@ -1,18 +1,18 @@
-//! Creates, opens and locks a data directory, and reads its id.
+//! Creates and opens a data directory, and reads its id.
 
 use super::fingerprint::PreviousUse;
+use super::lock::{LOCK, Lock};
 use ringdove_core::text::{cleaned, visible_path};
 use ringdove_engine::journal::StoreId;
 use ringdove_engine::journal::frame::SegmentFault;
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Read, Write};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The directory format that this build writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 pub(super) const STORE: &str = "store";
-pub(super) const LOCK: &str = "lock";
 pub(super) const JOURNAL: &str = "journal";
 /// Files that a directory may contain and still count as empty. For example, a new file system contains `lost+found`.
 const HARMLESS: [&str; 3] = ["lost+found", LOCK, NEW_STORE];
@@ -133,8 +133,7 @@ pub struct Directory {
     store: StoreId,
     /// What is known about the directory's previous use.
     previous_use: PreviousUse,
-    /// The lock file. Closing it releases the lock.
-    _lock: File,
+    _lock: Lock,
 }
 
 impl Directory {
@@ -149,7 +148,7 @@ impl Directory {
         if is_new && !is_empty(path).map_err(failed(path, "read this directory"))? {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
-        let lock = lock(path)?;
+        let lock = Lock::exclusive(path)?;
         make_directory(&path.join(JOURNAL))?;
         let store = match is_new {
             true => create(path, &store_path)?,
@@ -195,35 +194,6 @@ fn is_empty(path: &Path) -> io::Result<bool> {
         }
     }
     Ok(true)
-}
-
-fn lock(path: &Path) -> Result<File, DirectoryError> {
-    let file_path = path.join(LOCK);
-    let mut file = File::options()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&file_path)
-        .map_err(failed(&file_path, "write"))?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => return Err(in_use(path, &mut file)),
-        Err(TryLockError::Error(error)) => return Err(failed(&file_path, "lock")(error)),
-    }
-    // Write the process id, so that a process that fails to get the lock can name the holder. Locking doesn't depend on
-    // the id.
-    let _only_a_hint = file.set_len(0).and_then(|()| write!(file, "process {}", std::process::id()));
-    Ok(file)
-}
-
-/// The error for a directory whose lock another process holds.
-pub(super) fn in_use(path: &Path, lock: &mut File) -> DirectoryError {
-    let mut owner = String::new();
-    let _unknown = lock.read_to_string(&mut owner);
-    let owner = owner.trim();
-    let owner = if owner.is_empty() { String::new() } else { format!(" ({owner})") };
-    DirectoryError::InUse { path: path.to_owned(), owner }
 }
 
 fn create(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryError> {

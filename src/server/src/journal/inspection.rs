@@ -2,11 +2,11 @@
 //! preserved for the operator when a node discarded its data.
 
 use super::aside::Set;
-use super::directory::{self, DirectoryError, LOCK, STORE, failed};
+use super::directory::{self, DirectoryError, STORE, failed};
 use super::fingerprint::PreviousUse;
+use super::lock::Lock;
 use super::reader::Source;
-use std::fs::{self, File, TryLockError};
-use std::io;
+use std::fs;
 use std::path::Path;
 
 /// A journal that is open for reading only.
@@ -17,7 +17,7 @@ pub struct ReadOnlyJournal {
     /// The description of a journal that was set aside; `None` for the current journal of a data directory.
     pub set: Option<Set>,
     /// Prevents nodes from starting on the directory while it is being read.
-    _lock: Option<File>,
+    _lock: Option<Lock>,
 }
 
 impl ReadOnlyJournal {
@@ -35,23 +35,8 @@ impl ReadOnlyJournal {
         if !store_path.try_exists().map_err(failed(&store_path, "read"))? {
             return Ok(None);
         }
-        let lock = lock_shared(path)?;
+        let lock = Lock::shared(path)?;
         let source = Source::of(path, directory::read(path, &store_path)?, &PreviousUse::read(path))?;
         Ok(Some(ReadOnlyJournal { source, set: None, _lock: lock }))
-    }
-}
-
-/// Takes a shared lock on a data directory. Returns `None` if the lock file is missing, as it may be in a copied
-/// directory.
-fn lock_shared(path: &Path) -> Result<Option<File>, DirectoryError> {
-    let lock_path = path.join(LOCK);
-    let mut file = match File::open(&lock_path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file.map_err(failed(&lock_path, "read"))?,
-    };
-    match file.try_lock_shared() {
-        Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(directory::in_use(path, &mut file)),
-        Err(TryLockError::Error(error)) => Err(failed(&lock_path, "lock")(error)),
     }
 }

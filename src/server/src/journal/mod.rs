@@ -23,6 +23,7 @@ pub mod directory;
 pub mod disk;
 pub mod fingerprint;
 pub mod inspection;
+mod lock;
 pub mod preallocation;
 pub mod reader;
 pub mod replay_progress;
