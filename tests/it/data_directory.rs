@@ -6,7 +6,7 @@ use ringdove_core::ids::Level;
 use ringdove_core::resp::Reply;
 use ringdove_engine::journal::frame::{FORMAT, FRAME_HEAD_BYTES, SEGMENT_HEAD_BYTES};
 use ringdove_engine::journal::{Frame, SegmentHead};
-use ringdove_testkit::permits::{all_permits, permit};
+use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{Process, start, start_from};
 use ringdove_testkit::program::{self, ringdove};
 use ringdove_testkit::resp::Resp;
@@ -35,7 +35,7 @@ fn a_node_returns_with_all_kinds_of_data() {
     let _permit = permit();
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = serve(directory.path(), &[]);
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     let commands = [
         "SET dove grey",
         "SET soon gone PX 1",
@@ -53,7 +53,7 @@ fn a_node_returns_with_all_kinds_of_data() {
         assert!(client.words(command).unwrap().error().is_none(), "{command}");
     }
     let replies = |node: &Process| -> Vec<Reply> {
-        let mut client = Resp::connect(node.resp).expect("it accepts");
+        let mut client = node.connect();
         let questions = [
             "GET dove",
             "GET soon",
@@ -82,7 +82,7 @@ fn a_node_returns_with_all_kinds_of_data() {
         node = serve(directory.path(), &[]);
         assert_eq!(replies(&node), before);
     }
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     let ttl = number(client.words("TTL later").unwrap());
     assert!((900..=1_000).contains(&ttl), "{ttl}");
     let status = node.status().expect("a status").data_folder.expect("a data directory");
@@ -122,15 +122,16 @@ fn a_disk_that_is_mounted_for_reading_only_is_named_with_the_remedy() {
 
 #[test]
 fn a_full_disk_refuses_writes_until_space_is_freed() {
-    // On a busy machine, the first refusal can come earlier.
-    let _permits = all_permits();
+    let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
-    let Some(command) = with_disk(root.path(), "size=100m") else { return };
+    // The Raft log reserves 16 MiB, and the journal keeps 16 MiB free. A segment of 32 MiB may be waiting for its
+    // removal, and compaction may need a second copy of the data. That leaves room for 32 MiB of values at any moment.
+    let Some(command) = with_disk(root.path(), "size=128m") else { return };
     let disk = root.path().to_str().expect("UTF-8");
     let data = format!("{disk}/data");
     let node = start_from(command, &["--data", &data], |_| ());
     node.serve();
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     let value = "x".repeat(1_000_000);
     let mut written = 0;
     let refusal = loop {
@@ -140,7 +141,7 @@ fn a_full_disk_refuses_writes_until_space_is_freed() {
         }
         assert!(written < 200, "there is no room for that");
     };
-    assert!(refusal.starts_with("MISCONF") && written > 20, "after {written}: {refusal}");
+    assert!(refusal.starts_with("MISCONF") && written > 24, "after {written}: {refusal}");
     assert_eq!(client.words("STRLEN key0").unwrap(), Reply::Integer(1_000_000));
     assert!(client.words("FLUSHALL").unwrap().error().is_none());
     eventually("there is room", Duration::from_secs(60), || {
@@ -180,7 +181,7 @@ fn directories_of_earlier_builds_are_opened() {
         let data = root.path().join(directory.file_name().expect("a commit"));
         copy(&directory, &data);
         let node = serve(&data, &[]);
-        let mut client = Resp::connect(node.resp).expect("it accepts");
+        let mut client = node.connect();
         for (question, answer) in expected {
             assert_eq!(text(client.words(question).expect("a reply")), answer, "{question}: {data:?}");
         }
@@ -204,7 +205,7 @@ fn missing_files_of_the_journal_are_noticed() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     // Write more data than fits into one segment.
     let value = "x".repeat(1_000_000);
     for number in 0..40 {
@@ -240,7 +241,7 @@ fn overwritten_data_does_not_fill_the_disk() {
     let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let mut node = serve(root.path(), &[]);
-    let (mut client, value) = (Resp::connect(node.resp).expect("it accepts"), "x".repeat(50_000));
+    let (mut client, value) = (node.connect(), "x".repeat(50_000));
     let keys = LIVE_BYTES / value.len() as u64;
     for number in 0..8 * keys {
         assert!(client.words(&format!("SET key{} {value}", number % keys)).unwrap().error().is_none());
@@ -261,7 +262,7 @@ fn a_node_whose_directory_is_deleted_goes_on_and_says_so() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     assert!(client.words("SET dove grey").unwrap().error().is_none());
     fs::remove_dir_all(&data).expect("the directory");
     node.lines.wait_for("the data directory was deleted");
@@ -291,7 +292,7 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
     assert!(refusal(&data, &[]).contains(&format!("(process {})", node.pid())));
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     for number in 0..200 {
         assert!(client.words(&format!("SET key{number} {}", "x".repeat(1_000))).unwrap().error().is_none());
     }
