@@ -94,11 +94,8 @@ fn main() -> ExitCode {
     if arguments.list {
         println!("faults:");
         ROWS.iter().for_each(|row| println!("  {:<20} {}", row.name, row.title));
-        println!("operations scenarios (*: part of the tests):");
-        for scenario in scenarios::all() {
-            let mark = if scenario.is_tested { '*' } else { ' ' };
-            println!("{mark} {:<20} {}", scenario.name, scenario.title);
-        }
+        println!("operations scenarios:");
+        scenarios::all().for_each(|scenario| println!("  {:<20} {}", scenario.name, scenario.title));
         return ExitCode::SUCCESS;
     }
     if arguments.operations || !arguments.scenario.is_empty() {

@@ -11,16 +11,25 @@ use ringdove_sim::scenario::Scenario;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The number of seeds; `RINGDOVE_SIM_SEEDS` overrides it. CI runs 200, and its long run uses `examples/simulate.rs`.
+/// The number of seeds that `cargo test` runs; `RINGDOVE_SIM_SEEDS` overrides it.
 const SEEDS: u64 = 30;
-
-fn seeds() -> u64 {
-    std::env::var("RINGDOVE_SIM_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(SEEDS)
-}
+/// The number of seeds that CI runs. Its long run uses `examples/simulate.rs`.
+const CI_SEEDS: u64 = 200;
 
 #[test]
 fn every_seed_keeps_every_promise() {
-    let report = Campaign { seeds: seeds(), ..Campaign::default() }.run();
+    let seeds = std::env::var("RINGDOVE_SIM_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
+    passes(Campaign { seeds: seeds.unwrap_or(SEEDS), ..Campaign::default() });
+}
+
+#[test]
+#[ignore = "CI runs it"]
+fn further_seeds_keep_every_promise() {
+    passes(Campaign { start: SEEDS + 1, seeds: CI_SEEDS - SEEDS, ..Campaign::default() });
+}
+
+fn passes(campaign: Campaign) {
+    let report = campaign.run();
     println!("{report}");
     assert!(report.broken.is_empty(), "{report}");
     assert_eq!(report.totals.undecided, 0, "histories must be decidable: {report}");

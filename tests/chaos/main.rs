@@ -1,5 +1,6 @@
 //! Kills, pauses, partitions and slows down clusters of real processes, with one short run for each fault.
-//! `cargo test` runs one fault of each basic kind, and CI runs the others too. For longer runs, see `cargo run --release --features chaos --example chaos -- --help`.
+//! `cargo test` runs one fault of each basic kind, and CI runs the others too. For longer runs, see
+//! `cargo run --release --features chaos --example chaos -- --help`.
 //!
 //! A violated guarantee fails the test. Missed timing targets are only reported, because a busy machine can
 //! miss them even when ringdove works correctly.
@@ -54,27 +55,27 @@ fn operate(name: &str) {
     assert!(verdict.faults.is_empty(), "{}", verdict.line());
 }
 
-/// Defines a test for each name that calls `$run` with that name, and lists the names in the constant `$names`.
+/// Defines a test for each name that calls `$run` with that name, and may list the names in the constant `$names`.
 macro_rules! tests {
-    ($names:ident, $run:ident, $($(#[$attribute:meta])* $test:ident: $name:literal,)*) => {
+    ($run:ident, $($(#[$attribute:meta])* $test:ident: $name:literal,)*) => {
         $(#[test] $(#[$attribute])* fn $test() { $run($name); })*
+    };
+    (const $names:ident, $run:ident, $($(#[$attribute:meta])* $test:ident: $name:literal,)*) => {
+        tests! { $run, $($(#[$attribute])* $test: $name,)* }
 
         const $names: &[&str] = &[$($name),*];
     };
 }
 
 #[test]
-fn every_row_and_every_marked_scenario_is_run() {
+fn every_row_is_run() {
     for row in rows::ROWS {
         assert!(ROWS.contains(&row.name), "{} has no test", row.name);
-    }
-    for scenario in scenarios::all() {
-        assert_eq!(SCENARIOS.contains(&scenario.name), scenario.is_tested, "{}", scenario.name);
     }
 }
 
 tests! {
-    SCENARIOS, operate,
+    operate,
     operations_start_together: "start-together",
     operations_start_own_first: "start-own-first",
     operations_start_dns_late: "start-dns-late",
@@ -93,7 +94,7 @@ tests! {
 }
 
 tests! {
-    ROWS, smoke,
+    const ROWS, smoke,
     #[ignore = "CI runs it"]
     kill: "kill",
     kill_of_the_leader: "kill-leader",

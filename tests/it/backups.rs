@@ -147,14 +147,14 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
     assert!(restored && said.contains("restored 13 keys"), "{said}");
     assert_eq!(replies(target.resp), replies(cluster.nodes[0].resp));
     let expiries = "HPEXPIRETIME large FIELDS 2 f17 f18";
-    let expiries = Resp::connect(target.resp).expect("it accepts").words(expiries).expect("a reply");
+    let expiries = target.connect().words(expiries).expect("a reply");
     assert_eq!(expiries, Reply::Array([4_102_444_800_000, -1].map(Reply::Integer).into()));
     let visits = connect(&target).await.map::<str, u64>("visits").await.expect("a map");
     assert_eq!(visits.get("page").await, Ok(Some(17)));
     assert!(visits.ttl("soon").await.expect("a reply") != visits.ttl("page").await.expect("a reply"));
 
     // Restoring into a cluster that already has data requires `--over`.
-    Resp::connect(target.resp).expect("it accepts").words("SET text new").expect("a reply");
+    target.connect().words("SET text new").expect("a reply");
     let (restored, said) = run("restore", &file, &target, &[]);
     assert!(!restored && said.contains("--over"), "{said}");
     assert!(run("restore", &file, &target, &["--over"]).0);
@@ -203,8 +203,7 @@ fn data_that_the_cluster_cannot_store_is_only_skipped_on_request() {
     let node = start(&["--hold-level"]);
     node.serve();
     let directory = tempfile::tempdir().expect("a directory");
-    let (file, mut client) =
-        (directory.path().join("dump.rdb"), Resp::connect(node.resp).expect("it accepts"));
+    let (file, mut client) = (directory.path().join("dump.rdb"), node.connect());
     for (part, reason) in [
         (&b"\x07\x01m\x01\0"[..], "values of modules (1)"),
         (b"\x0f\x01s\0\0\0\0\0", "streams (1)"),
@@ -345,7 +344,7 @@ async fn the_directory_of_a_stopped_node_becomes_a_backup() {
     let (data, file) = (root.path().join("data"), root.path().join("all.rdb"));
     let mut node = serve(&data, &[]);
     fill(node.resp);
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     for command in [
         "HPEXPIREAT large 4102444800000 FIELDS 1 f17",
         "SET deleted value",
@@ -379,7 +378,7 @@ async fn the_directory_of_a_stopped_node_becomes_a_backup() {
     let target = restored(&file);
     assert_eq!(replies(target.resp), expected);
     assert_eq!(visits(&target).await.get("page").await, Ok(Some(17)));
-    let mut client = Resp::connect(target.resp).expect("it accepts");
+    let mut client = target.connect();
     let expiries = client.words("HPEXPIRETIME large FIELDS 2 f17 f18").expect("a reply");
     assert_eq!(expiries, Reply::Array([4_102_444_800_000, -1].map(Reply::Integer).into()));
     client.words("SELECT 6").expect("a reply");
@@ -398,7 +397,7 @@ fn the_backup_of_one_directory_says_which_part_of_the_cluster_it_has() {
         if shares == [128, 128] { Ok(()) } else { Err(format!("{shares:?}")) }
     });
     crate::set_aside::settled(&[&first, &second]);
-    let mut client = Resp::connect(first.resp).expect("it accepts");
+    let mut client = first.connect();
     for key in 0..1_000 {
         assert!(client.words(&format!("SET key{key} {key}")).expect("a reply").error().is_none());
     }
@@ -440,7 +439,7 @@ fn a_directory_that_cannot_be_backed_up_is_named_with_the_remedy() {
     refuses(&data, "cannot read this directory");
     refuses(root.path(), "neither the data directory of a node nor data that was set aside");
     let mut node = serve(&data, &[]);
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     for key in 0..200 {
         assert!(client.words(&format!("SET key{key} {}", "x".repeat(1_000))).unwrap().error().is_none());
     }

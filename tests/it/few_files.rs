@@ -4,7 +4,6 @@ use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::HEAL_DEADLINE;
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{start, start_with};
-use ringdove_testkit::resp::Resp;
 use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{http, tools};
 use std::net::TcpStream;
@@ -21,7 +20,7 @@ fn a_node_with_few_files_keeps_links_and_the_admin_server() {
     });
     node.serve();
     node.lines.wait_for("files_max=64");
-    let mut served = Resp::connect(node.resp).expect("it accepts");
+    let mut served = node.connect();
     assert!(served.words("SET dove grey").unwrap().error().is_none());
     // Connect to both ports, with more connections in total than the node has file descriptors.
     let _clients: Vec<TcpStream> = (0..150).filter_map(|_| TcpStream::connect(node.resp).ok()).collect();

@@ -72,7 +72,7 @@ pub fn run(client: &mut Resp, command: &[&str]) -> Result<(), String> {
 }
 
 pub fn connect(node: &Process) -> Resp {
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     client.set_timeout(DEADLINE).expect("a socket");
     client
 }

@@ -9,7 +9,6 @@ use ringdove_testkit::cluster::{Cluster, Fault};
 use ringdove_testkit::http;
 use ringdove_testkit::process::{Process, start_with};
 use ringdove_testkit::program::ringdove;
-use ringdove_testkit::resp::Resp;
 use ringdove_testkit::wait::eventually;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -278,7 +277,7 @@ fn a_directory_serves_clusters_with_different_numbers_of_partitions() {
         let mut node =
             start_with(&["--partitions", "64", "--data", directory.to_str().expect("UTF-8")], |_| ());
         node.serve();
-        let mut client = Resp::connect(node.resp).expect("it accepts");
+        let mut client = node.connect();
         assert_eq!(client.words("GET former").unwrap(), Reply::Null);
         assert_eq!(number(client.words("INCR starts").unwrap()), start);
         node.stop(STOP_DEADLINE);

@@ -48,7 +48,7 @@ fn a_failed_sync_of_the_directory_is_not_taken_for_a_full_disk() {
         command.env("LD_PRELOAD", &library).env("SLOW_DISK", &disk);
     });
     node.serve();
-    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let mut client = node.connect();
     let value = "x".repeat(1_000_000);
     let mut write_value = || assert!(client.call(&["SET", "key", &value]).unwrap().error().is_none());
     fs::write(&disk, "-2").expect("it is written");

@@ -30,7 +30,7 @@ fn ask(client: &mut Resp, command: &str) -> String {
 }
 
 fn log_in(node: &Process, credentials: &str) -> Resp {
-    let mut client = Resp::connect(node.resp).expect("the node accepts");
+    let mut client = node.connect();
     assert_eq!(ask(&mut client, &format!("AUTH {credentials}")), "OK");
     client
 }
@@ -49,14 +49,14 @@ fn a_file_seeds_all_nodes_and_is_saved_and_loaded() {
     fs::write(&path, FILE).expect("a file");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("a file");
     let first = start(&["--acl-file", path.to_str().expect("UTF-8"), "--log", "debug"]);
-    let mut early = Resp::connect(first.resp).expect("the node accepts");
+    let mut early = first.connect();
     assert!(early.words("SET a 1").expect("a reply").error().is_some());
     first.serve();
     assert!(ask(&mut early, "GET a").starts_with("NOAUTH"));
 
     // The second node learns the users from the cluster.
     let second = start(&["--seed", &first.quic.to_string(), "--log", "debug"]);
-    let mut early = Resp::connect(second.resp).expect("the node accepts");
+    let mut early = second.connect();
     assert!(early.words("CONFIG SET maxmemory 1gb").expect("a reply").error().is_some());
     second.serve();
     assert!(ask(&mut early, "GET a").starts_with("NOAUTH"));

@@ -99,7 +99,7 @@ pub fn there_and_back(stage: &mut Stage) -> Result<(), String> {
     replace_all(stage, Build::Current, &mut logs)?;
     raise_level(stage)?;
     if has_directories {
-        outage(stage, &[Build::Current; 3])?;
+        outage(stage, &[Build::Current; NODES])?;
         expect_level(stage, Level::NEWEST)?;
     }
     expect_refusal(stage)?;
@@ -114,7 +114,7 @@ pub fn all_at_once(stage: &mut Stage) -> Result<(), String> {
         stage.nodes.stop(place, DEADLINE)?;
     }
     stage.nodes.holds_level = false;
-    start_all(stage, &[Build::Current; 3])?;
+    start_all(stage, &[Build::Current; NODES])?;
     stage.calm("upgraded");
     stage.heal()
 }
@@ -122,7 +122,7 @@ pub fn all_at_once(stage: &mut Stage) -> Result<(), String> {
 /// Kills all nodes once while most of them run the released build, and once while most of them run this one.
 pub fn outages_in_between(stage: &mut Stage) -> Result<(), String> {
     stage.trouble_everywhere("upgrade");
-    let mut builds = [Build::Released; 3];
+    let mut builds = [Build::Released; NODES];
     for place in 0..2 {
         replace(stage, place, Build::Current, &mut RaftLogs::new())?;
         builds[place] = Build::Current;
@@ -158,9 +158,9 @@ fn outage(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
 /// Waits until `/readyz?cluster=1` succeeds on all nodes, as operators must before they stop the next node.
 fn await_readiness(stage: &Stage) -> Result<(), String> {
     stage.nodes.settle(DEADLINE)?;
-    let is_ready = |place: usize| match http::get(stage.nodes.admin(place), "/readyz?cluster=1")? {
-        answer if answer.status == 200 => Ok(()),
-        answer => Err(format!("node {}: {}", place + 1, answer.body)),
+    let is_ready = |place: usize| {
+        http::succeeds(stage.nodes.admin(place), "/readyz?cluster=1")
+            .map_err(|why| format!("node {}: {why}", place + 1))
     };
     wait("all nodes are ready", DEADLINE, || stage.nodes.running().into_iter().try_for_each(is_ready))
         .map(drop)
@@ -189,7 +189,7 @@ fn raise_level(stage: &mut Stage) -> Result<(), String> {
 
 /// Checks that a node of the released build can no longer join, and that it logs the reason.
 fn expect_refusal(stage: &mut Stage) -> Result<(), String> {
-    const PLACE: usize = 3;
+    const PLACE: usize = NODES;
     start(stage, PLACE, Build::Released);
     let levels = [Level::NEWEST, released_level()].map(|level| format!("level {level}"));
     let refused = || {

@@ -16,7 +16,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "clock-behind-stop",
         title: "a node whose clock is an hour behind is stopped",
-        is_tested: true,
         act: |trial| long_lived(trial, 2, "-3600", End::Stop),
         ..CLOCKS
     },

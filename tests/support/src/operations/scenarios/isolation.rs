@@ -10,7 +10,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "isolated-restart",
         title: "a node behind one host name restarts without network for 12 s",
-        is_tested: true,
         needs: Needs::Names,
         act: isolated_restart,
         ..PLAIN

@@ -58,13 +58,10 @@ pub struct Scenario {
     pub title: &'static str,
     pub hosts: usize,
     pub needs: Needs,
-    /// Whether `cargo test` runs this scenario.
-    pub is_tested: bool,
     pub act: fn(&mut Trial) -> Done,
 }
 
-const PLAIN: Scenario =
-    Scenario { name: "", title: "", hosts: 3, needs: Needs::Nothing, is_tested: false, act: |_| Ok(()) };
+const PLAIN: Scenario = Scenario { name: "", title: "", hosts: 3, needs: Needs::Nothing, act: |_| Ok(()) };
 
 /// All scenarios, by subject.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {

@@ -17,7 +17,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "reused-address-named",
         title: "the same, and each cluster has a name",
-        is_tested: true,
         hosts: 5,
         act: |trial| reused_address(trial, true),
         ..PLAIN

@@ -17,7 +17,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "restart-each-1s",
         title: "three nodes killed and restarted, 1 s apart",
-        is_tested: true,
         act: |trial| restart_each(trial, secs(1)),
         ..PLAIN
     },
@@ -55,14 +54,12 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "restart-two-0.5s",
         title: "the same, after 0.5 s",
-        is_tested: true,
         act: |trial| two_killed(trial, ms(500)),
         ..PLAIN
     },
     Scenario {
         name: "accept-loss",
         title: "the same, after 5 s: the third can't know that it missed nothing; one accept-loss at any node",
-        is_tested: true,
         act: |trial| two_killed(trial, secs(5)),
         ..PLAIN
     },

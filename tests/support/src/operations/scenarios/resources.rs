@@ -18,7 +18,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "memory-kill",
         title: "one of three full nodes is killed",
-        is_tested: true,
         act: |trial| full(trial, usize::MAX, End::Kill),
         ..PLAIN
     },
@@ -31,7 +30,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "unread-log",
         title: "a node's log goes to a full pipe while another node is restarted",
-        is_tested: true,
         act: unread_log,
         ..PLAIN
     },

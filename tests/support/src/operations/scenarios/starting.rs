@@ -10,7 +10,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "start-together",
         title: "three nodes with the same three seeds start together",
-        is_tested: true,
         act: |trial| static_seeds(trial, |_| vec![0, 1, 2], Duration::ZERO),
         ..PLAIN
     },
@@ -23,7 +22,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "start-own-first",
         title: "each node is the first of its own seeds",
-        is_tested: true,
         act: |trial| static_seeds(trial, |host| vec![host, (host + 1) % 3, (host + 2) % 3], Duration::ZERO),
         ..PLAIN
     },
@@ -37,7 +35,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "start-dns-late",
         title: "the host name resolves only 6 s after the last start",
-        is_tested: true,
         needs: Needs::Names,
         act: |trial| one_name(trial, |_| Vec::new(), secs(6)),
         ..PLAIN
@@ -52,7 +49,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "start-mistyped",
         title: "no node at the first of the seeds",
-        is_tested: true,
         hosts: 4,
         act: |trial| static_seeds(trial, |_| vec![3, 1, 2], Duration::ZERO),
         ..PLAIN

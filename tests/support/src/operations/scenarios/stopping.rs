@@ -14,7 +14,6 @@ pub static SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "replace-all-after",
         title: "all three nodes are stopped, three new ones start 0.2 s after",
-        is_tested: true,
         act: |trial| replace_all(trial, Order::StopFirst(ms(200))),
         ..REPLACE
     },
