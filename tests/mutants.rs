@@ -14,7 +14,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 8] = [
+const KNOWN_SEEDS: [(Mutant, u64); 10] = [
     (Mutant::ForgetDecisionEarly, 11),
     (Mutant::CountStaleAcks, 172),
     (Mutant::RaiseUnasked, 174),
@@ -23,6 +23,8 @@ const KNOWN_SEEDS: [(Mutant, u64); 8] = [
     (Mutant::DeliverUncommitted, 24),
     (Mutant::ScriptOnOldTable, 17),
     (Mutant::ReplyUnsynced, 44),
+    (Mutant::KeepEmptyCluster, 21),
+    (Mutant::GiveWayWithData, 13),
 ];
 
 #[test]

@@ -112,7 +112,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 3] =
-        [variants(&[], 23..51), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, level]]];
+        [variants(&[], 23..56), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, level]]];
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
@@ -353,7 +353,7 @@ fn each_message_report_and_change_has_a_sample() {
 /// of how many bytes each decoder leaves.
 #[test]
 fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-    const NOTED: (u16, u32) = (5, 151_063_427);
+    const NOTED: (u16, u32) = (5, 2_517_196_327);
     let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
     let mut random = |below: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

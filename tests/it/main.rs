@@ -55,6 +55,7 @@ mod pubsub;
 mod redis_files;
 mod redis_source;
 mod released;
+mod resizing;
 mod resp_tls;
 mod returning;
 mod security;

@@ -4,7 +4,7 @@
 //! appended only to text that lacks one. The exit code is 0 if there was a result. It is 1 if there was none (no such
 //! key, condition not met) or if the command failed, and the reason then goes to standard error.
 
-use crate::{Failure, Outcome, accept_loss, backup, block_on, import, leave};
+use crate::{Failure, Outcome, accept_loss, backup, block_on, forget, import, leave};
 use clap::{Args, Subcommand};
 use ringdove_client::pki::{Role, Trust};
 use ringdove_client::{Client, ClientConfig, Event};
@@ -68,6 +68,11 @@ impl Connection {
     /// A copy of these settings that connects to `quic` instead.
     pub fn to(&self, quic: HostPort) -> Connection {
         Connection { quic: vec![quic], ..self.clone() }
+    }
+
+    /// Whether a flag names a QUIC address or credentials.
+    pub fn is_given(&self) -> bool {
+        !self.quic.is_empty() || self.secret_file.is_some() || self.certs.is_some()
     }
 
     /// The given addresses, or the default one.
@@ -138,6 +143,11 @@ pub enum DataCommand {
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
     /// directory.
     Leave(WithConnection<leave::LeaveArgs>),
+    /// Remove a member that is down and will not return, so that it no longer counts as a voter and its replicas are
+    /// rebuilt. To remove a running node, use `ringdove leave`
+    ///
+    /// Refuses a member that is running, or that may hold the only copy of a partition.
+    Forget(WithConnection<forget::ForgetArgs>),
     /// Copy all keys of a running cluster, or of a data directory, to a file, in the format of Redis's dump.rdb
     ///
     /// Each key is copied consistently, but different keys are copied at different times. Do not rename keys or swap
@@ -315,6 +325,7 @@ pub fn run(command: DataCommand) -> Outcome {
         }
         C::AcceptLoss(at) => accept_loss::run(&at.connection, &at.what),
         C::Leave(at) => leave::run(&at.connection, &at.what),
+        C::Forget(at) => forget::run(&at.connection, &at.what),
         C::Backup(at) => backup::save(&at.connection, &at.what),
         C::Restore(at) => backup::load(&at.connection, &at.what),
         C::Import(at) => import::import(&at.connection, &at.what),

@@ -11,6 +11,7 @@ mod certs;
 mod client;
 mod console;
 mod dev;
+mod forget;
 mod http;
 mod import;
 mod leave;

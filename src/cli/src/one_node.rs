@@ -34,15 +34,22 @@ impl OneNode {
     ///
     /// Fails if no node answers, or if the name may resolve to more than one node.
     pub async fn connect(connection: &Connection) -> Result<OneNode, Failure> {
-        let name = connection.seeds();
-        if name.contains(", ") {
+        if connection.seeds().contains(", ") {
             return Err(Failure("name one node with --quic".to_owned()));
         }
+        OneNode::dial(connection, true).await
+    }
+
+    /// Connects to any of the nodes that the addresses resolve to.
+    pub async fn connect_any(connection: &Connection) -> Result<OneNode, Failure> {
+        OneNode::dial(connection, false).await
+    }
+
+    async fn dial(connection: &Connection, must_be_unique: bool) -> Result<OneNode, Failure> {
+        let name = connection.seeds();
         let dialer =
             ClientDialer::bind(&connection.trust()?, rand::random(), "")?.silence_max(connection.timeout());
-        let found =
-            tokio::net::lookup_host(&name).await.map_err(|error| Failure(format!("{name}: {error}")))?;
-        let addresses: BTreeSet<SocketAddr> = found.collect();
+        let addresses = resolve(&name).await?;
         let began = Instant::now();
         loop {
             let dial = async |address: &SocketAddr| match timeout(DIAL_TIME, dialer.connect(*address)).await {
@@ -51,7 +58,7 @@ impl OneNode {
             };
             let links = join_all(addresses.iter().map(dial)).await;
             let nodes = links.iter().map(|link| link.as_ref().ok().map(|link| link.hello.node));
-            if !is_one_node(&addresses.iter().copied().zip(nodes).collect::<Vec<_>>()) {
+            if must_be_unique && !is_one_node(&addresses.iter().copied().zip(nodes).collect::<Vec<_>>()) {
                 let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
                 return Err(Failure(format!(
                     "{name} resolves to several nodes ({}), so nothing was done: pass the address of one \
@@ -109,6 +116,18 @@ impl OneNode {
     pub async fn close(self) {
         self.dialer.close().await;
     }
+}
+
+/// The addresses of a list of names. Fails only if none of the names resolves.
+async fn resolve(names: &str) -> Result<BTreeSet<SocketAddr>, Failure> {
+    let (mut addresses, mut faults) = (BTreeSet::new(), Vec::new());
+    for name in names.split(", ") {
+        match tokio::net::lookup_host(name).await {
+            Ok(found) => addresses.extend(found),
+            Err(error) => faults.push(format!("{name}: {error}")),
+        }
+    }
+    if addresses.is_empty() { Err(Failure(faults.join("; "))) } else { Ok(addresses) }
 }
 
 /// Whether the addresses of a host name belong to at most one node, given the node that answered at each address. An

@@ -1,9 +1,13 @@
-//! `ringdove status`: fetches the cluster's status from a node's admin server, and prints it as text or JSON.
+//! `ringdove status`: fetches the cluster's status from a node, over HTTP or QUIC, and prints it as text or JSON.
 
+use crate::client::Connection;
+use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on, http};
+use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
 use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView};
 use ringdove_server::config::{ByteSize, HostPort};
+use ringdove_server::node::status_requests::STATUS;
 use ringdove_server::terminal;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,8 +22,8 @@ const OLD_LOCK_MS: u64 = 10_000;
 
 #[derive(clap::Args)]
 pub struct StatusArgs {
-    /// Any node's admin address
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9379")]
+    /// Any node's admin address, which needs no secret. It is used unless --quic, --secret-file or --certs is given
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9379", conflicts_with_all = ["quic", "secret_file", "certs"])]
     admin: HostPort,
     /// Print the JSON response of /v1/cluster
     #[arg(long)]
@@ -27,16 +31,17 @@ pub struct StatusArgs {
     /// Refresh the output every second until Ctrl-C
     #[arg(long)]
     watch: bool,
+    #[command(flatten)]
+    connection: Connection,
 }
 
 pub fn run(args: StatusArgs) -> Outcome {
     block_on(async {
-        let address = args.admin.to_string();
         loop {
-            let (shown, health) = match http::get(&address, "/v1/cluster").await {
+            let (shown, health) = match fetch(&args).await {
                 Ok(body) => show(&body, args.json)?,
                 Err(error) if args.watch => (format!("{error}\n"), Health::default()),
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             };
             let mut out = std::io::stdout().lock();
             if args.watch && terminal::moves_cursor(&out) {
@@ -56,6 +61,22 @@ pub fn run(args: StatusArgs) -> Outcome {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     })
+}
+
+/// Gets the JSON of `/v1/cluster`.
+async fn fetch(args: &StatusArgs) -> Result<Vec<u8>, Failure> {
+    if !args.connection.is_given() {
+        return Ok(http::get(&args.admin.to_string(), "/v1/cluster").await?);
+    }
+    let mut node = OneNode::connect_any(&args.connection).await?;
+    node.send(0, STATUS).await;
+    let reply = tokio::time::timeout(args.connection.timeout(), node.reply()).await;
+    node.close().await;
+    match reply.map_err(|_| Failure("the node does not answer".to_owned()))??.1 {
+        Reply::Bulk(json) => Ok(json),
+        Reply::Error(refusal) if refusal.starts_with("TRYAGAIN") => Err(Failure(refusal)),
+        _ => Err(Failure("this node runs a release that only reports its status at --admin".to_owned())),
+    }
 }
 
 fn show(body: &[u8], json: bool) -> Result<(String, Health), Failure> {
@@ -82,6 +103,7 @@ fn render(status: &ClusterStatus) -> String {
     let _ = headline(status, &mut text)
         .and_then(|()| members(status, &mut text))
         .and_then(|()| replication(status, &mut text))
+        .and_then(|()| safety(status, &mut text))
         .and_then(|()| memory(status, &mut text))
         .and_then(|()| databases(status, &mut text))
         .and_then(|()| data_folder(status, &mut text))
@@ -220,6 +242,16 @@ fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         )?;
     }
     Ok(())
+}
+
+/// Writes whether a node may be stopped, and warns of a second cluster.
+fn safety(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    match status.stop_obstacles.as_deref() {
+        None => {}
+        Some([]) => writeln!(text, "safe to stop a node: yes")?,
+        Some(obstacles) => writeln!(text, "safe to stop a node: no, because {}", obstacles.join("; "))?,
+    }
+    status.second_cluster.iter().try_for_each(|second| writeln!(text, "warning: {second}"))
 }
 
 /// Writes how much memory new writes may fill, if the rest is reserved for the replicas of a lost node.

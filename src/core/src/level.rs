@@ -45,6 +45,10 @@ impl Level {
     pub const TRANSACTIONS: Level = Level(4);
     /// From this level on, the manifests of a snapshot list the digests of entries instead of their versions.
     pub const DIGEST_MANIFESTS: Level = Level(4);
+    /// From this level on, members tell each other about a second cluster, and an empty cluster gives way to it.
+    pub const RIVALS: Level = Level(5);
+    /// From this level on, the Raft leader removes a member that is down when an operator asks for that.
+    pub const FORGET: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -25,6 +25,7 @@ pub mod client_wire;
 pub mod clients;
 pub mod database;
 pub mod dedup;
+pub mod forget;
 pub mod frame;
 pub mod glob;
 pub mod hashed_map;

@@ -69,6 +69,10 @@ pub enum Mutant {
     CountStaleAcks,
     /// A node whose seed nodes don't answer forms its own cluster, and serves clients at once.
     FormUnanswered,
+    /// An empty cluster stays separate from the cluster of one of its seeds.
+    KeepEmptyCluster,
+    /// A cluster gives way to the cluster of one of its seeds although it has acknowledged writes.
+    GiveWayWithData,
     /// A leaving node considers its data safe even if the only other replicas are on nodes that are also leaving.
     RelyOnLeavers,
     /// Members that do not answer are treated as permanently dead.
@@ -176,7 +180,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 41] = [
+    pub const ALL: [Mutant; 43] = [
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -192,6 +196,8 @@ impl Mutant {
         Mutant::CompleteTooEarly,
         Mutant::CountStaleAcks,
         Mutant::FormUnanswered,
+        Mutant::KeepEmptyCluster,
+        Mutant::GiveWayWithData,
         Mutant::RaiseUnasked,
         Mutant::ShareWithLearners,
         Mutant::RelyOnLeavers,

@@ -12,7 +12,7 @@ mod bounds;
 
 use crate::controller::{Order, Report, Sealed};
 use crate::node::directories::{DirectoryMessage, Returned};
-use crate::node::{FeedHeader, Interest};
+use crate::node::{FeedHeader, Interest, RivalNotice};
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
@@ -399,6 +399,8 @@ pub enum Message<'a> {
     /// The sender is a voter whose Raft log names other voters than its partition table does. This message follows each
     /// of the sender's heartbeats until the log and the table agree.
     VotersChanging,
+    /// The sender knows of a second cluster, and says whether it would leave its own cluster for that one.
+    Rival(RivalNotice),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -428,6 +430,7 @@ impl Message<'_> {
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Store(_) | Message::DiskFull(_) | Message::VotersChanging => Level(4),
             Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,
+            Message::Rival(_) => Level::RIVALS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

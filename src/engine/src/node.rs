@@ -14,7 +14,7 @@
 //! | requests of clients | [`Router`], `PubSub`, `CatalogClient` |
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests`, `LevelUpgrade` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
-//! | leaving a cluster | `Departure`, `Shutdown` |
+//! | leaving a cluster | `Departure`, `Shutdown`, `Rivals` |
 
 mod addresses;
 mod availability;
@@ -25,6 +25,7 @@ mod clocks;
 mod departure;
 pub mod directories;
 mod events;
+mod forget;
 mod join;
 mod loss;
 mod messages;
@@ -36,6 +37,7 @@ mod queues;
 mod quorum;
 pub mod recovery;
 mod reports;
+mod rivals;
 mod routing;
 mod settings;
 mod shutdown;
@@ -55,6 +57,7 @@ pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
 pub(crate) use progress::Marks;
 pub(crate) use quorum::is_cut_off_from_voters;
+pub use rivals::{Rival, RivalNotice};
 pub(crate) use routing::{MISDIRECTED, NO_LINK};
 pub use settings::SwapError;
 pub use upgrade::LevelObstacle;
@@ -84,6 +87,7 @@ use recovery::Recovery;
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::table::Member;
 use ringdove_core::time::Now;
+use rivals::Rivals;
 use settings::ControllerRequests;
 use shutdown::Shutdown;
 use takeover::Takeover;
@@ -138,6 +142,8 @@ pub struct Node {
     pub(crate) departure: Departure,
     /// Stops a node that will return with its data.
     pub(crate) shutdown: Shutdown,
+    /// Detects a second cluster, to which an empty cluster gives way.
+    pub(crate) rivals: Rivals,
 }
 
 impl Node {
@@ -178,6 +184,7 @@ impl Node {
             takeover: Takeover::default(),
             departure: Departure::default(),
             shutdown: Shutdown::default(),
+            rivals: Rivals::default(),
         }
     }
 

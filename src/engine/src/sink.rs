@@ -6,6 +6,7 @@ use ringdove_commands::session::{
     Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation,
 };
 use ringdove_core::clients::{ConnectionId, Pushes};
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
@@ -137,6 +138,10 @@ impl Backend for EngineSink<'_> {
 
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
         self.engine.accept_loss(self.now, loss)
+    }
+
+    fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError> {
+        self.engine.forget(self.now, member)
     }
 
     fn leave(&mut self) -> Option<usize> {

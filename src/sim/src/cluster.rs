@@ -172,6 +172,8 @@ const LINK_IDLE_US: u64 = 3_000_000;
 /// How long a node that stops gracefully keeps its links open to send its last messages.
 const LINK_FLUSH_US: u64 = 500_000;
 const PULSE_US: u64 = 200_000;
+/// How often a member dials the seeds to which it has no link.
+const REDIAL_US: u64 = 5_000_000;
 /// The maximum durations of a normal sync and of a slow sync.
 const SYNC_US: u64 = 10_000;
 const SLOW_SYNC_US: u64 = 500_000;
@@ -363,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// Dials the seeds of a node that has not joined a cluster yet, as a driver does.
+    /// Dials the seeds of a node, as a driver does.
     fn dial_seeds(&mut self, node: NodeId, seeds: &SimSeeds) {
         let own = self.engine(node).member().quic;
         let mut found = Vec::new();
@@ -376,18 +378,32 @@ impl Cluster {
             let linked = self.network.neighbours(node).into_iter().find(at);
             let dialled = match linked {
                 Some(other) => DialResult::Linked(other),
-                None => {
-                    if let Some(other) = self.live().into_iter().find(at) {
-                        self.connect(node, other);
+                None => match self.live().into_iter().find(at) {
+                    Some(other) if self.refuse_link(node, other) => DialResult::OtherCluster,
+                    other => {
+                        other.into_iter().for_each(|other| self.connect(node, other));
+                        DialResult::Silent
                     }
-                    DialResult::Silent
-                }
+                },
             };
             found.push((addr, dialled));
         }
         let SimSeeds { unresolved, expected, .. } = *seeds;
         let (settings, seeds) = (self.settings, Seeds { found, unresolved, alone: false, expected });
         self.input(node, |engine, now| Some(engine.seeds_answered(now, &seeds, settings)));
+    }
+
+    /// Whether a node and the seed that it dials refuse the link, because they are members of different clusters.
+    fn refuse_link(&mut self, node: NodeId, seed: NodeId) -> bool {
+        let refuses = |a, b| {
+            self.can_communicate(a, b) && !self.engine(a).accepts_link(self.engine(b).settled_incarnation())
+        };
+        let (by_seed, by_node) = (refuses(seed, node), refuses(node, seed));
+        if by_seed {
+            let quic = self.engine(node).member().quic;
+            self.input(seed, |engine, now| engine.link_refused(now, quic));
+        }
+        by_seed || by_node
     }
 
     /// Dials the address of a lost peer, where another process may have started meanwhile.
@@ -845,6 +861,11 @@ impl Cluster {
                     Some(seeds) => self.dial_seeds(node, &seeds),
                     None => self.connect_to_member(node),
                 }
+            } else if self.now_us % REDIAL_US < PULSE_US
+                && self.runs(node)
+                && let Some(seeds) = self.nodes[&node].seeds.clone()
+            {
+                self.dial_seeds(node, &seeds);
             }
         }
         self.serve_logs();

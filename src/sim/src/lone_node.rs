@@ -7,6 +7,7 @@ use ringdove_commands::session::{
     Backend, CatalogCommand, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host,
     NodeInfo, Op, OpId, ScriptLocation, Stats, Submitted,
 };
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -251,6 +252,10 @@ impl Backend for Node {
     }
     fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
         Ok(0)
+    }
+
+    fn forget(&mut self, _: &[u8]) -> Result<Forgetting, ForgetError> {
+        Err(ForgetError::Unknown)
     }
 
     fn leave(&mut self) -> Option<usize> {

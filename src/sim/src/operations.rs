@@ -4,6 +4,10 @@
 //!
 //! Each run checks that the nodes always form one cluster again, and that no key is lost as long as any process has a
 //! complete replica of its partition. An operator may have to confirm, at most once, that dead members are lost.
+//!
+//! Some runs instead let a cluster with data directories [grow or shrink](resizing).
+
+pub mod resizing;
 
 use crate::checks::{Violation, unsettled};
 use crate::clock::Clock;
@@ -45,6 +49,12 @@ counts! {
         pub kept: u64,
         /// Keys that were lost because the last process with a complete replica died.
         pub lost: u64,
+        /// Empty clusters that gave way to the cluster of a seed.
+        pub gave_way: u64,
+        /// Times that two clusters both held data, and stayed separate.
+        pub rivalries: u64,
+        /// Members that an operator removed with `forget`.
+        pub forgotten: u64,
     }
 }
 
@@ -64,6 +74,9 @@ struct Run {
 /// # Errors
 /// Returns the first violated invariant.
 pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> {
+    if seed % 8 == 5 {
+        return resizing::run(seed, mutation);
+    }
     let config = EngineConfig { mutation, ..EngineConfig::default() };
     let mut cluster = Cluster::new(seed ^ 0x0BE5, NetworkConfig::default(), config, SETTINGS);
     cluster.proves_deaths = true;

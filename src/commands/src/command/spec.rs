@@ -252,6 +252,8 @@ pub enum SessionOp {
     AcceptLoss,
     /// RD.LEAVE
     Leave,
+    /// RD.FORGET
+    Forget,
     Acl(AclOp),
     Asking,
     Auth,

@@ -191,6 +191,7 @@ pub(super) fn answer(
         Op::Distributed => return Err(CommandError::err("RD.TX is only for use between nodes")),
         Op::AcceptLoss => drop(calls::accept_loss(args, host.backend(), reply)?),
         Op::Leave => drop(calls::leave(host.backend(), reply)?),
+        Op::Forget => drop(calls::forget(args, host.backend(), reply)),
         Op::DebugSleep => return debug_delay_us(args[2], host).map(Answer::Sleep),
         Op::DebugStallJob => {
             let us = debug_delay_us(args[2], host)?;

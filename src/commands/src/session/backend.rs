@@ -6,6 +6,7 @@ use super::script_cache::ScriptLocation;
 use crate::command::LongWork;
 use crate::op::Lookup;
 use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
@@ -161,6 +162,11 @@ pub trait Backend {
     /// of partitions that are still assigned to it. Returns `None`, and changes nothing, if no other member can take
     /// them.
     fn leave(&mut self) -> Option<usize>;
+    /// Asks the cluster to remove a member that is down. `member` is its name or node id.
+    ///
+    /// # Errors
+    /// If the member may not be removed now.
+    fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError>;
     /// The bug that a test has injected, if any.
     fn mutation(&self) -> Mutation {
         Mutation::default()

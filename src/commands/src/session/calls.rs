@@ -25,6 +25,7 @@ use super::host::OpId;
 use crate::command::{CommandError, CommandSpec, Plan, Route, SessionOp, has_many_slots, plan};
 use crate::op::LargeArgs;
 use ringdove_core::database::Spread;
+use ringdove_core::forget::Forgetting;
 use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -149,6 +150,16 @@ pub(super) fn leave(
         }
     }
     Ok(OpOutcome::Answered)
+}
+
+/// Runs RD.FORGET and writes its reply.
+pub(super) fn forget(args: &[&[u8]], backend: &mut impl Backend, reply: &mut ReplyWriter<'_>) -> OpOutcome {
+    match backend.forget(args[1]) {
+        Ok(Forgetting::Requested(node)) => reply.bulk(node.to_string().as_bytes()),
+        Ok(Forgetting::Done) => reply.ok(),
+        Err(error) => reply.error(&error.resp_error()),
+    }
+    OpOutcome::Answered
 }
 
 /// Runs RD.ACCEPTLOSS and writes its reply.

@@ -10,6 +10,7 @@ use super::{
 use crate::command::{Environment, Flags, Request, ScriptRun, Slice, execute};
 use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::clients::{Question, Tally};
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -420,6 +421,10 @@ impl Backend for TestNode {
     fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
         Ok(0)
     }
+    fn forget(&mut self, _: &[u8]) -> Result<Forgetting, ForgetError> {
+        Err(ForgetError::Unknown)
+    }
+
     fn leave(&mut self) -> Option<usize> {
         Some(0)
     }

@@ -348,6 +348,7 @@ impl LeaderState {
         let may_move = |table: &Table| copying.take(now, config, table);
         attach(config, &self.goal, &self.pauses, observed.returns(), awaits_return, may_move, &mut draft);
         self.retire(now, config, observed, &mut draft);
+        self.requests.remove_members(|node| node == config.me || !observed.is_suspect(node), &mut draft);
         // A rolling restart also reduces the cluster to two members for a moment, so wait `forget_down_ms` before
         // recording that the cluster has shrunk.
         self.shrunk_us = draft.table.has_shrunk().then(|| self.shrunk_us.unwrap_or(now.mono_us));

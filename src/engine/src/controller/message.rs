@@ -81,6 +81,9 @@ pub enum Report {
     Catalog(CatalogRequest),
     /// Olric's clients create or destroy a map. From level 4 on.
     Map(MapChange),
+    /// An operator removes this member, which is down. The leader must support level 5, but the cluster need not be at
+    /// that level, because the missing member may be what keeps it from rising.
+    Forget(NodeId),
 }
 
 impl Report {
@@ -90,6 +93,7 @@ impl Report {
             Report::SetReplicas(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
             Report::Catalog(_) => Level::SCRIPTS,
             Report::Map(_) => Level::TEMPORARY_MAPS,
+            Report::Forget(_) => Level::FORGET,
             _ => Level::FIRST,
         }
     }

@@ -22,6 +22,7 @@ mod pace;
 pub mod placement;
 mod reconcile;
 mod recovery;
+mod removal;
 mod requests;
 mod resender;
 mod swaps;
@@ -30,8 +31,10 @@ mod tests;
 mod voters;
 
 pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
+pub use removal::check_removal;
 pub use voters::{may_take_over, pending_voters, voters};
 
+use goal::Goal;
 use leader::LeaderState;
 use observed::Observed;
 use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
@@ -405,6 +408,13 @@ impl Controller {
     /// The next output.
     pub fn poll(&mut self) -> Option<ControllerOutput> {
         self.outputs.pop_front()
+    }
+
+    /// The partitions that a new leader would place on this node, in ascending order.
+    pub fn planned_partitions(&self, table: &Table) -> Vec<PartitionId> {
+        let mut goal = Goal::default();
+        goal.update(table, self.observed.returns());
+        table.partition_ids().filter(|&id| goal.of(id).contains(&self.config.me)).collect()
     }
 
     /// Progress of re-replication and balancing; empty while not leading.

@@ -6,6 +6,7 @@ use super::draft::Draft;
 use super::goal::Goal;
 use super::message::Report;
 use super::reconcile::live_replicas;
+use super::removal::check_removal;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
@@ -24,6 +25,8 @@ const MAPS_MAX: usize = 64;
 pub(super) struct Requests {
     pub(super) joins: BTreeMap<NodeId, Member>,
     leaves: BTreeSet<NodeId>,
+    /// The members that an operator wants removed.
+    removals: BTreeSet<NodeId>,
     completed: BTreeMap<(PartitionId, NodeId), (Epoch, TableVersion)>,
     ready: BTreeMap<PartitionId, (Epoch, NodeId)>,
     cancelled: BTreeMap<PartitionId, Epoch>,
@@ -84,6 +87,10 @@ impl Requests {
                 self.leaves.insert(from);
                 Urgency::Soon
             }
+            Report::Forget(node) if table.is_live(from) && table.members.contains_key(&node) => {
+                self.removals.insert(node);
+                Urgency::Soon
+            }
             Report::DefineMap(definition)
                 if has_valid_name(&definition) && changes_table(&definition, table) =>
             {
@@ -117,6 +124,7 @@ impl Requests {
             | Report::HandoverCancel { .. }
             | Report::Lagging { .. }
             | Report::Leave
+            | Report::Forget(_)
             | Report::DefineMap(_)
             | Report::Map(_)
             | Report::AcceptLoss
@@ -184,6 +192,19 @@ impl Requests {
             let status = draft.table.members.get(&node).map(|member| member.status);
             if status == Some(MemberStatus::Up) {
                 draft.push(TableChange::SetStatus(node, MemberStatus::Leaving));
+            }
+        }
+    }
+
+    /// Removes the members that an operator has forgotten, unless a partition depends on them. The operator's command
+    /// repeats a request, so a refused one is dropped and can't take effect much later.
+    pub(super) fn remove_members(&mut self, answers: impl Fn(NodeId) -> bool, draft: &mut Draft) {
+        for node in std::mem::take(&mut self.removals) {
+            let name = draft.table.name_of(node).to_owned();
+            if check_removal(&draft.table, node, &answers).is_ok()
+                && draft.push(TableChange::RemoveMember(node))
+            {
+                tracing::warn!(%node, name, "an operator removes a member that is down");
             }
         }
     }

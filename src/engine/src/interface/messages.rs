@@ -149,6 +149,9 @@ impl Engine {
             }
             Message::Store(news) => self.handle_directory_message(from, news),
             Message::Offers { policy, offers } => self.offers_received(from, policy, offers),
+            Message::Rival(notice) => {
+                self.node.rivals.record_notice(&self.node.view.table, now.mono_us, from, notice)
+            }
             Message::VotersChanging => self.node.peers.set_changing_voters(from, true),
             Message::DiskFull(is_full) => self.handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),

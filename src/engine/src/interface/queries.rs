@@ -233,7 +233,7 @@ impl Engine {
         self.table().restoring().any(|held| !self.awaits_member(held))
     }
 
-    fn awaits_member(&self, held: &Assignment) -> bool {
+    pub(super) fn awaits_member(&self, held: &Assignment) -> bool {
         held.eligible.iter().any(|former| {
             self.node.directories.is_away(
                 &self.node.view,

@@ -8,6 +8,7 @@ use crate::node::bootstrap::BootstrapStep;
 use crate::node::{Seeds, SwapError};
 use crate::partition::Partition;
 use ringdove_commands::op::Submitted;
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::notifications::Classes;
@@ -138,8 +139,8 @@ impl Engine {
         self.node.joining.expect_seeds();
     }
 
-    /// Handles the result of dialling the seeds, while the node has no cluster yet. Forms a cluster if that is due, and
-    /// returns the next step.
+    /// Handles the result of dialling the seeds. Forms a cluster if this node has none and that is due, and returns the
+    /// next step. A member learns from the result whether a seed belongs to another cluster.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
         self.node.seeds_answered(now, seeds, settings)
     }
@@ -222,6 +223,18 @@ impl Engine {
         let accepted = self.node.accept_loss(loss);
         self.settle();
         accepted
+    }
+
+    /// Asks the leader to remove a member that is down for good. `member` is its name or node id. The request may be
+    /// lost, so repeat it with the returned id until the result is [`Forgetting::Done`].
+    ///
+    /// # Errors
+    /// [`ForgetError`]: nothing was requested.
+    pub fn forget(&mut self, now: Now, member: &[u8]) -> Result<Forgetting, ForgetError> {
+        self.node.view.set_now(now);
+        let progress = self.node.forget(member);
+        self.settle();
+        progress
     }
 
     /// Mutable access to the subscriptions at this node.

@@ -79,6 +79,9 @@ impl Engine {
         );
         // A node that has left its cluster looks for a new one.
         let lists_own = |table: &Table| processes.iter().any(|node| table.members.contains_key(node));
+        if replay.table.as_ref().is_some_and(|table| !lists_own(table)) {
+            self.node.joining.record_departure();
+        }
         let Some(mut table) = replay.table.take().filter(lists_own) else {
             self.journal_state.discard_replay();
             // Keep the node ids of the processes that used this directory before, because a cluster may have admitted

@@ -25,6 +25,7 @@ impl Engine {
         {
             self.forget_cluster(reason);
         }
+        self.tick_rivals();
         if self.node.voting.is_leader() {
             self.node.report_foreign_members(now);
         }

@@ -43,6 +43,11 @@ impl LearnerReplay {
         self.is_written = self.learner_state.is_some();
     }
 
+    /// Whether the learner has received no record.
+    pub fn is_blank(&self) -> bool {
+        self.learner_state.as_ref().is_none_or(LearnerState::is_blank)
+    }
+
     /// True if the learner has state that was rebuilt from earlier journal items.
     pub fn has_records(&self) -> bool {
         self.learner_state.is_some()

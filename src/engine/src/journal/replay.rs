@@ -439,6 +439,13 @@ impl Replay {
         self.partitions.iter().map(|restored| restored.needed_from).collect()
     }
 
+    /// Whether no partition has ever received a record or an entry.
+    pub fn is_blank(&self) -> bool {
+        self.partitions.iter().all(|Restored { replica, replaced, learning, .. }| {
+            replica.is_blank() && replaced.as_ref().is_none_or(Replica::is_blank) && learning.is_blank()
+        })
+    }
+
     /// The number of entries rebuilt so far.
     pub fn keys(&self) -> usize {
         self.partitions.iter().map(|restored| restored.replica.shard.key_count()).sum()

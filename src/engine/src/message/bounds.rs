@@ -70,6 +70,7 @@ impl Message<'_> {
             | Message::Forward { .. }
             | Message::Cancel { .. }
             | Message::VotersChanging
+            | Message::Rival(_)
             | Message::Subscribe(_)
             | Message::RedirectBroken(_)
             | Message::Answer { .. }

@@ -4,6 +4,8 @@
 //! - A majority of the addresses that the seeds resolve to, counting this node's own, must answer that they know of no
 //!   cluster. A node that reaches fewer may be cut off from its cluster.
 //! - The node forms no cluster if a seed is already in one, or refuses this node.
+//! - A node whose data directory has left a cluster forms no cluster while a seed is silent, because its former cluster
+//!   may have shrunk to that seed.
 //! - Among the candidates, the node with the lowest address forms the cluster. The others wait for it for a limited
 //!   time.
 //! - A node without seeds, or whose only seed is its own literal address, is meant to run alone.
@@ -43,6 +45,15 @@ pub struct SeedAnswers {
     pub alone: bool,
     /// How many nodes the operator expects, if the seeds don't name them all.
     pub expected: Option<usize>,
+    /// Whether the node's data directory has left a cluster.
+    pub has_left: bool,
+}
+
+impl SeedAnswers {
+    /// Whether a seed has not answered, or does not resolve.
+    pub fn has_silent(&self) -> bool {
+        self.unresolved > 0 || self.others.iter().any(|(_, answer)| *answer == Answer::Silent)
+    }
 }
 
 /// The next step of a node without a cluster.
@@ -73,6 +84,8 @@ pub enum Reason {
     },
     /// Some addresses have not answered yet, and may be in a cluster.
     Silence,
+    /// The data directory has left a cluster, which may still exist at the addresses that have not answered.
+    FormerCluster,
     /// The node at this address forms the cluster. That node has the lowest address or, after a restart with data
     /// directories, the latest partition table.
     Turn(SocketAddr),
@@ -103,6 +116,10 @@ impl fmt::Display for Reason {
                 "{answered} of {needed} nodes that a new cluster needs have answered, this one included"
             ),
             Reason::Silence => f.write_str("some seeds have not answered, and may be in a cluster"),
+            Reason::FormerCluster => f.write_str(
+                "the data directory has left a cluster, which may still exist at the seeds that have not answered: \
+                 start those nodes. To form a new cluster instead, start with an empty directory",
+            ),
             Reason::Turn(addr) => write!(f, "{addr} forms the cluster"),
             Reason::Election => f.write_str("the nodes that have returned are electing a leader"),
             Reason::OtherCluster => f.write_str(
@@ -155,6 +172,10 @@ impl Forming {
         if count(Answer::Refuses) > 0 {
             return BootstrapStep::Wait(Reason::Refused);
         }
+        let silent = seeds.has_silent();
+        if silent && seeds.has_left {
+            return BootstrapStep::Wait(Reason::FormerCluster);
+        }
         let named = 1 + seeds.others.len() + seeds.unresolved;
         let needed = match seeds.expected {
             Some(1) => 1,
@@ -166,7 +187,6 @@ impl Forming {
         }
         let since_us = *self.enough_since_us.get_or_insert(now_us);
         let waited_us = now_us.saturating_sub(since_us);
-        let silent = count(Answer::Silent) + seeds.unresolved > 0;
         if silent && waited_us < SILENCE_US {
             return BootstrapStep::Wait(Reason::Silence);
         }

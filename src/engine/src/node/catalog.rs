@@ -144,6 +144,13 @@ impl CatalogClient {
         self.seeding.is_some()
     }
 
+    /// Whether the catalog of `table` has functions, or users other than those of this node's ACL file.
+    pub(crate) fn has_stored_entries(&self, table: &Table) -> bool {
+        let is_in_file =
+            |user: &Arc<User>| self.seeding.as_ref().is_some_and(|seeding| seeding.defines(user));
+        table.catalog.libraries().next().is_some() || !table.catalog.users().all(is_in_file)
+    }
+
     /// Whether this node has an ACL file that the cluster of `table` has not received yet.
     pub(crate) fn awaits_seeding(&self, table: &Table) -> bool {
         self.seeding.as_ref().is_some_and(|seeding| !seeding.is_applied(table))

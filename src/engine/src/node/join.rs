@@ -58,6 +58,8 @@ pub enum DialResult {
     Linked(NodeId),
     /// One of the two nodes refused the link.
     Refused,
+    /// The link was refused because the two nodes are members of different clusters.
+    OtherCluster,
     /// No answer.
     Silent,
 }
@@ -116,6 +118,10 @@ pub(crate) struct Joining {
     entered_us: u64,
     /// When the last warning about another cluster was logged.
     foreign_warned_us: Option<u64>,
+    /// Whether this node's data directory has left a cluster, and has been in none since.
+    has_left: bool,
+    /// Whether a seed was silent, or did not resolve, in the last round.
+    has_silent_seed: bool,
 }
 
 /// The latest table of a cluster that doesn't list this node.
@@ -124,6 +130,7 @@ struct KnownCluster {
     version: TableVersion,
     /// Whether the cluster is serving and has a single member.
     is_lone: bool,
+    has_begun: bool,
     level: Level,
 }
 
@@ -172,6 +179,17 @@ impl Joining {
     /// Records whether the cluster serves under `table`, which is about to be installed.
     pub(crate) fn record_table(&mut self, table: &Table) {
         self.has_begun = table.has_begun();
+        self.has_left &= !self.has_begun;
+    }
+
+    /// Records that this node's data directory has left a cluster.
+    pub(crate) fn record_departure(&mut self) {
+        self.has_left = true;
+    }
+
+    /// Whether joining `cluster` might help to form it while this node waits for its former cluster.
+    fn would_help_to_form(&self, cluster: Incarnation) -> bool {
+        self.has_left && self.has_silent_seed && self.seen.get(&cluster).is_none_or(|seen| !seen.has_begun)
     }
 
     /// Records that this node enters another incarnation now.
@@ -220,7 +238,7 @@ impl Joining {
                     let known = peers.get(node).and_then(|peer| peer.quic);
                     others.insert(known.unwrap_or(addr), answer_of(peers, directories, node));
                 }
-                DialResult::Refused => drop(others.insert(addr, Answer::Refuses)),
+                DialResult::Refused | DialResult::OtherCluster => drop(others.insert(addr, Answer::Refuses)),
                 DialResult::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
             }
         }
@@ -245,7 +263,9 @@ impl Joining {
             unresolved: seeds.unresolved,
             alone: seeds.alone || view.config.mutation.is(Mutant::FormUnanswered),
             expected: seeds.expected,
+            has_left: self.has_left,
         };
+        self.has_silent_seed = answers.has_silent();
         let step = self.forming.decide(view.now.mono_us, own, &answers);
         self.waits_for = match step {
             BootstrapStep::Wait(reason) => Some(reason),
@@ -434,6 +454,7 @@ impl Joining {
         let seen = KnownCluster {
             version: table.version,
             is_lone: table.has_begun() && table.members.len() == 1,
+            has_begun: table.has_begun(),
             level: table.level,
         };
         if self.seen.len() >= SEEN_MAX {
@@ -601,7 +622,6 @@ impl Joining {
         if self.has_founded(former.incarnation) {
             self.abandoned = Some(former.incarnation);
         }
-
         self.recently_left = Some((former.incarnation, view.now.mono_us + REJOIN_DELAY_US));
         self.founded = None;
         self.asked = None;
@@ -634,10 +654,14 @@ fn has_left_cluster(view: &NodeView, peers: &Peers, node: NodeId) -> bool {
 }
 
 impl Node {
-    /// Handles a round of dialing the seeds while this node has no cluster. Forms a cluster if the rules allow it, and
-    /// returns the next step.
+    /// Handles a round of dialing the seeds. Forms a cluster if this node has none and the rules allow it, and returns
+    /// the next step.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
         self.view.set_now(now);
+        self.rivals.record_seeds(seeds);
+        if self.view.table.members.contains_key(&self.view.me) {
+            return BootstrapStep::Wait(self.joining.last_wait_reason());
+        }
         if self.recovery.is_returning() {
             let is_linked =
                 |&(_, dialled): &(SocketAddr, DialResult)| matches!(dialled, DialResult::Linked(_));
@@ -711,7 +735,7 @@ impl Node {
             || self.recovery.is_returning()
             || level.is_some_and(|level| self.catalog.accepts_level(level));
         for node in self.choose_relays(members) {
-            if may_ask {
+            if may_ask && !self.joining.would_help_to_form(cluster) {
                 self.peers.send_control(node, &join);
             }
             self.queues.pull_table(node);

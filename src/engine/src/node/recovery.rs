@@ -269,6 +269,16 @@ impl Recovery {
         }
     }
 
+    /// The partition table of the data directory, while this node is returning.
+    pub(crate) fn stored_table(&self) -> Option<&Arc<Table>> {
+        self.restart.as_ref().map(|restart| &restart.stored.table)
+    }
+
+    /// Gives up the cluster of the data directory. Returns whether this node was returning.
+    pub(crate) fn abandon(&mut self) -> bool {
+        self.finish().is_some()
+    }
+
     /// Whether this node has a cluster to return to, and is not in it yet.
     pub(crate) fn is_returning(&self) -> bool {
         self.restart.is_some()

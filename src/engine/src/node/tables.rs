@@ -290,7 +290,8 @@ impl Node {
             self.abort_forwarded_to(node);
         }
         if before.incarnation.0 == 0 && table.catalog.users().next().is_some() {
-            self.refuse_unauthorized_requests();
+            // The clients were never checked against the users of the cluster that this node has just entered.
+            self.refuse_pending_requests();
         }
         self.requests.drop_completed(&self.view, &table);
         self.catalog.table_installed(&self.view, &mut self.peers, &mut self.queues, before);
@@ -327,9 +328,8 @@ impl Node {
         live(before) != live(&table)
     }
 
-    /// Refuses the requests that are left from a cluster which this node has abandoned. Their clients were never checked
-    /// against the users of the cluster that the node has just entered.
-    fn refuse_unauthorized_requests(&mut self) {
+    /// Refuses the requests that are left from a cluster which this node has abandoned.
+    pub(super) fn refuse_pending_requests(&mut self) {
         self.requests.drop_all();
         for partition in self.router.parked_partitions() {
             for parked in self.router.unpark(partition) {

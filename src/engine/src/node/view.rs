@@ -17,6 +17,8 @@ pub(crate) struct SharedView {
     view: NodeView,
     /// Grows with every change of `view`, except for the time.
     version: u64,
+    /// Whether this node holds back all operations.
+    is_held: bool,
 }
 
 impl Deref for SharedView {
@@ -30,7 +32,7 @@ impl Deref for SharedView {
 
 impl SharedView {
     pub(crate) fn new(me: NodeId, config: EngineConfig) -> SharedView {
-        SharedView { view: NodeView::new(me, config), version: 1 }
+        SharedView { view: NodeView::new(me, config), version: 1, is_held: false }
     }
 
     /// Sets the time of the current input. The engine passes the time to a lane whenever it calls that lane.
@@ -81,6 +83,13 @@ impl SharedView {
         self.update_majority(peers);
     }
 
+    /// Sets whether this node runs no operations, as if it had lost its majority.
+    pub(crate) fn hold_operations(&mut self, peers: &Peers, holds: bool) {
+        if std::mem::replace(&mut self.is_held, holds) != holds {
+            self.update_majority(peers);
+        }
+    }
+
     /// Recomputes `majority_until_us`, the time until which this node counts as being in contact with a majority of the
     /// live members. There is no limit if the node needs no majority to keep serving.
     pub(crate) fn update_majority(&mut self, peers: &Peers) {
@@ -89,6 +98,10 @@ impl SharedView {
         // The versions of a new incarnation may be lower.
         self.view.missed_version =
             if self.sees_majority() { self.missed_version.min(latest) } else { latest };
+        if self.is_held {
+            self.view.majority_until_us = 0;
+            return;
+        }
         let NodeView { me, ref table, ref config, .. } = self.view;
         if !table.requires_majority() || !table.members.contains_key(&me) {
             self.view.majority_until_us = u64::MAX;

@@ -21,6 +21,16 @@ pub enum LearnerState {
     All,
 }
 
+impl LearnerState {
+    /// Whether this state holds no record. The records of a complete replica are in that replica.
+    pub(crate) fn is_blank(&self) -> bool {
+        match self {
+            LearnerState::Records(staging) => staging.replica.is_blank(),
+            LearnerState::Nothing | LearnerState::All => true,
+        }
+    }
+}
+
 /// For each earlier process of this node that `assignment` lists as a learner, the table version that added it.
 fn attachments(lane: &LaneState, assignment: &Assignment) -> impl Iterator<Item = TableVersion> {
     lane.view.processes.iter().filter_map(|&process| assignment.attachment(process))

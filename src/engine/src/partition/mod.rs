@@ -200,6 +200,11 @@ impl Replica {
         }
     }
 
+    /// Whether this replica has never received a record or an entry.
+    pub fn is_blank(&self) -> bool {
+        self.last == Sequence(0) && self.shard.is_empty()
+    }
+
     /// Whether this replica takes part in replication at `epoch`.
     pub fn is_current(&self, epoch: Epoch) -> bool {
         !self.eligible && !self.is_back && self.epoch == epoch
@@ -318,6 +323,13 @@ impl Partition {
     /// Whether this node is the partition's primary.
     pub fn is_primary(&self) -> bool {
         matches!(self.role, Role::Primary(_))
+    }
+
+    /// Whether this node has never received a record or an entry of the partition, in any role.
+    pub fn is_blank(&self) -> bool {
+        self.replica.as_ref().is_none_or(Replica::is_blank)
+            && self.staging.as_ref().is_none_or(|staging| staging.replica.is_blank())
+            && self.learner_state.as_ref().is_none_or(LearnerState::is_blank)
     }
 
     /// Applies a newer table's assignment of this partition.

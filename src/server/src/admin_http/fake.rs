@@ -126,6 +126,10 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         unavailable_partitions: u32::from(is_healing(nodes)),
         under_replicated_partitions: short as u32,
         copies_wanted: wanted as u8,
+        stop_obstacles: Some(Vec::from_iter(
+            (short > 0).then(|| format!("{short} partitions have fewer than 2 replicas in sync")),
+        )),
+        second_cluster: None,
         counters: [("commands".to_owned(), 1_234_567 + tick * 9_000)].into(),
     }
 }
@@ -174,6 +178,7 @@ pub async fn answer(nodes: usize, mut requests: mpsc::Receiver<AdminRequest>) {
                     if is_healing(nodes) { vec!["3 replicas are not in sync".to_owned()] } else { vec![] };
                 answer.send(Readiness { ready: reasons.is_empty(), reasons, voters: None }).is_err()
             }
+            AdminRequest::PendingReplicas(answer) => answer.send(0).is_err(),
             AdminRequest::Metrics(answer) => {
                 let mut metrics = Metrics::default();
                 describe(&cluster(nodes, tick), &mut metrics);

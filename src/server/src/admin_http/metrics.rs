@@ -193,6 +193,11 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         "Whether this node sees a majority of the voters.",
         f64::from(u8::from(status.has_majority)),
     );
+    single(
+        "ringdove_safe_to_stop",
+        "Whether the cluster would keep its data and its majority without any one more node.",
+        f64::from(u8::from(status.stop_obstacles.as_ref().is_some_and(Vec::is_empty))),
+    );
     single("ringdove_migrations", "Replicas being built in the cluster.", status.migrations.len() as f64);
     single(
         "ringdove_copy_left_bytes",

@@ -51,6 +51,8 @@ pub enum AdminRequest {
     Partitions(oneshot::Sender<PartitionsStatus>),
     /// For `/readyz`.
     Readiness(oneshot::Sender<Readiness>),
+    /// For `/readyz?caught-up=1`: the number of replicas that the node has yet to receive.
+    PendingReplicas(oneshot::Sender<usize>),
     /// For `/metrics`.
     Metrics(oneshot::Sender<Metrics>),
 }
@@ -120,14 +122,14 @@ fn unavailable() -> Response {
         .into_response()
 }
 
+/// The status for `/v1/cluster`. Returns `None` if the node doesn't answer.
+pub(crate) async fn cluster_status(source: &AdminSource) -> Option<ClusterStatus> {
+    let status = ask(source, AdminRequest::Cluster).await?;
+    Some(ClusterStatus { health: status.judge(), ..status })
+}
+
 async fn cluster(State(source): State<AdminSource>) -> Response {
-    match ask(&source, AdminRequest::Cluster).await {
-        Some(mut status) => {
-            status.health = status.judge();
-            Json(status).into_response()
-        }
-        None => unavailable(),
-    }
+    cluster_status(&source).await.map_or_else(unavailable, |status| Json(status).into_response())
 }
 
 async fn partitions(State(source): State<AdminSource>) -> Response {
@@ -137,31 +139,45 @@ async fn partitions(State(source): State<AdminSource>) -> Response {
     }
 }
 
-/// Reports whether this node should receive traffic. With `?cluster=1`, also requires that all partitions have all
-/// their replicas and that the set of Raft voters is complete.
+/// Reports whether this node should receive traffic. Each of these parameters adds conditions:
+///
+/// - `cluster=1`: all partitions have all their replicas, the set of Raft voters is complete, and there is no second
+///   cluster.
+/// - `safe-to-stop=1`: the cluster would keep its data and its majority without any one more node.
+/// - `caught-up=1`: this node has all the replicas that it is going to receive.
 async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
-    let Some(Readiness { mut reasons, voters, .. }) = ask(&source, AdminRequest::Readiness).await else {
-        return unavailable();
-    };
-    if is_about_cluster(uri.query().unwrap_or_default()) {
-        match ask(&source, AdminRequest::Cluster).await {
-            Some(status) => reasons.extend(status.missing_copies().into_iter().chain(voters)),
-            None => return unavailable(),
-        }
-    }
-    match reasons.is_empty() {
-        true => "ready\n".into_response(),
-        false => {
+    match unmet_conditions(&source, uri.query().unwrap_or_default()).await {
+        None => unavailable(),
+        Some(reasons) if reasons.is_empty() => "ready\n".into_response(),
+        Some(reasons) => {
             (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", reasons.join("; "))).into_response()
         }
     }
 }
 
-/// Whether a query string has the parameter `cluster`, with any value other than `0`, `false` or `no`.
-fn is_about_cluster(query: &str) -> bool {
+/// The reasons why `/readyz` fails with this query string. Returns `None` if the node doesn't answer.
+async fn unmet_conditions(source: &AdminSource, query: &str) -> Option<Vec<String>> {
+    let Readiness { mut reasons, voters, .. } = ask(source, AdminRequest::Readiness).await?;
+    if is_set(query, "cluster") {
+        let status = ask(source, AdminRequest::Cluster).await?;
+        reasons.extend(status.missing_copies().into_iter().chain(voters).chain(status.second_cluster));
+    }
+    if is_set(query, "safe-to-stop") {
+        reasons.extend(ask(source, AdminRequest::Cluster).await?.stop_obstacles?);
+    }
+    if is_set(query, "caught-up") {
+        let pending = ask(source, AdminRequest::PendingReplicas).await?;
+        reasons
+            .extend((pending > 0).then(|| format!("this node has yet to receive {pending} of its replicas")));
+    }
+    Some(reasons)
+}
+
+/// Whether a query string has the parameter `wanted`, with any value other than `0`, `false` or `no`.
+fn is_set(query: &str, wanted: &str) -> bool {
     query.split('&').any(|parameter| {
         let (name, value) = parameter.split_once('=').unwrap_or((parameter, "1"));
-        name == "cluster" && !matches!(value, "0" | "false" | "no")
+        name == wanted && !matches!(value, "0" | "false" | "no")
     })
 }
 

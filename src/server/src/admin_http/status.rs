@@ -75,6 +75,13 @@ pub struct ClusterStatus {
     /// Target number of replicas per partition: the configured number, or the number of members that hold data if that
     /// is lower.
     pub copies_wanted: u8,
+    /// The reasons why the cluster would lose data or its majority without one more node. The list is empty if any one
+    /// node may be stopped. Absent from the answers of releases before 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_obstacles: Option<Vec<String>>,
+    /// Describes a second cluster that the seeds of some node connect to this one, and what to do about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_cluster: Option<String>,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
 }

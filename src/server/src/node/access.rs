@@ -21,6 +21,7 @@ use ringdove_commands::session::{
     Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation, UsersState,
 };
 use ringdove_core::clients::{ConnectionId, Pushes};
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
@@ -445,6 +446,10 @@ impl Backend for Access<'_> {
 
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
         self.with_sink(|sink| sink.accept_loss(loss))
+    }
+
+    fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError> {
+        self.with_sink(|sink| sink.forget(member))
     }
 
     fn leave(&mut self) -> Option<usize> {

@@ -56,6 +56,7 @@ pub async fn answer(
     core.0.cpu.measure_all(core.threads());
     let (mut rates, mut load) = (Rates::default(), Load::default());
     let mut was_ready = Incarnation(0);
+    let mut was_caught_up = Incarnation(0);
     let status_now = |rates: &Rates, load: &Load| {
         let status = core.inspect(|engine, now| ClusterStatus {
             long_commands: load::long_commands(engine, now),
@@ -91,6 +92,9 @@ pub async fn answer(
                             Some(reason) => Readiness { ready: false, reasons: vec![reason], voters: None },
                             None => core.inspect(|engine, _| readiness(engine, &mut was_ready)),
                         });
+                    }
+                    AdminRequest::PendingReplicas(reply) => {
+                        let _ = reply.send(core.inspect(|engine, _| pending_replicas(engine, &mut was_caught_up)));
                     }
                     AdminRequest::Metrics(reply) => {
                         let status = status_now(&rates, &load);
@@ -289,6 +293,8 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         unavailable_partitions: unavailable,
         under_replicated_partitions: under,
         copies_wanted: copies_wanted as u8,
+        stop_obstacles: Some(engine.stop_obstacles()),
+        second_cluster: engine.rival().map(|rival| rival.to_string()),
         counters: counters(engine),
     }
 }
@@ -499,6 +505,17 @@ fn partitions(engine: &Engine) -> PartitionsStatus {
             })
             .collect(),
     }
+}
+
+/// The number of replicas that this node has yet to receive since it entered its cluster. `was_caught_up` identifies the
+/// cluster in which there were last none; later moves of replicas don't count.
+fn pending_replicas(engine: &Engine, was_caught_up: &mut Incarnation) -> usize {
+    let cluster = engine.table().incarnation;
+    let pending = if *was_caught_up == cluster { 0 } else { engine.pending_replicas() };
+    if pending == 0 && engine.is_ready() {
+        *was_caught_up = cluster;
+    }
+    pending
 }
 
 /// Whether clients should use this node. `was_ready` identifies the cluster (by its incarnation) in which the node was

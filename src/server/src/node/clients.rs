@@ -5,6 +5,8 @@ use super::NodeCore;
 use super::access::Access;
 use super::leave_waiter::LeaveWaiter;
 use super::reply_queue::ReplyQueue;
+use super::status_requests::StatusRequests;
+use crate::admin_http::AdminSource;
 use ringdove_client::quic::ClientConnection;
 use ringdove_commands::session::{Backend, Call, Calls};
 use ringdove_core::client_wire::frame::OFFLINE;
@@ -24,12 +26,13 @@ use tokio::sync::mpsc;
 pub async fn accept(
     core: NodeCore,
     limits: SessionLimits,
+    admin: AdminSource,
     mut clients: mpsc::UnboundedReceiver<ClientConnection>,
 ) {
     while let Some(connection) = clients.recv().await {
-        let (seat, served) = (core.threads().seat(), core.clone());
+        let (seat, served, admin) = (core.threads().seat(), core.clone(), admin.clone());
         core.threads().spawn(seat.thread, move || async move {
-            serve(served, limits, connection).await;
+            serve(served, limits, admin, connection).await;
             drop(seat);
         });
     }
@@ -40,7 +43,7 @@ fn view_of(table: &Table) -> Arc<[u8]> {
     ClusterView::of(table).encode().into()
 }
 
-async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnection) {
+async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connection: ClientConnection) {
     let ClientConnection { hello, addr, mut send, mut recv, connection } = connection;
     tracing::debug!(%addr, name = %hello.name, "client connected");
     let sink = ReplyQueue::new();
@@ -51,12 +54,16 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
     let mut calls = Calls::default();
     let mut maps = AwaitedMaps::default();
     let mut leave_waiter = LeaveWaiter::new(core.clone());
+    let mut status_requests = StatusRequests::new(admin);
     let mut out = Vec::new();
     let (mut summary, mut has_changed) = (core.summary(), false);
     let result = loop {
         if sink.messages().has_overflowed() {
             tracing::warn!(%addr, "closed a client that doesn't read the messages of its subscriptions");
             break Ok(());
+        }
+        if status_requests.is_awaited() {
+            status_requests.answer_one(&mut session).await;
         }
         session.take_output(&mut out);
         if !out.is_empty() {
@@ -86,6 +93,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             },
             () = sink.wake() => input = &[],
             () = std::future::ready(()), if session.is_behind() || sink.messages().bytes() > 0 => input = &[],
+            () = std::future::ready(()), if status_requests.is_awaited() => continue,
             () = leave_waiter.due(), if leave_waiter.is_awaited() => {
                 leave_waiter.answer(&mut session);
                 continue;
@@ -112,6 +120,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
                 calls: &mut calls,
                 maps: &mut maps,
                 leave_waiter: &mut leave_waiter,
+                status_requests: &mut status_requests,
                 core: &core,
                 access: core.access(&mut summary, number),
             };
@@ -194,6 +203,7 @@ struct Host<'a> {
     calls: &'a mut Calls,
     maps: &'a mut AwaitedMaps,
     leave_waiter: &'a mut LeaveWaiter,
+    status_requests: &'a mut StatusRequests,
     core: &'a NodeCore,
     access: Access<'a>,
 }
@@ -220,7 +230,9 @@ impl ClientHost for Host<'_> {
     }
 
     fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
-        if self.leave_waiter.takes(request_id, &request.args) {
+        if self.leave_waiter.takes(request_id, &request.args)
+            || self.status_requests.takes(request_id, &request.args)
+        {
             return None;
         }
         let RequestHead { map, exactly_once, .. } = request.head;

@@ -11,6 +11,10 @@ use ringdove_core::ids::{Level, NodeId};
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
+/// Why a node refuses a link with a member of another cluster. The dialling node recognizes the text, which is the same
+/// in all releases.
+pub const OTHER_CLUSTER: &str = "a member of another cluster: did one of the two start without --seed?";
+
 /// The node's implementation of the callbacks that the mesh invokes.
 pub struct NodeLinks {
     core: NodeCore,
@@ -86,9 +90,8 @@ impl Links for NodeLinks {
 
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
         if !self.core.inspect(|engine, _| engine.accepts_link(hello.incarnation)) {
-            return Err(Rejection(
-                "a member of another cluster: did one of the two start without --seed?".to_owned(),
-            ));
+            self.core.with(|engine, now| engine.link_refused(now, hello.quic));
+            return Err(Rejection(OTHER_CLUSTER.to_owned()));
         }
         Ok(())
     }

@@ -54,6 +54,7 @@ pub mod resp;
 mod restart;
 mod seeds;
 pub mod serve;
+pub mod status_requests;
 mod surveys;
 pub mod threads;
 

@@ -2,10 +2,12 @@
 //! existing cluster or to form a new one.
 
 use super::NodeCore;
+use super::links::OTHER_CLUSTER;
 use crate::config::{HostPort, NodeConfig};
 use crate::quic::Mesh;
 use futures_util::future::join_all;
 use ringdove_client::quic::DialError;
+use ringdove_core::ids::NodeId;
 use ringdove_engine::node::bootstrap::{BootstrapStep, Reason};
 use ringdove_engine::node::{DialResult, Seeds};
 use std::collections::BTreeMap;
@@ -16,8 +18,8 @@ use tokio::time::Instant;
 
 /// How often seeds are dialled until the node is a member.
 const SEED_PERIOD: Duration = Duration::from_millis(500);
-/// How often a member that has no link to another node dials the seeds again.
-const ISOLATED_PERIOD: Duration = Duration::from_secs(5);
+/// How often a member dials the seeds to which it has no link.
+const REDIAL_PERIOD: Duration = Duration::from_secs(5);
 /// How often a member checks that it is still a member.
 const MEMBER_PERIOD: Duration = Duration::from_secs(1);
 /// How often to check whether the journal replay has finished.
@@ -40,12 +42,15 @@ struct Round {
     has_busy: bool,
 }
 
-/// Dials the seeds until the local node appears in a cluster's partition table. Dials them again whenever the local
-/// node has no links, because all the peers that it knew may have been replaced while it was cut off.
+/// Dials the seeds until the local node appears in a cluster's partition table. A member keeps dialling the seeds to
+/// which it has no link, because they may be in another cluster, or may have replaced all the peers that it knew.
 pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
     let started = Instant::now();
     let mut reported = None;
     let mut joined = false;
+    let mut answered = BTreeMap::new();
+    // When this node last dialled as a member, and whether it had links then.
+    let mut redialled: Option<(Instant, bool)> = None;
     loop {
         if core.inspect(|engine, _| engine.is_reading()) {
             tokio::time::sleep(LOADING_PERIOD).await;
@@ -60,13 +65,20 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
             log_joined(&core, &config);
         }
         joined = listed;
-        if leaving || (listed && (linked || config.seeds.is_empty())) {
+        let is_due =
+            redialled.is_none_or(|(at, had_links)| at.elapsed() >= REDIAL_PERIOD || (had_links && !linked));
+        if leaving || (listed && (!is_due || config.seeds.is_empty())) {
             tokio::time::sleep(MEMBER_PERIOD).await;
             continue;
         }
-        let round = dial_all(&mesh, &config).await;
+        if !listed {
+            // A seed may be a load balancer, which leads to another node each time.
+            answered.retain(|_, node| *node != mesh.node());
+        }
+        let round = dial_all(&mesh, &config, &mut answered).await;
         if listed {
-            tokio::time::sleep(ISOLATED_PERIOD).await;
+            core.with(|engine, now| engine.seeds_answered(now, &round.seeds, config.cluster));
+            redialled = Some((Instant::now(), linked));
             continue;
         }
         let is_linked = round.seeds.found.iter().any(|(_, dialled)| matches!(dialled, DialResult::Linked(_)));
@@ -134,8 +146,10 @@ fn report(reason: Reason, round: &Round, missing: &[String]) {
     }
 }
 
-/// Dials every address that the seeds resolve to, all at once.
-async fn dial_all(mesh: &Mesh, config: &NodeConfig) -> Round {
+/// Dials every address that the seeds resolve to, all at once. `answered` has the nodes that answered in the last round.
+/// They are not dialled again while they are linked, because a node may advertise another address than the seed's, and
+/// the mesh would then replace a working link.
+async fn dial_all(mesh: &Mesh, config: &NodeConfig, answered: &mut BTreeMap<SocketAddr, NodeId>) -> Round {
     let lookups = config.seeds.iter().map(|seed| async move { (seed, resolve(seed).await) });
     let mut faults = BTreeMap::new();
     let mut addrs = Vec::new();
@@ -154,19 +168,33 @@ async fn dial_all(mesh: &Mesh, config: &NodeConfig) -> Round {
     addrs.sort();
     addrs.dedup();
     let (mut outdated, mut has_busy) = (None, false);
-    let dials = addrs.into_iter().map(|addr| async move { (addr, mesh.dial(addr).await) });
+    let before = std::mem::take(answered);
+    let dial = async |addr: SocketAddr| match before.get(&addr) {
+        Some(&node) if node == mesh.node() => (addr, Err(DialError::Itself)),
+        Some(&node) if mesh.connections(node) > 0 => (addr, Ok(node)),
+        _ => (addr, mesh.dial(addr).await),
+    };
+    let dials = addrs.into_iter().map(dial);
     let mut found: Vec<(SocketAddr, DialResult)> = Vec::new();
     for (addr, dialled) in join_all(dials).await {
         match dialled {
-            Ok(node) => found.push((addr, DialResult::Linked(node))),
-            Err(DialError::Itself) => {}
+            Ok(node) => {
+                answered.insert(addr, node);
+                found.push((addr, DialResult::Linked(node)));
+            }
+            Err(DialError::Itself) => drop(answered.insert(addr, mesh.node())),
             Err(error) => {
                 faults.insert(addr.to_string(), error.to_string());
                 has_busy |= matches!(error, DialError::Busy(_));
                 if let DialError::Version(reason) = &error {
                     outdated = Some(reason.clone());
                 }
-                found.push((addr, if error.is_refusal() { DialResult::Refused } else { DialResult::Silent }));
+                let result = match &error {
+                    DialError::Refused(reason) if reason == OTHER_CLUSTER => DialResult::OtherCluster,
+                    _ if error.is_refusal() => DialResult::Refused,
+                    _ => DialResult::Silent,
+                };
+                found.push((addr, result));
             }
         }
     }

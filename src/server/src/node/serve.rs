@@ -241,8 +241,9 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         config.cluster,
         admin_requests,
     )));
+    let http_source = admin_source.clone();
     tasks.push(tokio::task::spawn_local(async move {
-        if let Err(error) = admin_http::serve(admin_listener, admin_source, std::future::pending()).await {
+        if let Err(error) = admin_http::serve(admin_listener, http_source, std::future::pending()).await {
             tracing::error!(%error, "the admin server stopped: restart the node to get metrics and health checks back");
         }
     }));
@@ -250,7 +251,12 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         frame_bytes_max: frame::frame_bytes_max(config.limits.value_bytes_max),
         ..SessionLimits::default()
     };
-    tasks.push(tokio::task::spawn_local(clients::accept(core.clone(), session_limits, client_connections)));
+    tasks.push(tokio::task::spawn_local(clients::accept(
+        core.clone(),
+        session_limits,
+        admin_source,
+        client_connections,
+    )));
     if !config.seeds.is_empty() {
         core.with(|engine, _| engine.has_seeds());
     }

@@ -6,6 +6,7 @@ use ringdove_commands::session::{
     Backend, CatalogCommand, ClientRequest, ClusterRequest, Op, OpId, Oversight, ScriptLocation, Submitted,
 };
 use ringdove_core::clients::Pushes;
+use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
@@ -123,6 +124,10 @@ impl Backend for TrackedEngine<'_> {
 
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
         self.sink.accept_loss(loss)
+    }
+
+    fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError> {
+        self.sink.forget(member)
     }
 
     fn leave(&mut self) -> Option<usize> {

@@ -34,6 +34,7 @@ mod pubsub;
 mod recovery;
 mod refusal;
 mod replica_count;
+mod resizing;
 mod script;
 mod sharing;
 mod split;

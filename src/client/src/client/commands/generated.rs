@@ -291,6 +291,7 @@ pub(super) const COMMANDS: &[Command] = &[
         command("write", -4).effects(),
     ]),
     command("rd.extend", 4).keys(1, 1, 1).effects(),
+    command("rd.forget", 2),
     command("rd.getfenced", 2).keys(1, 1, 1),
     command("rd.getsetnx", -3).keys(1, 1, 1).effects(),
     command("rd.getv", 2).keys(1, 1, 1),

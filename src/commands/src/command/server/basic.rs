@@ -47,6 +47,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         help("debug|help", "1.0.0"),
     ]),
     CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),
+    CommandSpec::session(S, "rd.forget", 2, ADMIN, Op::Forget, "0.3.0", "Remove a member that is down for good, by name or node id; returns its node id, and OK when repeated with that id after the removal"),
     CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently; returns the number of partitions that the node still holds"),
     CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Get information and statistics about the server"),
     CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send"),

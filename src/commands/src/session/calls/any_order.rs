@@ -101,6 +101,9 @@ impl Calls {
             Dispatch::Session(SessionOp::AcceptLoss) => {
                 super::accept_loss(args, backend, &mut ReplyWriter::new(out, PROTO))?
             }
+            Dispatch::Session(SessionOp::Forget) => {
+                super::forget(args, backend, &mut ReplyWriter::new(out, PROTO))
+            }
             Dispatch::Session(SessionOp::Leave) => super::leave(backend, &mut ReplyWriter::new(out, PROTO))?,
             Dispatch::Session(_) => {
                 return Err(CommandError::err(format_args!("'{}' is for RESP connections only", spec.name)));

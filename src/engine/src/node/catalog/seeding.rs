@@ -33,6 +33,13 @@ impl Seeding {
         self.applied_in == Some(table.incarnation)
     }
 
+    /// Whether the file defines this user in the same way.
+    pub(super) fn defines(&self, stored: &Arc<User>) -> bool {
+        self.users
+            .binary_search_by_key(&&stored.name, |user| &user.name)
+            .is_ok_and(|at| self.users[at] == *stored)
+    }
+
     /// Checks whether a newly installed table has received the file.
     pub(super) fn table_installed(&mut self, table: &Table) {
         if self.is_applied(table) {
@@ -46,11 +53,7 @@ impl Seeding {
             return;
         }
         self.applied_in = Some(table.incarnation);
-        let is_same = |stored: &Arc<User>| {
-            self.users
-                .binary_search_by_key(&&stored.name, |user| &user.name)
-                .is_ok_and(|at| self.users[at] == *stored)
-        };
+        let is_same = |stored: &Arc<User>| self.defines(stored);
         if table.catalog.users().count() == self.users.len() && table.catalog.users().all(is_same) {
             tracing::info!(users = self.users.len(), "the cluster has the users of the ACL file");
         } else {

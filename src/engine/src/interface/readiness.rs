@@ -1,0 +1,90 @@
+//! Tells supervisors whether a node may be stopped, and whether this node has received its replicas.
+
+use super::Engine;
+use crate::node::Node;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::table::{Assignment, MemberStatus};
+
+/// After this node has entered a cluster, the leader's heartbeats include its replicas within this time.
+const PLANNED_WITHIN_US: u64 = 2_000_000;
+
+impl Engine {
+    /// The reasons why the cluster would lose data or its majority without one more node. If there are none, any one
+    /// node may be stopped.
+    pub fn stop_obstacles(&self) -> Vec<String> {
+        let table = self.table();
+        if !table.is_live(self.me()) || !table.has_begun() {
+            return vec!["this node is not a member of a running cluster".to_owned()];
+        }
+        if !self.node.can_commit() {
+            return vec!["this node reaches no leader with a majority".to_owned()];
+        }
+        let is_spare = |held: &Assignment| held.isr.iter().filter(|&&node| self.stays(node)).count() >= 2;
+        let replicas = match table.partitions.iter().filter(|held| !is_spare(held)).count() {
+            0 => None,
+            1 => Some("1 partition has fewer than 2 replicas in sync".to_owned()),
+            partitions => Some(format!("{partitions} partitions have fewer than 2 replicas in sync")),
+        };
+        replicas.into_iter().chain(self.lack_of_voters()).collect()
+    }
+
+    /// Whether a member answers, and is not about to leave.
+    fn stays(&self, node: NodeId) -> bool {
+        let is_up = self.table().members.get(&node).is_some_and(|member| member.status == MemberStatus::Up);
+        is_up && self.node.answers(node)
+    }
+
+    /// Explains why the voters would have no majority without one more of them, if the cluster needs a majority.
+    fn lack_of_voters(&self) -> Option<String> {
+        let (table, quorum) = (self.table(), self.voters());
+        let voters = quorum.all();
+        let is_spare = |&stopped: &NodeId| quorum.have_majority(|node| node != stopped && self.stays(node));
+        if !table.requires_majority() || (!voters.is_empty() && voters.iter().all(is_spare)) {
+            return None;
+        }
+        let staying = voters.iter().filter(|&&node| self.stays(node)).count();
+        let down = voters.iter().filter_map(|node| table.members.get(node));
+        let down: Vec<&str> =
+            down.filter(|member| member.status == MemberStatus::Down).map(|member| &*member.name).collect();
+        let lack =
+            format!("{staying} of {} voters are up, which leaves no majority without one more", voters.len());
+        Some(match (voters.len(), down.is_empty()) {
+            (0, _) => "this node does not know the voters: ask another node".to_owned(),
+            (1, _) => "the cluster has only one voter".to_owned(),
+            (_, true) => lack,
+            (_, false) => format!(
+                "{lack}. Start {}, or remove each member that is gone for good with `ringdove forget NAME`",
+                down.join(", ")
+            ),
+        })
+    }
+
+    /// The number of replicas that this node is receiving, or is going to receive. Replicas whose rebuild waits for an
+    /// absent member don't count, because that member may never return.
+    pub fn pending_replicas(&self) -> usize {
+        let Node { view, peers, controller, directories, joining, .. } = &self.node;
+        let (me, table) = (view.me, &view.table);
+        let leader = peers.leader.and_then(|leader| match leader == me {
+            true => Some(self.load()),
+            false => Some(&peers.get(leader)?.load),
+        });
+        // Only the leader knows its plan, which this node can merely compute again. The leader's word ends the wait.
+        let is_balanced = leader.is_some_and(|load| load.moves_wanted == 0)
+            && view.now.mono_us >= joining.entered_us() + PLANNED_WITHIN_US;
+        let planned: Vec<PartitionId> =
+            if is_balanced { Vec::new() } else { controller.planned_partitions(table) };
+        let is_member_away =
+            table.members.keys().any(|&node| directories.is_away(view, peers, controller, node));
+        let is_deferred = |held: &Assignment| {
+            self.awaits_member(held)
+                || (is_member_away && !held.holds(me) && held.isr.len() < table.replicas_wanted())
+        };
+        let is_pending = |&(id, held): &(PartitionId, &Assignment)| {
+            (held.learners.contains(&me) || planned.binary_search(&id).is_ok())
+                && !held.isr.contains(&me)
+                && !table.is_dead(id)
+                && !is_deferred(held)
+        };
+        table.partition_ids().zip(table.partitions.iter().map(AsRef::as_ref)).filter(is_pending).count()
+    }
+}

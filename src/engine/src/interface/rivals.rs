@@ -1,0 +1,59 @@
+//! Abandons an empty cluster for the cluster of a seed, when `node/rivals.rs` decides so.
+
+use super::Engine;
+use crate::journal::Item;
+use crate::node::Rival;
+use crate::partition::Partition;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use std::net::SocketAddr;
+
+impl Engine {
+    /// A second cluster that the seeds of some node connect to this node's cluster.
+    pub fn rival(&self) -> Option<Rival> {
+        self.node.known_rival()
+    }
+
+    /// Records that the node at `quic` has dialled this node, which does not [accept the link](Engine::accepts_link).
+    pub fn link_refused(&mut self, now: Now, quic: SocketAddr) {
+        self.node.rivals.record_refusal(now.mono_us, quic);
+    }
+
+    pub(super) fn tick_rivals(&mut self) {
+        if self.is_reading() || !self.node.watch_rivals() {
+            return;
+        }
+        self.finish_installing();
+        // The engine keeps the lanes from this check until the end of the input, so no write can run in between.
+        let has_records = self.lanes.has_busy()
+            || !self.lanes.iter().all(Partition::is_blank)
+            || self.journal_state.replay().is_some_and(|replay| !replay.is_blank());
+        let Some(seed) = self.node.tick_rivals(has_records) else { return };
+        let Some(former) = self.node.established_table().filter(|_| !self.lanes.has_busy()).cloned() else {
+            return;
+        };
+        tracing::warn!(%seed, "a seed belongs to another cluster: this node's cluster has never held data, and gives way");
+        self.journal_departure(&former);
+        match self.node.recovery.is_returning() {
+            true => self.journal_state.discard_replay(),
+            false => self.forget_cluster("the cluster is empty, and a seed belongs to another one"),
+        }
+        self.node.start_afresh();
+    }
+
+    /// Journals a last table of the `former` cluster that lists no member, so that a restarted node doesn't wait for
+    /// that cluster.
+    fn journal_departure(&mut self, former: &Table) {
+        let (version, level) = (former.version.next(), former.level);
+        self.journal_table(
+            &Table { version, level, ..Table::new(former.incarnation, former.settings) },
+            version,
+        );
+        if let Some(journal) = self.journal() {
+            for partition in former.partition_ids() {
+                journal.push(&Item::Unlearned { partition });
+                journal.push(&Item::Gone { partition });
+            }
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Implements `forget`, with which an operator removes a member that is down for good. The member then no longer counts
+//! as a voter, and its replicas are rebuilt on other members.
+
+use super::Node;
+use crate::controller::{Report, check_removal};
+use ringdove_core::forget::{ForgetError, Forgetting};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::table::{Member, Table};
+
+/// The member that an operator means by a name or a node id. A node that was replaced under the same name is listed
+/// twice, and the name then means the member that is down.
+fn resolve(table: &Table, name: &[u8]) -> Result<NodeId, ForgetError> {
+    let is_named = |member: &&Member| member.name.as_bytes() == name || has_id(member.node, name);
+    let named: Vec<NodeId> = table.members.values().filter(is_named).map(|member| member.node).collect();
+    let is_gone = |node: &NodeId| !table.is_live(*node) && !table.has_successor(*node);
+    let gone: Vec<NodeId> = named.iter().copied().filter(is_gone).collect();
+    match gone.first().copied() {
+        Some(first) if gone.iter().all(|&node| table.voter_of(node) == table.voter_of(first)) => Ok(first),
+        Some(_) => Err(ForgetError::Ambiguous(gone)),
+        None if named.is_empty() => Err(ForgetError::Unknown),
+        None => named.into_iter().find(|&node| table.is_live(node)).ok_or(ForgetError::Live),
+    }
+}
+
+fn has_id(node: NodeId, text: &[u8]) -> bool {
+    node.to_string().as_bytes().eq_ignore_ascii_case(text)
+}
+
+impl Node {
+    /// Implements [`Engine::forget`](crate::node::Engine::forget).
+    ///
+    /// # Errors
+    /// [`ForgetError`]: nothing was requested.
+    pub(crate) fn forget(&mut self, name: &[u8]) -> Result<Forgetting, ForgetError> {
+        let (me, table) = (self.view.me, self.view.table.clone());
+        if table.retired.iter().any(|&node| has_id(node, name)) {
+            return Ok(Forgetting::Done);
+        }
+        if !table.members.contains_key(&me) || !self.quorum.can_decide(&self.view) {
+            return Err(ForgetError::NoMajority);
+        }
+        let member = resolve(&table, name)?;
+        // The table lists each process that has used the member's data directory.
+        let is_same = |node: &NodeId| table.voter_of(*node) == table.voter_of(member);
+        let processes: Vec<NodeId> = table.members.keys().copied().filter(is_same).collect();
+        for &node in &processes {
+            if self.answers(node) || self.directories.holder_of(&self.peers, node).is_some() {
+                return Err(ForgetError::Live);
+            }
+            check_removal(&table, node, |node| self.answers(node))?;
+        }
+        let leader = self.peers.leader.filter(|_| self.can_commit()).ok_or(ForgetError::TooEarly)?;
+        if leader != me && self.peers.level(leader) < Level::FORGET {
+            return Err(ForgetError::OutdatedLeader);
+        }
+        processes.into_iter().for_each(|node| self.queues.report(Report::Forget(node)));
+        Ok(Forgetting::Requested(member))
+    }
+}

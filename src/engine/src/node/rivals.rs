@@ -1,0 +1,352 @@
+//! Detects a *rival*, which is a second cluster that the seeds connect to this node's cluster, and decides when this
+//! node's cluster gives way to it.
+//!
+//! A majority of the seeds may form a cluster while the node with the data is stopped. A cluster that has never held
+//! data therefore dissolves when one of its seeds turns out to be in another cluster, and its nodes look for a cluster
+//! again. A cluster with data never dissolves, and only reports the rival.
+//!
+//! **Invariant:** a node only abandons its cluster while it is *blank*: none of its replicas has ever received a
+//! record, and its catalog has nothing that a client has stored. So giving way never drops an acknowledged write.
+//!
+//! The members also agree to leave together, so that a first write doesn't remain in a cluster without a majority:
+//!
+//! 1. Each member that knows of a rival tells the others whether it is [willing](Stance::Willing) to leave.
+//! 2. A member that hears this from all others stops running operations, and tells them that it is [ready](Stance::Ready).
+//! 3. A member that hears that all others are ready leaves. The others follow when they see that it has left.
+//!
+//! A write that runs before its primary is ready makes that member [stay](Stance::Staying), and the others then serve
+//! again. A member of a cluster with data never reaches the second step.
+
+use super::Node;
+use super::directories::Entry;
+use super::join::{DialResult, Seeds};
+use crate::message::Message;
+use crate::peers::Peer;
+use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{Assignment, Table};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// How often a notice is repeated while it doesn't change.
+const NOTICE_EVERY_US: u64 = 1_000_000;
+/// How long a notice counts.
+const NOTICE_VALID_US: u64 = 3_000_000;
+/// How long a refused link counts. The rival dials again before this time is over.
+const REFUSAL_VALID_US: u64 = 15_000_000;
+/// The maximum number of refused links that are remembered.
+const REFUSALS_MAX: usize = 16;
+/// A linked node of another cluster counts as a rival after this time, because it may be about to join this cluster.
+const FOREIGN_US: u64 = 1_500_000;
+/// Like `FOREIGN_US`, for a node that waits with the data directory of another cluster. If that directory is blank, its
+/// node gives way first.
+const FOREIGN_DIRECTORY_US: u64 = 3_000_000;
+/// A rival is logged after this time, which is enough for an empty cluster to give way.
+const LOG_AFTER_US: u64 = 8_000_000;
+/// How often a rival is logged again.
+const LOG_EVERY_US: u64 = 60_000_000;
+
+/// A node of a second cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rival {
+    /// Whether the node is a seed, so that an empty cluster gives way to it.
+    is_seed: bool,
+    /// Whether the node is in its cluster. Otherwise it waits for that cluster with a data directory.
+    is_running: bool,
+    address: SocketAddr,
+}
+
+impl fmt::Display for Rival {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the node at {} belongs to another cluster, and clusters that both hold data never merge. To keep both, \
+             correct --seed. To give one up, save it with `ringdove backup`, restart its nodes with empty data \
+             directories, and load the file with `ringdove restore`",
+            self.address
+        )
+    }
+}
+
+/// Whether a member would leave its cluster for a rival.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Stance {
+    /// The member has data, or can't tell that the cluster is empty.
+    #[default]
+    Staying,
+    /// The member is blank, and still runs operations.
+    Willing,
+    /// The member is blank, and runs no operations.
+    Ready,
+}
+
+/// What a member tells the other members while it knows of a rival.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RivalNotice {
+    /// The rival that the sender has met itself. Reports of other members are not passed on, so that they expire.
+    met: Option<Rival>,
+    stance: Stance,
+}
+
+/// What this node knows about other clusters.
+#[derive(Debug, Default)]
+pub(crate) struct Rivals {
+    /// The nodes that answered at the seed addresses in the last round.
+    seed_nodes: BTreeSet<NodeId>,
+    /// The seed addresses that refused this node in the last round, because they are in another cluster.
+    refusing_seeds: BTreeSet<SocketAddr>,
+    /// The nodes of other clusters that have dialled this node, and when.
+    refused_us: BTreeMap<SocketAddr, u64>,
+    /// The latest notice of each member, and when it arrived.
+    notices: BTreeMap<NodeId, (RivalNotice, u64)>,
+    /// This node's latest notice, and when it was sent.
+    sent: (RivalNotice, u64),
+    /// When the rival is logged next; `None` while there is none.
+    log_at_us: Option<u64>,
+}
+
+impl Rivals {
+    /// Records the results of dialling the seeds.
+    pub(super) fn record_seeds(&mut self, seeds: &Seeds) {
+        self.seed_nodes.clear();
+        self.refusing_seeds.clear();
+        for &(address, dialled) in &seeds.found {
+            match dialled {
+                DialResult::Linked(node) => drop(self.seed_nodes.insert(node)),
+                DialResult::OtherCluster => drop(self.refusing_seeds.insert(address)),
+                DialResult::Refused | DialResult::Silent => {}
+            }
+        }
+    }
+
+    /// Records that a node of another cluster has dialled this node.
+    pub(crate) fn record_refusal(&mut self, now_us: u64, address: SocketAddr) {
+        if self.refused_us.len() < REFUSALS_MAX || self.refused_us.contains_key(&address) {
+            self.refused_us.insert(address, now_us);
+        }
+    }
+
+    /// Records the notice of a member of `table`.
+    pub(crate) fn record_notice(&mut self, table: &Table, now_us: u64, from: NodeId, notice: RivalNotice) {
+        if table.members.contains_key(&from) {
+            self.notices.insert(from, (notice, now_us));
+        }
+    }
+
+    fn expire(&mut self, now_us: u64) {
+        self.refused_us.retain(|_, at_us| now_us < *at_us + REFUSAL_VALID_US);
+        self.notices.retain(|_, (_, at_us)| now_us < *at_us + NOTICE_VALID_US);
+    }
+
+    fn stance_of(&self, node: NodeId) -> Stance {
+        self.notices.get(&node).map_or(Stance::Staying, |(notice, _)| notice.stance)
+    }
+
+    /// The rivals that other members have met.
+    fn reported(&self) -> impl Iterator<Item = Rival> {
+        self.notices.values().filter_map(|(notice, _)| notice.met)
+    }
+
+    /// Logs a rival that has lasted.
+    fn log(&mut self, now_us: u64, rival: Option<Rival>) {
+        self.log_at_us = rival.map(|rival| match self.log_at_us {
+            None => now_us + LOG_AFTER_US,
+            Some(at_us) if now_us < at_us => at_us,
+            Some(_) => {
+                tracing::error!("there are two clusters: {rival}");
+                now_us + LOG_EVERY_US
+            }
+        });
+    }
+}
+
+/// Whether `other` is the cluster of `table`, or is connected to that cluster by `accept-loss`. The nodes of such
+/// clusters have their own way to reunite.
+fn is_related(table: &Table, other: Incarnation) -> bool {
+    let own = table.incarnation;
+    own.same_lineage(other)
+        || table.members.keys().any(|&survivor| other.same_lineage(own.offshoot(survivor)))
+        || table.carried_by.is_some_and(|survivor| own.same_lineage(other.offshoot(survivor)))
+}
+
+impl Node {
+    /// The table of this node's cluster or, while the node is returning, of its data directory. Returns `None` if the
+    /// node has no cluster, or would abandon it anyway.
+    pub(crate) fn established_table(&self) -> Option<&Arc<Table>> {
+        let is_established = !self.joining.is_provisional(&self.view);
+        self.recovery.stored_table().or(is_established.then_some(&self.view.table))
+    }
+
+    /// The rival to report, which this node or another member has met. A node that only waits with the directory of
+    /// another cluster counts if it is a seed.
+    pub(crate) fn known_rival(&self) -> Option<Rival> {
+        self.met_rivals()
+            .chain(self.rivals.reported())
+            .filter(|rival| rival.is_running || rival.is_seed)
+            .max()
+    }
+
+    /// Drops outdated reports, and returns whether there is anything to decide or to tell.
+    pub(crate) fn watch_rivals(&mut self) -> bool {
+        let now_us = self.view.now.mono_us;
+        self.rivals.expire(now_us);
+        let rival = self.known_rival().filter(|_| !self.recovery.is_returning());
+        self.rivals.log(now_us, rival);
+        self.met_rivals().chain(self.rivals.reported()).next().is_some()
+            || self.rivals.sent.0 != RivalNotice::default()
+    }
+
+    /// The rivals that this node has met itself.
+    fn met_rivals(&self) -> impl Iterator<Item = Rival> {
+        let Rivals { refusing_seeds, refused_us, .. } = &self.rivals;
+        let seeds = refusing_seeds.iter().map(|&address| (address, true));
+        let refusals = seeds.chain(refused_us.keys().map(|&address| (address, false)));
+        // A link says more about the node at an address than an earlier refusal does.
+        let is_linked =
+            |address| self.peers.iter().any(|(_, peer)| peer.linked && peer.quic == Some(address));
+        let refusals = refusals.filter(move |&(address, _)| !is_linked(address));
+        let refusals = refusals.map(|(address, is_seed)| Rival { is_seed, is_running: true, address });
+        let linked = self.peers.iter().filter_map(|(node, peer)| self.as_rival(node, peer));
+        refusals.filter(|_| self.established_table().is_some()).chain(linked)
+    }
+
+    /// Describes a peer as a rival, if it is one.
+    fn as_rival(&self, node: NodeId, peer: &Peer) -> Option<Rival> {
+        let table = self.established_table().filter(|_| peer.linked)?;
+        let (cluster, is_running, after_us) = match peer.stated? {
+            Incarnation(0) => (self.directories.of(node)?.returned.incarnation, false, FOREIGN_DIRECTORY_US),
+            stated => (stated, true, FOREIGN_US),
+        };
+        let since_us = peer.foreign_since_us.unwrap_or(peer.linked_us);
+        let is_rival = cluster.0 != 0
+            && !cluster.same_lineage(table.incarnation)
+            && self.view.now.mono_us >= since_us + after_us;
+        let address = peer.quic.filter(|_| is_rival)?;
+        let is_seed = self.rivals.seed_nodes.contains(&node) && !is_related(table, cluster);
+        Some(Rival { is_seed, is_running, address })
+    }
+
+    /// Takes the next step of giving way. `has_records` says whether any of this node's replicas has ever received a
+    /// record. Returns the rival's address if this node is to abandon its cluster now.
+    pub(crate) fn tick_rivals(&mut self, has_records: bool) -> Option<SocketAddr> {
+        let met = self.met_rivals().max();
+        let seed = met.into_iter().chain(self.rivals.reported()).filter(|rival| rival.is_seed).max();
+        let table = self.established_table().cloned();
+        let yields_to = table.zip(seed).filter(|(table, _)| self.may_give_way(table, has_records));
+        let (stance, leaves) = match &yields_to {
+            None => (Stance::Staying, false),
+            Some((table, seed)) if self.recovery.is_returning() => {
+                (Stance::Staying, seed.is_running && self.has_nothing_to_return_to(table))
+            }
+            Some((table, _)) => {
+                let stance = self.stance(table);
+                (stance, self.has_dissolved(table, stance))
+            }
+        };
+        let holds = stance == Stance::Ready && !leaves;
+        self.view.hold_operations(&self.peers, holds);
+        if leaves {
+            return yields_to.map(|(_, seed)| seed.address);
+        }
+        self.send_notice(RivalNotice { met, stance });
+        None
+    }
+
+    /// Whether this node is blank, and is meant to be in the cluster of its seeds.
+    fn may_give_way(&self, table: &Table, has_records: bool) -> bool {
+        let mutation = self.view.config.mutation;
+        // Clients remember the ids of named maps, which would mean other maps in another cluster.
+        let is_blank = !has_records && table.maps.is_empty() && !self.catalog.has_stored_entries(table);
+        (is_blank || mutation.is(Mutant::GiveWayWithData))
+            && !mutation.is(Mutant::KeepEmptyCluster)
+            && self.joining.has_seeds()
+            && !self.departure.is_requested()
+            && !self.shutdown.is_requested()
+    }
+
+    /// The least that the other live members have promised.
+    fn stance_of_others(&self, table: &Table) -> Stance {
+        let others = table.live_members().map(|member| member.node).filter(|&node| node != self.view.me);
+        others.map(|node| self.rivals.stance_of(node)).min().unwrap_or(Stance::Ready)
+    }
+
+    /// The stance of a blank member.
+    fn stance(&self, table: &Table) -> Stance {
+        // The members that are down may have data of an offline partition, unless one of its replicas has given way.
+        let is_unknown = |(id, held): (PartitionId, &Arc<Assignment>)| {
+            table.is_dead(id) && !held.isr.iter().any(|&node| self.is_in_rival(table, node))
+        };
+        if !table.is_live(self.view.me) || table.partition_ids().zip(&table.partitions).any(is_unknown) {
+            return Stance::Staying;
+        }
+        match self.stance_of_others(table) {
+            Stance::Staying => Stance::Willing,
+            Stance::Willing | Stance::Ready => Stance::Ready,
+        }
+    }
+
+    /// Whether all members are ready to leave, or some have left already.
+    fn has_dissolved(&self, table: &Table, stance: Stance) -> bool {
+        let has_left = |&node: &NodeId| {
+            self.rivals.stance_of(node) > Stance::Staying
+                && self.peers.get(node).is_some_and(|peer| peer.foreign_since_us.is_some())
+        };
+        (stance == Stance::Ready && self.stance_of_others(table) == Stance::Ready)
+            || table.members.keys().any(has_left)
+            || (!self.quorum.can_decide(&self.view) && self.has_lost_member_to_rival(table))
+    }
+
+    fn has_lost_member_to_rival(&self, table: &Table) -> bool {
+        table.live_members().any(|member| self.is_in_rival(table, member.node))
+    }
+
+    /// Whether a member of `table`, or its data directory, is now in an unrelated cluster.
+    fn is_in_rival(&self, table: &Table, member: NodeId) -> bool {
+        let holder = self.directories.holder_of(&self.peers, member);
+        let peer = self.peers.get(holder.map_or(member, |(node, _)| node));
+        let stated = peer.filter(|peer| peer.linked).and_then(|peer| peer.stated);
+        stated.is_some_and(|stated| stated.0 != 0 && !is_related(table, stated))
+    }
+
+    /// Whether the cluster of this node's blank data directory dissolved while this node was stopped, or was empty as a
+    /// whole and shows no sign of returning. The directory of a witness is blank too, but its cluster needs its vote.
+    fn has_nothing_to_return_to(&self, table: &Table) -> bool {
+        let mut running = self.directories.linked_members(&self.peers);
+        let mut returned = self.directories.returned_peers(&self.peers);
+        let is_in_sync =
+            |held: &Arc<Assignment>| held.isr.iter().any(|node| self.directories.processes().contains(node));
+        !running.any(|(_, stated)| self.recovery.may_return_to(stated))
+            && (self.has_lost_member_to_rival(table)
+                || (table.partitions.iter().all(is_in_sync)
+                    && !returned.any(|(_, other)| self.recovery.may_return_to(other.incarnation))))
+    }
+
+    /// Sends a notice to the other members if it has changed, or is due to be repeated.
+    fn send_notice(&mut self, notice: RivalNotice) {
+        let (now_us, (before, sent_us)) = (self.view.now.mono_us, self.rivals.sent);
+        if notice != before || now_us >= sent_us + NOTICE_EVERY_US {
+            self.rivals.sent = (notice, now_us);
+            for member in self.view.table.live_members() {
+                self.peers.send_control(member.node, &Message::Rival(notice));
+            }
+        }
+    }
+
+    /// Forgets the cluster that this node has abandoned for a rival, so that the node and its data directory count as
+    /// new.
+    pub(crate) fn start_afresh(&mut self) {
+        if self.recovery.abandon() {
+            self.join_log(Incarnation(0), Level::FIRST);
+        }
+        self.rivals = Rivals::default();
+        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |own, store| {
+            (own.incarnation, own.version, own.promised) = (Incarnation(0), TableVersion(0), Incarnation(0));
+            (store.level, store.is_sole_voter, store.entry) = (Level::FIRST, false, Entry::Waiting);
+        });
+        // These requests name the partitions of the abandoned cluster.
+        self.refuse_pending_requests();
+    }
+}
