@@ -55,7 +55,7 @@ impl FromStr for MasterNames {
 
     fn from_str(text: &str) -> Result<MasterNames, String> {
         // One name beyond the limit is enough for `SentinelConfig::check` to refuse the list.
-        let names = items(text).take(NAMES_MAX + 1).map(|name| name.parse().map(|Label(name)| name));
+        let names = items(text).take(NAMES_MAX + 1).map(|name| Label::short(name).map(|Label(name)| name));
         names.collect::<Result<_, _>>().map(MasterNames)
     }
 }

@@ -62,7 +62,7 @@ use ringdove_core::text;
 use ringdove_store::ARENA_BYTES_MAX;
 use sources::Sources;
 use std::ffi::OsString;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -361,6 +361,7 @@ impl NodeConfig {
         let partitions = partitions(&given)?.unwrap_or(default.cluster.partitions);
         let replicas = given.replicas.map_or(default.cluster.replicas, |n| n.0 as u8);
         let limits = default.limits;
+        let [quic, resp, admin] = listeners(&given, &default);
         Ok(NodeConfig {
             credentials: credentials(&given, sources.secret.clone())?,
             require_pass: given.require_pass_file.as_deref().map(password).transpose()?,
@@ -389,9 +390,9 @@ impl NodeConfig {
                 Some(Switch(true)) => 0,
                 _ => given.weight.map_or(default.weight, |weight| weight.0 as u16),
             },
-            resp: given.resp.map_or(default.resp, |address| address.0),
-            quic: given.quic.map_or(default.quic, |address| address.0),
-            admin: given.admin.map_or(default.admin, |address| address.0),
+            resp,
+            quic,
+            admin,
             advertise: given.advertise,
             announce_mode: given.announce_mode.unwrap_or(match given.standalone {
                 Some(Switch(true)) => ServerMode::Standalone,
@@ -535,7 +536,7 @@ impl NodeConfig {
         {
             return conflict(setting, "nothing is kept on disk without a data directory: add --data DIR");
         }
-        if let Some(Err(reason)) = self.cluster_name.as_ref().map(|name| name.parse::<Label>()) {
+        if let Some(Err(reason)) = self.cluster_name.as_deref().map(Label::short) {
             return conflict("cluster", reason);
         }
         let Limits { key_bytes_max, value_bytes_max, .. } = self.limits;
@@ -641,6 +642,25 @@ impl NodeConfig {
     pub fn is_witness(&self) -> bool {
         self.weight == 0
     }
+}
+
+/// The addresses of the QUIC, RESP and admin listeners. An IPv4 listener cannot serve an advertised IPv6 address, so the
+/// wildcard addresses and the default QUIC address become those of IPv6. One container image thus fits both kinds of network.
+fn listeners(given: &Settings, default: &NodeConfig) -> [SocketAddr; 3] {
+    let mut addresses =
+        [(given.quic, default.quic), (given.resp, default.resp), (given.admin, default.admin)]
+            .map(|(given, default)| given.map_or(default, |address| address.0));
+    let is_wildcard = |address: &SocketAddr| address.ip() == Ipv4Addr::UNSPECIFIED;
+    if given.advertise.as_ref().is_some_and(|advertise| advertise.host.parse::<Ipv6Addr>().is_ok()) {
+        if given.quic.is_none() {
+            addresses[0].set_ip(Ipv6Addr::LOCALHOST.into());
+        } else if is_wildcard(&addresses[0]) {
+            for address in addresses.iter_mut().filter(|address| is_wildcard(address)) {
+                address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+            }
+        }
+    }
+    addresses
 }
 
 fn conflict<T>(key: &'static str, reason: impl Into<String>) -> Result<T, Conflict> {

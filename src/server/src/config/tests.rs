@@ -527,3 +527,28 @@ fn an_invalid_data_path_is_refused_with_its_source() {
     assert!(load(&["--data", "./~"], &[]).is_ok());
     assert!(load(&[], &[("RINGDOVE_DATA_DIR", "d")]).unwrap_err().ends_with("Its variable is RINGDOVE_DATA"));
 }
+
+#[test]
+fn the_values_of_a_kubernetes_pod_are_accepted() {
+    let (longest, secret) = ("n".repeat(253), ("RINGDOVE_SECRET", "correct horse battery staple"));
+    let listeners =
+        |config: NodeConfig| [config.quic, config.resp, config.admin].map(|address| address.to_string());
+    let in_pod = |advertise: &str| {
+        let image = ["--quic", "0.0.0.0:1", "--resp", "0.0.0.0:2", "--admin", "127.0.0.1:3"];
+        let pod = [
+            ("RINGDOVE_ADVERTISE", advertise),
+            ("RINGDOVE_ZONE", &longest),
+            ("RINGDOVE_NAME", &longest),
+            secret,
+        ];
+        listeners(load(&image, &pod).unwrap())
+    };
+    assert_eq!(in_pod("10.244.0.5:1"), ["0.0.0.0:1", "0.0.0.0:2", "127.0.0.1:3"]);
+    assert_eq!(in_pod("fd00:10:244::5:1"), ["[::]:1", "[::]:2", "127.0.0.1:3"]);
+    assert_eq!(listeners(load(&["--advertise", "fd00::5:1"], &[secret]).unwrap())[0], "[::1]:7379");
+    // A node whose operator has chosen the families opens no further addresses.
+    let chosen = ["--advertise", "[fd00::5]:1", "--quic", "[::]:1", "--resp", "0.0.0.0:2"];
+    assert_eq!(listeners(load(&chosen, &[secret]).unwrap())[1], "0.0.0.0:2");
+    assert!(load(&["--zone", &"n".repeat(254)], &[]).unwrap_err().contains("1 to 253"));
+    assert!(load(&["--cluster", &"n".repeat(65)], &[]).unwrap_err().contains("1 to 64"));
+}

@@ -125,7 +125,7 @@ fn is_decimal(number: &str) -> bool {
 }
 
 /// A host name or address with a port, not resolved yet: `db1.lan:7379`, `10.0.0.7:7379`,
-/// `[::1]:7379`.
+/// `[::1]:7379`. The brackets are optional, because a template such as `$(POD_IP):7379` cannot add them only for IPv6.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// A DNS name or an IP address (IPv6 without brackets). At most 253 bytes.
@@ -155,7 +155,7 @@ impl FromStr for HostPort {
             Some(rest) => rest.split_once("]:").ok_or_else(wrong)?,
             None => text.rsplit_once(':').ok_or_else(wrong)?,
         };
-        let is_v6 = text.starts_with('[');
+        let is_v6 = text.starts_with('[') || host.contains(':');
         let is_name =
             |host: &str| host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'));
         let host_fits = if is_v6 { host.parse::<std::net::Ipv6Addr>().is_ok() } else { is_name(host) };
@@ -253,22 +253,35 @@ impl FromStr for SpreadDatabase {
     }
 }
 
-/// The name of a node, a zone or a cluster. It has 1 to 64 characters, which may be ASCII letters, digits, `-`, `_` or
-/// `.`.
+/// The name of a node, a zone or a cluster. It has 1 to 253 characters, like a host name, which may be ASCII letters,
+/// digits, `-`, `_` or `.`. The name of a cluster has at most 64.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label(pub String);
+
+impl Label {
+    /// Parses the name of a cluster, or of a master for Sentinel clients.
+    pub(super) fn short(text: &str) -> Result<Label, String> {
+        Label::parse(text, 64)
+    }
+
+    fn parse(text: &str, bytes_max: usize) -> Result<Label, String> {
+        let text = cleaned(text);
+        let shown = Quoted(text);
+        let fits = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+        if text.is_empty() || text.len() > bytes_max || !text.bytes().all(fits) {
+            return Err(format!(
+                "{shown} is not a name: use 1 to {bytes_max} letters, digits, `-`, `_` or `.`"
+            ));
+        }
+        Ok(Label(text.to_owned()))
+    }
+}
 
 impl FromStr for Label {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Label, String> {
-        let text = cleaned(text);
-        let shown = Quoted(text);
-        let fits = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-        if text.is_empty() || text.len() > 64 || !text.bytes().all(fits) {
-            return Err(format!("{shown} is not a name: use 1 to 64 letters, digits, `-`, `_` or `.`"));
-        }
-        Ok(Label(text.to_owned()))
+        Label::parse(text, 253)
     }
 }
 
@@ -450,7 +463,10 @@ mod tests {
         check("db1.lan:7379", "db1.lan", 7379);
         check("10.0.0.7:1", "10.0.0.7", 1);
         check("[::1]:7379", "::1", 7379);
-        for text in ["", "db1", "db1:", ":7379", "::1:7379", "[::1]", "a b:1", "db1:70000", "[x]:1"] {
+        assert_eq!("fd00:10:244::5:7379".parse::<HostPort>(), "[fd00:10:244::5]:7379".parse());
+        for text in
+            ["", "db1", "db1:", ":7379", "::1", "fd00::5", "a:b:1", "[::1]", "a b:1", "db1:70000", "[x]:1"]
+        {
             assert!(text.parse::<HostPort>().is_err(), "{text}");
         }
         assert!("localhost:1".parse::<HostPort>().unwrap().is_loopback());
