@@ -275,6 +275,76 @@ fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
 }
 
 #[test]
+fn scripts_are_refused_while_the_raft_log_has_no_room_to_grow() {
+    let _permit = permit();
+    let Some(disk) = Disk::new(200) else { return };
+    let mut node = serve(&disk.data(), &[]);
+    let mut client = connect(&node);
+    let mut load = |number: usize| {
+        run(&mut client, &["SCRIPT", "LOAD", &format!("return {number} --{}", "x".repeat(40 << 10))])
+    };
+    disk.fill();
+    let refusal = (0..200).find_map(|number| load(number).err()).expect("a refusal");
+    assert!(refusal.starts_with("MISCONF"), "{refusal}");
+    assert_eq!(run(&mut connect(&node), &["SET", "dove", "grey"]), Ok(()), "the journal still has space");
+    disk.free();
+    eventually("scripts are accepted", DEADLINE, || load(200));
+    assert!(node.is_running());
+}
+
+#[test]
+#[ignore = "CI runs it"]
+fn a_write_of_the_raft_log_that_finds_no_space_waits_for_it() {
+    let _permit = permit();
+    let Some(disk) = Disk::new(200) else { return };
+    let mut node = serve(&disk.data(), &[]);
+    // Free the reserved space, as on a file system that cannot reserve any. Then take all free space.
+    let log = File::options().write(true).open(disk.data().join("raft.redb")).expect("a Raft log");
+    log.set_len(log.metadata().expect("a file").len()).expect("a file");
+    disk.fill();
+    let mut client = connect(&node);
+    let script = format!("return 1 --{}", "x".repeat(900_000));
+    eventually("the script is stored", DEADLINE, || run(&mut client, &["SCRIPT", "LOAD", &script]));
+    eventually("the wait is reported", DEADLINE, || {
+        node.lines
+            .find(|line| line.contains("the Raft log waits for space").then_some(()))
+            .ok_or(String::new())
+    });
+    assert!(node.is_running());
+}
+
+#[test]
+#[ignore = "CI runs it"]
+fn a_kill_during_the_compaction_of_a_single_partition_leaves_room_for_writes() {
+    let _permits = busy_permits();
+    let Some(disk) = Disk::new(2 * 330 + 256) else { return };
+    let mut node = serve(&disk.data(), &["--standalone"]);
+    let (mut client, value) = (connect(&node), "x".repeat(100_000));
+    let write =
+        |client: &mut Resp, count: usize| run(client, &["SET", &format!("key{}", count % 3_000), &value]);
+    let is_nearly_full = || {
+        let directory = node.status().expect("a status").data_folder.expect("a data directory");
+        directory.is_rewriting && directory.disk_free_bytes < Some(240 << 20)
+    };
+    let mut counts = (0..12_000).inspect(|&count| assert_eq!(write(&mut client, count), Ok(())));
+    counts.find(|count| count % 20 == 0 && is_nearly_full()).expect("a compaction");
+    node.kill();
+    let node = serve(&disk.data(), &["--standalone"]);
+    let mut client = connect(&node);
+    assert_eq!((0..3_000).try_for_each(|count| write(&mut client, count)), Ok(()));
+}
+
+#[test]
+fn a_small_disk_refuses_no_write_while_two_copies_of_the_data_fit() {
+    let _permit = permit();
+    let Some(disk) = Disk::new(100) else { return };
+    let node = serve(&disk.data(), &[]);
+    // The Raft log reserves 16 MiB, and the journal keeps 16 MiB free. That leaves room for twice 35 values.
+    let written = write_until_refused(&mut connect(&node), &"x".repeat(1_000_000));
+    assert!(written >= 30, "only {written} values fit");
+}
+
+#[test]
 fn a_value_that_is_longer_than_the_free_space_is_refused() {
     let _permit = permit();
     let Some(disk) = Disk::new(100) else { return };

@@ -180,6 +180,13 @@ impl Disk {
             _ => Condition::Whole,
         };
         let (end, log) = (Position(self.end() as u64), self.voter_state.as_ref().map(VoterState::stored));
-        engine.resume(now, Arrival { condition, end, log, is_moved })
+        let is_member = engine.resume(now, Arrival { condition, end, log, is_moved });
+        // The server finishes an interrupted rewrite only if space is scarce, so do that for every other journal.
+        if engine.interrupted_rewrite_bytes().is_some() && end.0.is_multiple_of(2) {
+            while engine.continue_interrupted_rewrite(end, STEP_BYTES) {}
+            self.write(engine);
+            self.begin_segment(engine, now);
+        }
+        is_member
     }
 }

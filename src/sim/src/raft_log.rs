@@ -27,6 +27,8 @@ use std::sync::Arc;
 pub struct LogConfig {
     /// The maximum time that a commit takes in addition to the network's delay.
     pub slow_us_max: u64,
+    /// How long a sync takes on each voter. A commit waits for one sync, and an election for four.
+    pub sync_us: u64,
     /// Entries committed twice, per million.
     pub duplicate_per_million: u32,
     /// Until this time nothing commits and no leader is elected.
@@ -274,7 +276,10 @@ impl Cluster {
             let slow_us = self.log_config.slow_us_max.max(10_000);
             let outage_us = self.log_config.unavailable_until_us.saturating_sub(self.now().mono_us);
             let commits = 1 + usize::from(self.random.per_million(self.log_config.duplicate_per_million));
-            let delay = outage_us + 2 * self.network.delay_us(&mut self.random) + self.random.below(slow_us);
+            let delay = outage_us
+                + self.log_config.sync_us
+                + 2 * self.network.delay_us(&mut self.random)
+                + self.random.below(slow_us);
             // Entries commit in the order of their proposals.
             let at_us = self.logs.get_mut(&incarnation).map_or(0, |log| {
                 log.commits_until_us = log.commits_until_us.max(now_us + delay);
@@ -478,7 +483,9 @@ impl Cluster {
         let next_us = if led {
             None
         } else if due_us.is_none() {
-            Some(self.now().mono_us + self.random.between(ELECTION_US_MIN, ELECTION_US_MAX))
+            let election_us =
+                self.random.between(ELECTION_US_MIN, ELECTION_US_MAX) + 4 * self.log_config.sync_us;
+            Some(self.now().mono_us + election_us)
         } else {
             due_us
         };

@@ -2,6 +2,7 @@
 //! how much disk space compaction needs, and it restricts writes when the disk of this node or of a replica is full.
 
 use super::Engine;
+use crate::journal::Position;
 use crate::journal::compaction::Turn;
 use crate::message::Message;
 use ringdove_core::ids::NodeId;
@@ -27,8 +28,24 @@ impl Engine {
         self.journal_state.turn_to_oldest(&self.lanes)
     }
 
-    /// The number of bytes that compaction has written for its current partition. They would be written again after a
-    /// restart.
+    /// The estimated number of bytes that remain of a rewrite that the previous process did not finish. `None` if there is
+    /// no such rewrite, or if the node has rejoined its cluster.
+    pub fn interrupted_rewrite_bytes(&self) -> Option<u64> {
+        self.journal_state.replay()?.interrupted_rewrite_bytes()
+    }
+
+    /// Appends about `bytes_max` bytes of the interrupted rewrite. `at` is the current end of the journal. Returns false if
+    /// there is nothing to append.
+    ///
+    /// Call this directly after [`Engine::resume`]. Afterwards the driver must begin a new segment before it passes any other
+    /// event to the engine: the appended items follow no partition table, so their segment must never become the first.
+    pub fn continue_interrupted_rewrite(&mut self, at: Position, bytes_max: usize) -> bool {
+        let now = self.node.view.now;
+        let replay = self.journal_state.replay_mut();
+        replay.is_some_and(|replay| replay.continue_rewrite(&mut self.lanes, now, at, bytes_max))
+    }
+
+    /// The number of bytes that compaction has written for its current partition.
     pub fn compacted_of_partition(&self) -> u64 {
         self.journal_state.compaction().done_bytes()
     }
@@ -40,6 +57,11 @@ impl Engine {
             self.node.view.edit().is_disk_full = is_full;
             self.send_disk_full();
         }
+    }
+
+    /// Sets whether the Raft log lacks the disk space to grow. While it does, this node adds nothing to a large catalog.
+    pub fn set_raft_log_full(&mut self, is_full: bool) {
+        self.node.view.edit().is_raft_log_full = is_full;
     }
 
     fn send_disk_full(&mut self) {

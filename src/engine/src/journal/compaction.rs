@@ -2,9 +2,9 @@
 //! removed. The driver (the server or the simulator) decides when to take a step.
 
 use super::{Buffer, Item, Position};
-use crate::partition::Partition;
 use crate::partition::persistence::SharedKey;
 use crate::partition::snapshot::source::Reader;
+use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_store::{Arena, EntryView};
@@ -174,19 +174,7 @@ impl Compaction {
         if !reader.is_at_end() {
             return false;
         }
-        let mut state = Vec::new();
-        replica.dedup.encode(&mut state);
-        buffer.push(&Item::Replies { partition: id, state: &state });
-        buffer.push(&Item::Ends {
-            partition: id,
-            last: replica.last,
-            entries: replica.shard.len() as u64,
-            digest: replica.shard.digest(),
-            clock: replica.hlc.last(),
-        });
-        if replica.is_inconsistent {
-            buffer.push_joined(&Item::inconsistent(id, replica.last));
-        }
+        end_rewrite(id, replica, buffer);
         // A replica that reuses entries still needs the earlier segments that contain them.
         let begun_at = replica.kept.is_none().then_some(*begun_at);
         self.end_turn(begun_at);
@@ -202,4 +190,23 @@ impl Compaction {
         }
         self.turn = (self.turn + 1) % self.needed_from.len().max(1);
     }
+}
+
+/// Appends the items that follow the last entries of a rewrite, and returns the `Ends` item among them.
+pub(super) fn end_rewrite(partition: PartitionId, replica: &Replica, buffer: &mut Buffer) -> Item<'static> {
+    let mut state = Vec::new();
+    replica.dedup.encode(&mut state);
+    buffer.push(&Item::Replies { partition, state: &state });
+    let ends = Item::Ends {
+        partition,
+        last: replica.last,
+        entries: replica.shard.len() as u64,
+        digest: replica.shard.digest(),
+        clock: replica.hlc.last(),
+    };
+    buffer.push(&ends);
+    if replica.is_inconsistent {
+        buffer.push_joined(&Item::inconsistent(partition, replica.last));
+    }
+    ends
 }

@@ -19,7 +19,7 @@
 //! - `tables`: partition tables and their catalogs.
 //! - [`buffer`]: items that are waiting to be written.
 //! - [`marks`]: how far a directory's journal reaches, which lets other nodes detect a stale directory.
-//! - [`compaction`]: compaction of the journal.
+//! - [`compaction`]: compaction of the journal. `interrupted` continues a rewrite after a restart.
 //! - [`replay`]: rebuilds the partitions at startup. `learner` rebuilds the records that the node received as a
 //!   learner.
 //! - [`export`]: turns a journal into a backup file.
@@ -28,6 +28,7 @@ pub mod buffer;
 pub mod compaction;
 pub mod export;
 pub mod frame;
+mod interrupted;
 pub mod item;
 mod learner;
 pub mod marks;

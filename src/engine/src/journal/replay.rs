@@ -1,7 +1,8 @@
 //! Rebuilds the partitions at startup by applying the journal's items in order.
 
 use super::Position;
-use super::compaction::KEPT_BYTES;
+use super::compaction::{KEPT_BYTES, end_rewrite};
+use super::interrupted::OpenRewrite;
 use super::item::{Item, ItemError};
 use super::learner::LearnerReplay;
 use super::marks::{OwnNote, PeerNote};
@@ -46,6 +47,8 @@ pub struct Replay {
     pub is_read: bool,
     partitions: Vec<Restored>,
     tables: TableReader,
+    /// The latest rewrite, if it has not ended and can be continued.
+    open_rewrite: Option<OpenRewrite>,
 }
 
 struct Restored {
@@ -177,6 +180,7 @@ impl Replay {
     fn take(&mut self, lanes: &mut Lanes, now: Now, at: Position, item: Item<'_>) -> Result<(), ReplayError> {
         let accepts_gaps = self.accepts_gaps;
         self.is_stopped = item == Item::Stopped;
+        OpenRewrite::follow(&mut self.open_rewrite, &item);
         match item {
             Item::Table { node, table } => self.take_table(lanes, node, table)?,
             Item::Time { ahead_ms } => self.ahead_ms = ahead_ms,
@@ -377,6 +381,7 @@ impl Replay {
         let table = self.tables.decode(table, self.accepts_gaps).map_err(ReplayError::Table)?;
         let count = table.partitions.len();
         if self.partitions.len() != count {
+            self.open_rewrite = None;
             // The node was in another cluster before.
             for (id, mut former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
                 former.learning.end(&mut lanes.lane_of(id).state);
@@ -401,6 +406,7 @@ impl Replay {
                 // The partition started or restarted empty. An earlier process may still be listed as in sync although
                 // its replica is gone.
                 let had_replica = is_void || assignment.isr.contains(&node);
+                self.open_rewrite.take_if(|rewrite| rewrite.partition == id);
                 let void = std::mem::replace(replica, Replica::empty(Epoch(0)));
                 lanes.lane_of(id).state.memory.free_lazily(void.shard);
                 *is_whole = is_in_sync && had_replica && assignment.epoch == assignment.origin;
@@ -444,6 +450,40 @@ impl Replay {
         self.partitions.iter().all(|Restored { replica, replaced, learning, .. }| {
             replica.is_blank() && replaced.as_ref().is_none_or(Replica::is_blank) && learning.is_blank()
         })
+    }
+
+    /// See [`Engine::interrupted_rewrite_bytes`](crate::node::Engine::interrupted_rewrite_bytes).
+    pub(crate) fn interrupted_rewrite_bytes(&self) -> Option<u64> {
+        let rewrite = self.open_rewrite.as_ref().filter(|_| !self.accepts_gaps)?;
+        let Restored { replica, replaced, learning, is_whole, .. } =
+            self.partitions.get(rewrite.partition.index())?;
+        let is_complete =
+            *is_whole && replaced.is_none() && !replica.is_inconsistent && !learning.has_records();
+        is_complete.then(|| replica.shard.bytes().saturating_sub(rewrite.done_bytes))
+    }
+
+    /// See [`Engine::continue_interrupted_rewrite`](crate::node::Engine::continue_interrupted_rewrite).
+    pub(crate) fn continue_rewrite(
+        &mut self,
+        lanes: &mut Lanes,
+        now: Now,
+        at: Position,
+        bytes_max: usize,
+    ) -> bool {
+        let may_continue = self.interrupted_rewrite_bytes().is_some();
+        let Some(rewrite) = self.open_rewrite.as_mut().filter(|_| may_continue) else { return false };
+        let (partition, mut records) = (rewrite.partition, Vec::new());
+        let replica = &self.partitions[partition.index()].replica;
+        let is_at_end = rewrite.read(&replica.shard, lanes.arena_of(partition), bytes_max, &mut records);
+        let Some(buffer) = lanes.journal() else { return false };
+        if !records.is_empty() {
+            buffer.push(&Item::Entries { partition, as_of: replica.last, records: &records });
+        }
+        if !is_at_end {
+            return true;
+        }
+        let ends = end_rewrite(partition, replica, buffer);
+        self.take(lanes, now, at, ends).is_ok()
     }
 
     /// The number of entries rebuilt so far.

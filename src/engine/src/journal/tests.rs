@@ -221,7 +221,16 @@ impl SingleNode {
         let end = self.history.last().map_or(0, |&(until, _)| until);
         self.disk.truncate(end - self.base);
 
-        let number = self.engine.me().0 + 1;
+        self.start();
+        if self.random(2) == 0 {
+            self.continue_rewrite(usize::MAX);
+        }
+        self.rejoin();
+    }
+
+    /// Starts a new process, which reads the journal.
+    fn start(&mut self) {
+        let (number, end) = (self.engine.me().0 + 1, self.end());
         self.engine = SingleNode::engine(number);
         self.raft = None;
         self.engine.begin_replay();
@@ -233,6 +242,25 @@ impl SingleNode {
         assert!(self.engine.resume(now, whole()));
         self.segments.retain(|&begin| begin < end);
         self.segments.push(end);
+    }
+
+    /// Takes up to `steps` steps of an interrupted rewrite, and begins a new segment.
+    fn continue_rewrite(&mut self, steps: usize) {
+        let (at, contents) = (Position(self.end() as u64), self.history.last().expect("a write").1.clone());
+        for _ in (0..steps).take_while(|_| self.engine.continue_interrupted_rewrite(at, 5_000)) {}
+        // The partitions are not restored yet, so `write` would record them as empty.
+        let recorded = self.history.len();
+        self.write();
+        self.history.truncate(recorded);
+        self.history.push((self.end(), contents));
+        self.segments.push(self.end());
+        let now = self.now();
+        self.engine.begin_segment(now);
+    }
+
+    /// Lets a started node form its cluster again, and checks its contents.
+    fn rejoin(&mut self) {
+        let (now, end) = (self.now(), self.end());
         // Compare the contents before anything expires or is written.
         let formed =
             std::iter::from_fn(|| self.engine.poll()).find(|output| matches!(output, Output::Form(_)));
@@ -293,6 +321,70 @@ fn a_journal_that_ends_anywhere_has_everything_before() {
         dropped += lone.base;
     }
     assert!(dropped > 100_000, "old segments were dropped");
+}
+
+/// Stores about 2 MB in one partition, in strings and in large collections of each order.
+fn fill_one_partition(lone: &mut SingleNode) {
+    for number in 0..300 {
+        let bytes = if number % 3 == 0 { 100 } else { 4_500 };
+        lone.run(&format!("SET {{t}}string{number} {}", "x".repeat(bytes)));
+    }
+    for number in 0..9 {
+        let padding = "x".repeat(100);
+        let pairs: String = (0..1_000).map(|at| format!(" {} {at}{padding}", at * 7 % 1_000)).collect();
+        lone.run(&format!("{} {{t}}large{number}{pairs}", ["HSET", "RPUSH", "ZADD"][number % 3]));
+    }
+}
+
+/// A continued rewrite replaces the older segments, and repeats little of what was written before the restarts.
+#[test]
+fn an_interrupted_rewrite_is_continued() {
+    for seed in 1..=if cfg!(debug_assertions) { 12 } else { 300 } {
+        let mut lone = SingleNode::new(seed);
+        fill_one_partition(&mut lone);
+        let begun = lone.end();
+        lone.segments.push(begun);
+        let now = lone.now();
+        lone.engine.begin_segment(now);
+        lone.write();
+        let done_bytes = 100_000 + lone.random(1_300_000);
+        while lone.engine.compacted_of_partition() < done_bytes {
+            lone.engine.rewrite(Position(lone.end() as u64), 9_000);
+            lone.write();
+            let (large, string) = (lone.random(9), lone.random(300));
+            // Odd seeds also move collections, which the rewrite must then write again.
+            let choice = lone.random(100) + if seed % 2 == 1 { 0 } else { 2 };
+            lone.run(&match choice {
+                0 => format!("RENAME {{t}}large{large} {{t}}string{string}"),
+                1 => format!("COPY {{t}}large{large} {{t}}large{} REPLACE", (large + 3) % 9),
+                2..6 => format!("ZPOPMAX {{t}}large{large} 498"),
+                6..10 => format!("ZINCRBY {{t}}large{large} -2000 {string}{}", "x".repeat(100)),
+                10..14 => format!("LTRIM {{t}}large{large} {string} -2"),
+                14..18 => format!("HSET {{t}}large{large} {string} new"),
+                18..22 => format!("DEL {{t}}string{string}"),
+                _ => format!("EXPIRE {{t}}string{string} 100000"),
+            });
+        }
+        let interrupted = lone.end();
+        for steps in [lone.random(30) as usize, lone.random(30) as usize, usize::MAX] {
+            lone.start();
+            lone.continue_rewrite(steps);
+        }
+        assert_eq!(lone.engine.interrupted_rewrite_bytes(), None);
+        let written = done_bytes as usize + lone.end() - interrupted;
+        assert!(seed % 2 == 1 || written < 2_800_000, "seed {seed}: {written} bytes");
+        lone.rejoin();
+        // The partitions that precede the filled one were rewritten before it.
+        while lone.engine.needed_from().0 < begun as u64 {
+            assert!(lone.engine.turn_to_oldest() && lone.engine.rewrite(Position(lone.end() as u64), 9_000));
+            assert_eq!(lone.engine.compacted_of_partition(), 0, "the filled partition starts over");
+            lone.write();
+        }
+        lone.disk.drain(..begun);
+        lone.base = begun;
+        lone.start();
+        lone.rejoin();
+    }
 }
 
 #[test]

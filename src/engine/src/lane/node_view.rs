@@ -46,6 +46,8 @@ pub struct NodeView {
     pub processes: Arc<[NodeId]>,
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
+    /// Whether that disk has no room for the Raft log to grow.
+    pub is_raft_log_full: bool,
     /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
     pub disk_free_bytes: Option<u64>,
     /// The other nodes whose disks are full, each with the time at which its report expires unless it is repeated.
@@ -80,6 +82,7 @@ impl NodeView {
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,
+            is_raft_log_full: false,
             disk_free_bytes: None,
             full_disks: SmallVec::new(),
             is_tight: false,
@@ -122,6 +125,7 @@ impl NodeView {
         self.outgrown.clone_from(&others.outgrown);
         self.processes.clone_from(&others.processes);
         self.is_disk_full = others.is_disk_full;
+        self.is_raft_log_full = others.is_raft_log_full;
         self.disk_free_bytes = others.disk_free_bytes;
         self.full_disks.clone_from(&others.full_disks);
         let is_disk_tight =

@@ -119,7 +119,7 @@ fn obstacle_to(view: &NodeView, change: &CatalogChange) -> Option<String> {
     if view.table.level < Level::SCRIPTS {
         return Some(CommandError::ScriptsNeedUpgrade.to_string());
     }
-    let is_full = view.is_disk_full || !view.full_disks.is_empty();
+    let is_full = view.is_disk_full || view.is_raft_log_full || !view.full_disks.is_empty();
     let is_large = view.table.catalog.bytes() + change.bytes() > FULL_DISK_BYTES_MAX;
     (is_full && is_large && change.adds()).then(|| DISK_FULL.to_owned())
 }

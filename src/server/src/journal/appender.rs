@@ -150,6 +150,12 @@ impl Appender {
         self.progress().borrow().space_tasks_done == self.space_tasks
     }
 
+    /// Blocks until the syncer is idle, or until that has taken too long. Returns whether it is idle.
+    pub fn wait_until_idle(&self) -> bool {
+        self.syncer.wait_for_space_tasks(self.space_tasks);
+        self.is_idle()
+    }
+
     /// The file of the next segment, unless the syncer is working on it.
     fn spare(&self) -> Option<Arc<SegmentFile>> {
         let progress = self.progress().borrow();

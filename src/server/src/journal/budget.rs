@@ -79,8 +79,8 @@ impl Budget {
         // At a constant pace p, the journal peaks at (live + partition) * (1 + 1/p) bytes, plus part of a segment.
         let round = live + partition;
         let steady_space = capacity - wanted - signed(SEGMENT_BYTES) - round;
-        // If a crash interrupts the rewrite of a partition, the rewrite starts over. Leave space for that second
-        // rewrite if the disk is large enough.
+        // The rewrite of a partition starts over if its replica is replaced. Leave space for that second rewrite if the
+        // disk is large enough.
         let for_restart = if (steady_space - partition) * PACE_HIGH >= round { partition } else { 0 };
         let (mut headroom_bytes, mut present_pace) = (capacity, 0);
         let mut necessary_pace = pace(round, steady_space.max(HEADROOM_BYTES_MIN));

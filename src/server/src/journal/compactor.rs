@@ -67,6 +67,8 @@ pub(super) struct Pacing {
     round: Option<Round>,
     /// The last round that went through all partitions.
     last_round: Option<Round>,
+    /// The end of the journal when `last_round` was complete.
+    compacted_at: Position,
     /// An operator has asked for the segments before this position to be compacted.
     requested_before: Option<Position>,
 }
@@ -92,6 +94,7 @@ impl Default for Pacing {
             write_bytes: 0,
             round: None,
             last_round: None,
+            compacted_at: Position(0),
             requested_before: None,
         }
     }
@@ -164,8 +167,7 @@ impl Journal {
         let budget = self.budget(engine);
         let headroom = budget.headroom_bytes;
         let headroom_min = HEADROOM_BYTES_MIN + if self.pacing.is_full { RECOVERY_BYTES } else { 0 };
-        let is_stuck = self.is_stalled && self.appender.is_idle();
-        let is_full = is_stuck || headroom < headroom_min;
+        let is_full = self.is_stuck || headroom < headroom_min;
         if is_full && self.delete_oldest_set("the disk needs the space") {
             return;
         }
@@ -211,11 +213,13 @@ impl Journal {
     fn plan_round(&mut self, live_bytes: u64) {
         let pacing = &mut self.pacing;
         if let Some(round) = pacing.round.take_if(|round| self.appender.first_base() >= round.end) {
-            pacing.last_round = Some(round);
+            (pacing.last_round, pacing.compacted_at) = (Some(round), self.appender.end());
         }
+        // The compaction that a small write has triggered since the last round may have left much obsolete data behind.
+        let grown_bytes = self.appender.end().0 - pacing.compacted_at.0;
         let is_worthwhile = pacing.last_round.is_none_or(|last| {
-            pacing.written_bytes - last.written_bytes + last.live_bytes.saturating_sub(live_bytes)
-                >= CHANGED_BYTES_MIN
+            let written_bytes = grown_bytes.max(pacing.written_bytes - last.written_bytes);
+            written_bytes + last.live_bytes.saturating_sub(live_bytes) >= CHANGED_BYTES_MIN
         });
         if !pacing.budget.is_tight || pacing.budget.headroom_bytes < DELETES_BYTES {
             pacing.round = None;
@@ -362,6 +366,10 @@ impl Journal {
     /// never rewritten, so their segments can't be removed. If the journal is far too large or space is scarce, this
     /// method drops those records from the journal.
     fn frees_oldest(&mut self, engine: &mut Engine) -> bool {
+        // A rewrite into the only segment that is needed would use space without freeing any.
+        if engine.needed_from() >= self.appender.last_base() {
+            return false;
+        }
         if !engine.needs_segments() {
             return true;
         }

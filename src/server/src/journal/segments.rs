@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// The space that is reserved for a segment in advance. Only a long write or a slow disk makes a segment longer.
 pub const SEGMENT_BYTES: u64 = 32 << 20;
 /// Advance reservations leave this much disk space free for the directory's other files, such as the Raft log.
-const FREE_BYTES_MIN: u64 = 20 << 20;
+pub const FREE_BYTES_MIN: u64 = 20 << 20;
 /// This much is reserved for a segment even if that leaves less than `FREE_BYTES_MIN` free.
 const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
 /// The smallest advance reservation. This much space also always stays free for small files.

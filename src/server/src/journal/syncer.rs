@@ -111,6 +111,11 @@ impl Syncer {
         is_synced()
     }
 
+    /// Blocks until `count` space tasks have finished, or until that has taken too long.
+    pub fn wait_for_space_tasks(&self, count: u64) {
+        wait_until(|| self.progress.borrow().space_tasks_done >= count);
+    }
+
     /// Queues a space task, which runs after all earlier tasks.
     pub fn submit(&self, space_task: SpaceTask) {
         self.send(Task::SpaceTask(space_task));

@@ -4,6 +4,7 @@
 use super::SyncPolicy;
 use super::appender::Appender;
 use super::aside::{Aside, Set};
+use super::budget::HEADROOM_BYTES_MIN;
 use super::compaction::{Compaction, CompactionStatus};
 use super::compactor::Pacing;
 use super::directory::{Directory, DirectoryError};
@@ -28,6 +29,10 @@ const LATE_FROM: Duration = Duration::from_millis(1_500);
 const LAG_CHECK_PERIOD_US: u64 = 100_000;
 /// How often a write that has found no space is tried again.
 const RETRY_EVERY_US: u64 = 2_000;
+/// With this much free space in addition to the size of the live data, an interrupted rewrite can start over.
+const PLENTY_BYTES: u64 = 256 << 20;
+/// The size of the steps in which an interrupted rewrite is finished.
+const REWRITE_STEP_BYTES: usize = 64 << 10;
 
 /// The journal, while the node runs.
 #[derive(Debug)]
@@ -40,6 +45,8 @@ pub struct Journal {
     /// Whether the engine has journal items for which no disk space could be reserved. The items stay in the engine's
     /// buffers, and replies wait for them.
     pub(super) is_stalled: bool,
+    /// Whether the last write found no space although the syncer was not about to free any.
+    pub(super) is_stuck: bool,
     /// When the stalled items were last retried.
     retried_us: u64,
     /// The position up to which a sync was asked for.
@@ -116,6 +123,7 @@ impl Journal {
             policy,
             pacing: Pacing::default(),
             is_stalled: false,
+            is_stuck: false,
             retried_us: 0,
             asked: end,
             marker_end: end,
@@ -222,6 +230,8 @@ impl Journal {
             let progress = self.appender.progress().borrow();
             (progress.synced, progress.failure.is_some())
         };
+        // Check before the retry, because the syncer may free space just after the write has failed.
+        let is_last_try = self.is_stalled && self.appender.is_idle();
         if has_failed {
             self.failure = self.failure();
         }
@@ -234,6 +244,7 @@ impl Journal {
                     Ok(()) => {}
                     Err(error) if disk::is_full(&error) => {
                         self.is_stalled = true;
+                        self.is_stuck |= is_last_try;
                         return false;
                     }
                     Err(error) => self.failure = Some(error.to_string().into()),
@@ -242,6 +253,7 @@ impl Journal {
             buffer.clear();
         }
         if std::mem::take(&mut self.is_stalled) {
+            self.is_stuck = false;
             // Sync at once, because replies have been waiting for these items.
             self.sync();
         }
@@ -263,6 +275,11 @@ impl Journal {
         self.is_stalled
     }
 
+    /// Frees the disk space that is reserved for the next segment. The next tick reserves it again, as far as it is left.
+    pub fn release_spare(&self) {
+        self.appender.release_spare();
+    }
+
     /// Switches to the next segment if that is due and its file is ready. A segment must begin with the partition
     /// table, so there is no switch while other items are unwritten.
     pub(super) fn change_segment(&mut self, engine: &mut Engine, now: Now) {
@@ -271,7 +288,13 @@ impl Journal {
         let is_due = self.appender.is_segment_complete()
             || level != present
             || self.appender.last_base() < self.pacing.closes_before().max(self.aside.end());
-        if !is_due || !self.write_buffers(engine) {
+        if is_due {
+            self.begin_segment(engine, now, level);
+        }
+    }
+
+    fn begin_segment(&mut self, engine: &mut Engine, now: Now, level: Level) {
+        if !self.write_buffers(engine) {
             return;
         }
         match self.appender.begin_segment(level) {
@@ -288,6 +311,34 @@ impl Journal {
     pub fn note_beginning(&mut self, engine: &mut Engine) {
         engine.journal_removed(self.appender.first_base());
         self.write_buffers(engine);
+    }
+
+    /// Finishes the rewrite that the previous process left unfinished, unless the disk has plenty of space to start it over.
+    /// Must be called directly after [`Engine::resume`]. This blocks, which delays only a node that does not serve yet.
+    pub fn finish_interrupted_rewrite(&mut self, engine: &mut Engine, now: Now) {
+        let Some(left_bytes) = engine.interrupted_rewrite_bytes() else { return };
+        let plenty_bytes = engine.bytes_used() + PLENTY_BYTES;
+        if self.appender.space_bytes().is_none_or(|space| space >= plenty_bytes) {
+            return;
+        }
+        // The measurement is exact only while the syncer is idle.
+        self.appender.wait_until_idle();
+        let fits = |space: u64| space >= left_bytes + HEADROOM_BYTES_MIN.cast_unsigned() / 2;
+        if !self.appender.space_bytes().is_some_and(fits) {
+            return;
+        }
+        tracing::info!(mib = left_bytes >> 20, "finishing an interrupted compaction of the journal");
+        while self.write_buffers(engine)
+            && engine.continue_interrupted_rewrite(self.appender.end(), REWRITE_STEP_BYTES)
+        {}
+        self.appender.prepare_spare();
+        while !self.appender.wait_until_idle() {}
+        let ended = self.appender.end();
+        self.begin_segment(engine, now, self.appender.level());
+        if self.appender.last_base() < ended {
+            // The next start begins a new segment, so the journal stays valid.
+            self.failure.get_or_insert_with(|| "the disk filled up during a compaction at the start".into());
+        }
     }
 
     /// Runs periodic maintenance. Must be called once per second.

@@ -149,7 +149,11 @@ impl NodeCore {
         replay_progress.end();
         show(&replay_progress);
         let has_data = self.with(|engine, now| engine.resume(now, arrival));
-        self.with_journal_and_engine(|journal, engine, _| journal.note_beginning(engine));
+        // Nothing may be awaited between `resume` and this step, because the node must not rejoin its cluster yet.
+        self.with_journal_and_engine(|journal, engine, now| {
+            journal.note_beginning(engine);
+            journal.finish_interrupted_rewrite(engine, now);
+        });
         self.0.flush.0.notify();
         // `record_use` erases the evidence that the directory is a copy, so the journal must record that fact on disk
         // first.
@@ -307,6 +311,11 @@ impl NodeCore {
             journal.request_compaction();
             true
         })
+    }
+
+    /// Frees the disk space that the journal has reserved for its next segment.
+    pub(super) fn release_spare_space(&self) {
+        self.with_journal(|journal| journal.release_spare());
     }
 
     /// Whether this node keeps its data on disk.

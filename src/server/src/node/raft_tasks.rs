@@ -3,7 +3,7 @@
 
 use super::{LogOrder, NodeCore};
 use crate::quic::{Mesh, RequestError};
-use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Synced};
+use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Space, Synced};
 use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,6 +88,7 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
             },
             LogOrder::Keep(loaded) => {
                 tokio::task::spawn_local(watch_disk(core.clone(), loaded.disk().synced()));
+                tokio::task::spawn_local(watch_space(core.clone(), loaded.disk().space()));
                 log.persist_to(*loaded).await;
             }
             LogOrder::Join(voter, incarnation) => {
@@ -116,6 +117,39 @@ async fn watch_disk(core: NodeCore, mut synced: watch::Receiver<Synced>) {
                     "the Raft log in the data directory can't be written ({reason}): check the disk, then start the node again"
                 ));
             }
+        }
+    }
+}
+
+/// Limits the catalog while the Raft log is short of disk space, and gives the log the journal's spare space if necessary.
+async fn watch_space(core: NodeCore, mut spaces: watch::Receiver<Space>) {
+    /// The journal reserves its spare space again once a second.
+    const RELEASE_PERIOD: Duration = Duration::from_millis(500);
+    let mut before = Space::Ample;
+    loop {
+        let space = *spaces.borrow_and_update();
+        core.with(|engine, _| engine.set_raft_log_full(space != Space::Ample));
+        match space {
+            _ if space == before => {}
+            Space::Ample => tracing::info!("the Raft log has enough disk space again"),
+            Space::Short => tracing::warn!(
+                "the disk with the data directory has no room for the Raft log to grow: this node limits new scripts, \
+                 functions and users. Free some space"
+            ),
+            Space::Exhausted => tracing::error!(
+                "the disk with the data directory is full, and the Raft log waits for space: this node takes no part in \
+                 elections and failovers. Free some space"
+            ),
+        }
+        before = space;
+        if space == Space::Exhausted {
+            core.release_spare_space();
+        }
+        tokio::select! {
+            changed = spaces.changed() => if changed.is_err() {
+                return;
+            },
+            () = tokio::time::sleep(RELEASE_PERIOD), if space == Space::Exhausted => {}
         }
     }
 }

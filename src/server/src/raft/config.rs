@@ -25,17 +25,24 @@ pub(super) const CATALOG_LOG_BYTES_MAX: usize = 2 << 20;
 ///
 /// A follower campaigns once it has received nothing for `election_ms_max` (the leader's lease)
 /// plus a random time between `election_ms_min` and `election_ms_max`. With the defaults a dead
-/// leader is replaced after 1.6 to 2.0 s.
+/// leader is replaced after 1.6 to 2.0 s. Slow syncs and failed elections lengthen the wait.
+///
+/// The leader sends one heartbeat at a time to each voter, and its lease counts from the time at which an answered
+/// heartbeat was due. The lease is therefore continuous if two round trips and `heartbeat_ms` fit in `election_ms_max`.
+/// With the defaults, that limits a round trip to 375 ms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// The interval between the leader's heartbeats, in milliseconds. It is also the timeout of a heartbeat.
+    /// The interval between the leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// Shortest random wait before a campaign, in milliseconds; above `heartbeat_ms`.
     pub election_ms_min: u64,
-    /// The longest random wait before a campaign, in milliseconds. It is also the duration of the leader's lease.
+    /// The longest random wait before a campaign, in milliseconds. It is also the duration of the leader's lease,
+    /// and the timeout of a heartbeat.
     pub election_ms_max: u64,
-    /// How long one RPC that carries entries or a vote may take, in milliseconds.
+    /// How long an RPC that carries entries may take at first, in milliseconds. The time doubles after each timeout.
     pub rpc_ms: u64,
+    /// How long an RPC may take if its receiver must sync before it answers, in milliseconds.
+    pub rpc_ms_max: u64,
     /// How long the transfer of a snapshot may take, in milliseconds.
     pub snapshot_ms: u64,
     /// How long a proposal or a linearizable read may take, in milliseconds.
@@ -55,8 +62,9 @@ impl Default for LogConfig {
             election_ms_min: 600,
             election_ms_max: 1_000,
             rpc_ms: 1_000,
-            snapshot_ms: 10_000,
-            propose_ms: 5_000,
+            rpc_ms_max: 20_000,
+            snapshot_ms: 20_000,
+            propose_ms: 20_000,
             membership_ms: 10_000,
             snapshot_entries: 500,
             kept_entries: 100,

@@ -17,8 +17,9 @@
 use super::command::{LogEntry, LogId, Snapshot, Vote};
 use super::forms;
 use super::log_store::Contents;
-use super::reserved_file::ReservedFile;
+use super::reserved_file::{ReservedFile, Space};
 use super::wire::GroupId;
+use crate::log_throttle::LogThrottle;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
 use ringdove_core::ids::VoterId;
 use serde::Serialize;
@@ -26,13 +27,20 @@ use serde::de::DeserializeOwned;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
 /// The name of the file in a data directory.
 pub const FILE_NAME: &str = "raft.redb";
 /// Nothing is read while the node runs, so the cache only needs the pages that a change touches.
 const CACHE_BYTES: usize = 256 << 10;
+/// A change that takes this long to sync is reported in the node's log.
+const SLOW_SYNC: Duration = Duration::from_millis(500);
+/// How often the thread tries to reserve disk space that it could not get.
+const RESERVE_PERIOD: Duration = Duration::from_millis(500);
 /// The version of redb's file format that all releases read and write.
 pub(super) const VERSION: u8 = 3;
 /// The offsets of that version in the two commit slots of the file's header.
@@ -122,18 +130,22 @@ enum Job {
 pub struct Disk {
     jobs: mpsc::Sender<Job>,
     synced: watch::Receiver<Synced>,
+    space: watch::Receiver<Space>,
+    waits_for_space: Arc<AtomicBool>,
 }
 
 impl Disk {
     /// Opens or creates the file at `path`. This blocks.
     pub(super) fn open(path: &Path) -> Result<(Disk, Saved), OpenError> {
-        let file = ReservedFile::open(path).map_err(OpenError::Io)?;
+        let waits_for_space = Arc::new(AtomicBool::new(false));
+        let file = ReservedFile::open(path, waits_for_space.clone()).map_err(OpenError::Io)?;
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-        let database = builder.create_with_backend(file).map_err(|error| match other_version(path) {
-            Some(version) => OpenError::UnknownFormat(format!("database format version {version}")),
-            None => OpenError::from(redb::Error::from(error)),
-        })?;
+        let database =
+            builder.create_with_backend(file.clone()).map_err(|error| match other_version(path) {
+                Some(version) => OpenError::UnknownFormat(format!("database format version {version}")),
+                None => OpenError::from(redb::Error::from(error)),
+            })?;
         let saved = read(&database)?;
         let (jobs, queue) = mpsc::channel();
         let (report, synced) = watch::channel(Synced {
@@ -141,11 +153,44 @@ impl Disk {
             writes: saved.writes,
             failure: None,
         });
+        let space = file.space();
+        waits_for_space.store(true, Ordering::Relaxed);
         std::thread::Builder::new()
             .name("raft log".to_owned())
-            .spawn(move || serve(database, &queue, &report))
+            .spawn(move || serve(database, file, &queue, &report))
             .map_err(OpenError::Io)?;
-        Ok((Disk { jobs, synced }, saved))
+        Ok((Disk { jobs, synced, space, waits_for_space }, saved))
+    }
+
+    /// A disk without a file, whose syncs take `sync_time` on Tokio's clock.
+    #[cfg(test)]
+    pub(super) fn simulated(sync_time: Duration) -> Disk {
+        let (jobs, queue) = mpsc::channel();
+        tokio::spawn(async move {
+            loop {
+                let batch: Vec<Job> = queue.try_iter().collect();
+                let time = if batch.is_empty() { sync_time / 10 } else { sync_time };
+                tokio::time::sleep(time).await;
+                for job in batch {
+                    match job {
+                        Job::Change(_, done) => done(Ok(())),
+                        Job::Close(_) => return,
+                    }
+                }
+            }
+        });
+        let (synced, space) = (watch::channel(Synced::default()).1, watch::channel(Space::Ample).1);
+        Disk { jobs, synced, space, waits_for_space: Arc::default() }
+    }
+
+    /// Watches how much disk space the file has.
+    pub fn space(&self) -> watch::Receiver<Space> {
+        self.space.clone()
+    }
+
+    /// Makes the changes that find no disk space fail, so that the node can stop.
+    pub(super) fn stop_waiting_for_space(&self) {
+        self.waits_for_space.store(false, Ordering::Relaxed);
     }
 
     /// Watches the file's sync progress.
@@ -193,8 +238,14 @@ fn closed() -> io::Error {
 
 /// Writes the queued changes, batching all waiting ones into one transaction. A failure is permanent, because a later
 /// successful sync doesn't prove that the earlier data reached the disk.
-fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender<Synced>) {
-    while let Ok(first) = queue.recv() {
+fn serve(
+    database: Database,
+    file: ReservedFile,
+    queue: &mpsc::Receiver<Job>,
+    report: &watch::Sender<Synced>,
+) {
+    let (started, slow_syncs) = (Instant::now(), LogThrottle::default());
+    while let Some(first) = next_job(&file, queue) {
         let (mut changes, mut waiting, mut closing) = (Vec::new(), Vec::new(), None);
         for job in std::iter::once(first).chain(queue.try_iter()) {
             match job {
@@ -207,9 +258,20 @@ fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender
         }
         let mut synced = report.borrow().clone();
         if synced.failure.is_none() && !changes.is_empty() {
+            let began = Instant::now();
             match commit(&database, changes, &synced) {
                 Ok(committed) => synced = committed,
                 Err(error) => synced.failure = Some(error.to_string()),
+            }
+            if began.elapsed() >= SLOW_SYNC
+                && let Some(count) = slow_syncs.note(started.elapsed().as_micros() as u64)
+            {
+                tracing::warn!(
+                    ms = began.elapsed().as_millis() as u64,
+                    count,
+                    "a sync of the Raft log was slow: elections and failovers wait for several such syncs. Check the \
+                     disk with the data directory"
+                );
             }
             report.send_replace(synced.clone());
         }
@@ -217,11 +279,22 @@ fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender
             done(synced.failure.clone().map_or(Ok(()), |failure| Err(io::Error::other(failure))));
         }
         if let Some(done) = closing {
-            drop(database);
+            drop((database, file));
             let _gave_up = done.send(());
             return;
         }
     }
+}
+
+/// Waits for a job, and meanwhile reserves the disk space that the file lacks. Returns `None` once all handles are dropped.
+fn next_job(file: &ReservedFile, queue: &mpsc::Receiver<Job>) -> Option<Job> {
+    while !file.reserve() {
+        match queue.recv_timeout(RESERVE_PERIOD) {
+            Err(RecvTimeoutError::Timeout) => {}
+            received => return received.ok(),
+        }
+    }
+    queue.recv().ok()
 }
 
 fn commit(database: &Database, changes: Vec<Change>, before: &Synced) -> Result<Synced, redb::Error> {

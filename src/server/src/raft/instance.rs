@@ -3,8 +3,9 @@
 use super::command::Raft;
 use super::config::LogConfig;
 use super::disk::{Change, Disk, Saved};
+use super::election_delay::ElectionDelay;
 use super::log_store::LogStore;
-use super::network::{Network, RpcSender};
+use super::network::{Network, RpcSender, Timeouts};
 use super::raft_log::StartError;
 use super::state_machine::{TableMachine, TableWatch, voters_of};
 use super::wire::GroupId;
@@ -32,12 +33,12 @@ pub(super) struct RaftInstance {
     pub me: VoterId,
     pub raft: Raft,
     pub machine: TableMachine,
+    pub election_delay: ElectionDelay,
     group: Arc<OnceLock<GroupId>>,
     /// Groups that this voter has left. The voter has forgotten its votes there, and must never rejoin these groups.
     pub left: Vec<GroupId>,
     disk: Option<Disk>,
-    leadership_task: JoinHandle<()>,
-    compaction_task: JoinHandle<()>,
+    tasks: [JoinHandle<()>; 3],
 }
 
 impl RaftInstance {
@@ -48,16 +49,19 @@ impl RaftInstance {
         let group = Arc::new(group.map_or_else(OnceLock::new, OnceLock::from));
         let disk = resources.disk.get().cloned();
         let machine = TableMachine::new(resources.tables.clone(), snapshot, disk.clone());
-        let rpc_timeout = Duration::from_millis(resources.config.rpc_ms);
-        let network = Network { me, group: group.clone(), rpc: resources.rpc.clone(), rpc_timeout };
-        let raft =
-            Raft::new(me, Arc::new(config), network, LogStore::new(log, disk.clone()), machine.clone())
-                .await
-                .map_err(|error| StartError::Stopped(error.to_string()))?;
-        let leadership_task =
-            tokio::spawn(publish_leadership(raft.clone(), group.clone(), resources.leadership.clone()));
-        let compaction_task = tokio::spawn(compact_by_size(raft.clone(), machine.clone()));
-        Ok(RaftInstance { me, raft, machine, group, left, disk, leadership_task, compaction_task })
+        let timeouts = Timeouts::of(&resources.config);
+        let network = Network { me, group: group.clone(), rpc: resources.rpc.clone(), timeouts };
+        let store = LogStore::new(log, disk.clone());
+        let election_delay = store.election_delay();
+        let raft = Raft::new(me, Arc::new(config), network, store, machine.clone())
+            .await
+            .map_err(|error| StartError::Stopped(error.to_string()))?;
+        let tasks = [
+            tokio::spawn(publish_leadership(raft.clone(), group.clone(), resources.leadership.clone())),
+            tokio::spawn(compact_by_size(raft.clone(), machine.clone())),
+            tokio::spawn(election_delay.clone().enforce(raft.clone())),
+        ];
+        Ok(RaftInstance { me, raft, machine, election_delay, group, left, disk, tasks })
     }
 
     /// The Raft group, once this instance has joined one.
@@ -77,8 +81,7 @@ impl RaftInstance {
 
     /// Stops this instance. Entries that are applied later are not published.
     pub async fn close(&self) {
-        self.leadership_task.abort();
-        self.compaction_task.abort();
+        self.tasks.iter().for_each(JoinHandle::abort);
         self.machine.retire();
         // Shutdown fails only if openraft's task has panicked, in which case it has stopped already.
         self.raft.shutdown().await.ok();

@@ -3,6 +3,7 @@
 
 use super::command::{LogEntry, LogId, LogTypes, Vote};
 use super::disk::{Change, Disk};
+use super::election_delay::ElectionDelay;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
@@ -17,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(super) struct LogStore {
     shared: Arc<Mutex<Contents>>,
     disk: Option<Disk>,
+    election_delay: ElectionDelay,
 }
 
 #[derive(Debug, Default)]
@@ -29,13 +31,18 @@ pub(super) struct Contents {
 impl LogStore {
     /// Creates a store with `contents`, which must match what `disk` holds.
     pub(super) fn new(contents: Contents, disk: Option<Disk>) -> LogStore {
-        LogStore { shared: Arc::new(Mutex::new(contents)), disk }
+        LogStore { shared: Arc::new(Mutex::new(contents)), disk, election_delay: ElectionDelay::default() }
+    }
+
+    /// The delay that this store's syncs impose on elections.
+    pub(super) fn election_delay(&self) -> ElectionDelay {
+        self.election_delay.clone()
     }
 
     /// Persists a change and waits until it is synced. Does nothing without a data directory.
     async fn save(&self, change: Change) -> io::Result<()> {
         match &self.disk {
-            Some(disk) => disk.write(change).await,
+            Some(disk) => self.election_delay.during(disk.write(change)).await,
             None => Ok(()),
         }
     }
@@ -74,6 +81,7 @@ impl RaftLogStorage<LogTypes> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.contents().vote = Some(*vote);
+        self.election_delay.note_vote(vote);
         self.save(Change::Vote(*vote)).await
     }
 
@@ -98,11 +106,12 @@ impl RaftLogStorage<LogTypes> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        {
-            let mut contents = self.contents();
-            contents.entries = contents.entries.split_off(&(log_id.index + 1));
-            contents.purged = Some(log_id);
-        }
-        self.save(Change::Purge(log_id)).await
+        let mut contents = self.contents();
+        contents.entries = contents.entries.split_off(&(log_id.index + 1));
+        contents.purged = Some(log_id);
+        // A leader would send no heartbeats while it waited for the sync. The purge still reaches the disk before any
+        // later change, and those changes fail if it does.
+        self.disk.iter().for_each(|disk| disk.submit(Change::Purge(log_id), drop));
+        Ok(())
     }
 }

@@ -12,6 +12,7 @@
 //! - `forms` defines the encoding of votes, entries and snapshots, `messages` that of requests and responses, and `wire`
 //!   frames and checks the requests. No type of openraft is encoded, so an update of openraft cannot change a format.
 //! - `network` sends openraft's requests through [`RpcSender`], and `responder` serves those of other voters.
+//! - `election_delay` lengthens the election timeout while the disks of the voters are slow.
 //! - `voters` is the only task that changes the membership.
 //!
 //! A voter never restarts under the same id without remembering its vote. A node with a data directory syncs votes and
@@ -21,6 +22,7 @@
 mod command;
 mod config;
 mod disk;
+mod election_delay;
 mod forms;
 mod instance;
 mod loader;
@@ -41,4 +43,5 @@ pub use disk::{Disk, FILE_NAME, Synced};
 pub use loader::Loaded;
 pub use network::{OutgoingRpc, RpcFailure, RpcSender, channel};
 pub use raft_log::{FormError, LogStatus, ProposeError, Proposed, RaftLog, ReadError, Role, StartError};
+pub use reserved_file::Space;
 pub use wire::{GroupId, Route, RpcError, recode};

@@ -1,7 +1,7 @@
 //! Sends openraft's messages to other nodes.
 
 use super::command::{Address, LogTypes, Snapshot, SnapshotTable, Vote};
-use super::config::RPC_BODY_BYTES_MAX;
+use super::config::{LogConfig, RPC_BODY_BYTES_MAX};
 use super::messages::{Append, Appended, Campaign, Install, Installed, Transferred, Voted};
 use super::wire::{GroupId, Request, Route, decode_response, encode_append};
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 /// Maximum number of requests queued for the task that sends them over QUIC. Further sends wait, within their timeout.
 const OUTGOING_MAX: usize = 256;
@@ -97,13 +98,39 @@ impl RpcSender for ChannelSender {
     }
 }
 
+/// How long the requests to one voter may take. openraft suggests fractions of its own intervals, which allow for neither
+/// a long link nor a sync, but it accepts a response that comes later.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timeouts {
+    /// For requests that need no sync. An answer that takes longer than the leader's lease cannot renew that lease.
+    heartbeat: Duration,
+    /// For requests with entries, which are sent one at a time. It stays short while the voter answers quickly, so that a
+    /// request to a process that has ended is soon repeated.
+    entries: Duration,
+    entries_min: Duration,
+    /// For votes, and the upper bound of `entries`. An unanswered vote does not delay the requests of the next election.
+    max: Duration,
+}
+
+impl Timeouts {
+    pub(super) fn of(config: &LogConfig) -> Timeouts {
+        let [heartbeat, entries, max] =
+            [config.election_ms_max, config.rpc_ms, config.rpc_ms_max].map(Duration::from_millis);
+        Timeouts { heartbeat, entries, entries_min: entries, max }
+    }
+
+    /// Adapts to a request with entries that was answered, or has failed, after `elapsed`.
+    fn adapt(&mut self, elapsed: Duration) {
+        self.entries = (self.entries / 2).max(elapsed * 2).min(self.max).max(self.entries_min);
+    }
+}
+
 /// Makes openraft's clients for other nodes.
 pub(super) struct Network {
     pub(super) me: VoterId,
     pub(super) group: Arc<OnceLock<GroupId>>,
     pub(super) rpc: Arc<dyn RpcSender>,
-    /// The timeout of requests that carry entries. Heartbeats have a shorter timeout.
-    pub(super) rpc_timeout: Duration,
+    pub(super) timeouts: Timeouts,
 }
 
 impl RaftNetworkFactory<LogTypes> for Network {
@@ -115,7 +142,7 @@ impl RaftNetworkFactory<LogTypes> for Network {
             target,
             group: self.group.clone(),
             rpc: self.rpc.clone(),
-            rpc_timeout: self.rpc_timeout,
+            timeouts: self.timeouts,
         }
     }
 }
@@ -126,7 +153,7 @@ pub(super) struct Peer {
     target: VoterId,
     group: Arc<OnceLock<GroupId>>,
     rpc: Arc<dyn RpcSender>,
-    rpc_timeout: Duration,
+    timeouts: Timeouts,
 }
 
 impl Peer {
@@ -194,30 +221,33 @@ impl RaftNetworkV2<LogTypes> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<LogTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<LogTypes>, RPCError<LogTypes>> {
-        // openraft suggests the timeout of a heartbeat for entries too. A large batch needs more
-        // time, and openraft doesn't abort it.
-        let timeout = if request.entries.is_empty() { option.soft_ttl() } else { self.rpc_timeout };
+        let has_entries = !request.entries.is_empty();
+        let timeout = if has_entries { self.timeouts.entries } else { self.timeouts.heartbeat };
         let mut request = Append::from(request);
         let body = self.encode_entries(&mut request)?;
         // An entry with scripts must also get through a link of 8 Mbit/s, or no later entry could be committed.
         let timeout = timeout + Duration::from_micros(body.len() as u64);
-        let appended: Appended = self.exchange_encoded(RPCTypes::AppendEntries, body, timeout).await?;
-        appended.result_of(&request).ok_or_else(|| network_error("the response does not match the request"))
+        let began = Instant::now();
+        let appended = self.exchange_encoded::<Appended>(RPCTypes::AppendEntries, body, timeout).await;
+        if has_entries {
+            self.timeouts.adapt(began.elapsed());
+        }
+        appended?.result_of(&request).ok_or_else(|| network_error("the response does not match the request"))
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<LogTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<LogTypes>, RPCError<LogTypes>> {
         let campaign = Campaign::from(request);
         if campaign.is_transfer {
             let term = campaign.vote.leader.term;
             tracing::info!(term, voter = %self.target, "asking for a vote as the Raft leader's successor");
         }
-        self.exchange::<Voted>(RPCTypes::Vote, &Request::Vote(campaign), option.soft_ttl())
+        self.exchange::<Voted>(RPCTypes::Vote, &Request::Vote(campaign), self.timeouts.max)
             .await
             .map(Into::into)
     }
@@ -225,10 +255,10 @@ impl RaftNetworkV2<LogTypes> for Peer {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<LogTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<LogTypes>, RPCError<LogTypes>> {
         let request = Request::PreVote(request.into());
-        self.exchange::<Voted>(RPCTypes::Vote, &request, option.soft_ttl()).await.map(Into::into)
+        self.exchange::<Voted>(RPCTypes::Vote, &request, self.timeouts.max).await.map(Into::into)
     }
 
     async fn full_snapshot(
@@ -249,10 +279,10 @@ impl RaftNetworkV2<LogTypes> for Peer {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<LogTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<LogTypes>, RPCError<LogTypes>> {
         let request = Request::TransferLeader(request.into());
-        self.exchange::<Transferred>(RPCTypes::TransferLeader, &request, option.soft_ttl())
+        self.exchange::<Transferred>(RPCTypes::TransferLeader, &request, self.timeouts.max)
             .await
             .map(Into::into)
     }
@@ -321,7 +351,7 @@ mod tests {
             target: VoterId(2),
             group: Arc::new(OnceLock::from(group)),
             rpc: yes.clone(),
-            rpc_timeout: Duration::from_secs(1),
+            timeouts: Timeouts::of(&LogConfig::default()),
         };
         let option = || RPCOption::new(Duration::from_secs(1));
         let few = peer.append_entries(request(3, 10), option()).await.unwrap();

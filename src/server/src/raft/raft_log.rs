@@ -7,18 +7,20 @@ use super::instance::{RaftInstance, Resources};
 use super::loader::Loaded;
 use super::messages::Install;
 use super::network::RpcSender;
+use super::reserved_file::Space;
 use super::responder::respond;
 use super::voters::{self, DesiredVoters};
 use super::wire::{GroupId, Request, Route, RpcError};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
-use openraft::{ReadPolicy, ServerState};
+use openraft::{Instant, ReadPolicy, ServerState};
 use ringdove_core::ids::{Incarnation, TableVersion, VoterId};
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Applied, Table, TableEntry};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -45,6 +47,8 @@ struct Shared {
     replacing: tokio::sync::Mutex<Option<Saved>>,
     desired: watch::Sender<Option<DesiredVoters>>,
     voters_task: Mutex<Option<JoinHandle<()>>>,
+    /// The number of calls of [`RaftLog::propose`].
+    proposals: AtomicU64,
 }
 
 /// This node's role in its group.
@@ -185,6 +189,7 @@ impl RaftLog {
             replacing: tokio::sync::Mutex::new(None),
             desired,
             voters_task: Mutex::new(None),
+            proposals: AtomicU64::new(0),
         };
         let log = RaftLog { shared: Arc::new(shared) };
         let task = tokio::spawn(voters::follow(log.clone(), log.shared.desired.subscribe()));
@@ -301,6 +306,10 @@ impl RaftLog {
         if !instance.is_running() {
             return Err(RpcError::Stopped);
         }
+        // The wait for disk space has no time limit, so requests would pile up behind it.
+        if self.shared.resources.disk.get().is_some_and(|disk| *disk.space().borrow() == Space::Exhausted) {
+            return Err(RpcError::DiskFull);
+        }
         if instance.left.contains(&group) || instance.join(group) != group {
             return Err(RpcError::Foreign { theirs: group });
         }
@@ -312,12 +321,38 @@ impl RaftLog {
     ///
     /// # Errors
     ///
-    /// [`ProposeError`] tells whether the entry was added. Waits at most [`LogConfig::propose_ms`].
+    /// [`ProposeError`] tells whether the entry was added. Waits at most [`LogConfig::election_ms_max`] for the
+    /// leader's lease, and [`LogConfig::propose_ms`] for the commit.
     pub async fn propose(&self, entry: TableEntry) -> Result<Proposed, ProposeError> {
         if !fits(&entry, ENTRY_BYTES_MAX) {
             return Err(ProposeError::TooLarge);
         }
-        self.write(&self.instance(), LogCommand::Change(entry)).await
+        let instance = self.instance();
+        self.await_lease(&instance).await?;
+        self.write(&instance, LogCommand::Change(entry)).await
+    }
+
+    /// Waits briefly until a majority has answered this leader, because openraft refuses proposals until then. A new
+    /// leader needs a round trip for that. Fails if the proposal would follow a later one, or fall into a later term.
+    async fn await_lease(&self, instance: &RaftInstance) -> Result<(), ProposeError> {
+        let number = self.shared.proposals.fetch_add(1, Ordering::Relaxed) + 1;
+        let lease = Duration::from_millis(self.config().election_ms_max);
+        let is_decided = |metrics: &voters::Metrics| {
+            !metrics.state.is_leader()
+                || metrics.membership_config.membership().voter_ids().all(|voter| voter == instance.me)
+                || metrics.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() < lease)
+        };
+        let metrics = instance.raft.metrics();
+        if is_decided(&metrics.borrow_watched()) {
+            return Ok(());
+        }
+        let term = metrics.borrow_watched().current_term;
+        let _timed_out = instance.raft.wait(Some(lease)).metrics(is_decided, "a majority answers").await;
+        if metrics.borrow_watched().current_term != term {
+            return Err(ProposeError::NotLeader(None));
+        }
+        let is_latest = self.shared.proposals.load(Ordering::Relaxed) == number;
+        is_latest.then_some(()).ok_or(ProposeError::Unavailable)
     }
 
     async fn write(&self, instance: &RaftInstance, command: LogCommand) -> Result<Proposed, ProposeError> {
@@ -449,20 +484,24 @@ impl RaftLog {
         let (instance, timeout) = (self.instance(), Duration::from_millis(self.config().election_ms_max));
         let metrics = instance.raft.metrics().borrow_watched().clone();
         let successor = voters::successor(&metrics, |voter| voter != instance.me);
-        if let Some(successor) = successor.filter(|_| metrics.state == ServerState::Leader)
-            && instance.raft.trigger().transfer_leader(successor).await.is_ok()
-        {
-            let is_over = |metrics: &voters::Metrics| {
-                metrics.current_leader.is_some_and(|leader| leader != instance.me)
-            };
-            // If the transfer fails, the other voters elect a leader after their election timeout.
-            let _in_time = instance.raft.wait(Some(timeout)).metrics(is_over, "another voter leads").await;
-        }
+        let Some(successor) = successor.filter(|_| metrics.state == ServerState::Leader) else { return };
+        let is_over =
+            |metrics: &voters::Metrics| metrics.current_leader.is_some_and(|leader| leader != instance.me);
+        let transfer = async {
+            if instance.raft.trigger().transfer_leader(successor).await.is_ok() {
+                let _stopped = instance.raft.wait(None).metrics(is_over, "another voter leads").await;
+            }
+        };
+        // If the transfer fails, the other voters elect a leader after their election timeout.
+        let _in_time = tokio::time::timeout(timeout, transfer).await;
     }
 
     /// Stops the Raft log permanently. The other voters see this as a failure of the node, unless it was first removed
     /// with [`set_voters`](RaftLog::set_voters).
     pub async fn shutdown(&self) {
+        if let Some(disk) = self.shared.resources.disk.get() {
+            disk.stop_waiting_for_space();
+        }
         let _replacing = self.shared.replacing.lock().await;
         if let Some(task) = self.shared.voters_task.lock().unwrap_or_else(PoisonError::into_inner).take() {
             task.abort();

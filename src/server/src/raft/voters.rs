@@ -2,6 +2,8 @@
 //! cluster).
 
 use super::command::{Address, LogTypes, Membership, Raft};
+use super::election_delay::backoff;
+use super::instance::RaftInstance;
 use super::raft_log::RaftLog;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -39,16 +41,17 @@ enum ChangeError {
 pub(super) async fn follow(log: RaftLog, mut desired: watch::Receiver<Option<DesiredVoters>>) {
     let retry = Duration::from_millis(log.config().heartbeat_ms * 2);
     let timeout = Duration::from_millis(log.config().membership_ms);
+    let mut transfers: u32 = 0;
     loop {
         let target = desired.borrow_and_update().clone();
         let mut settled = true;
         if let Some(target) = target {
-            let raft = log.instance().raft.clone();
-            if leads(&raft, target.term) {
+            let instance = log.instance();
+            if leads(&instance.raft, target.term) {
                 // A newer request interrupts this change. The next change starts from whichever membership has been
                 // reached by then, which may be joint.
                 tokio::select! {
-                    result = change(&raft, &target.voters, timeout) => if let Err(error) = result {
+                    result = change(&instance, &target.voters, &mut transfers, timeout) => if let Err(error) = result {
                         tracing::info!(%error, "cannot change the Raft voters yet; trying again");
                         settled = false;
                     },
@@ -76,24 +79,31 @@ fn leads(raft: &Raft, term: u64) -> bool {
 /// Changes the voters to `voters`, and removes all other nodes. If the leader itself is to be removed, it only
 /// transfers the leadership to a remaining voter, which then makes the change. Removing the leader directly would stall
 /// commits: openraft doesn't let a leader without a vote commit, and the other voters would elect a new leader only
-/// after a timeout.
+/// after a timeout. `transfers` counts the attempts at such a transfer.
 async fn change(
-    raft: &Raft,
+    instance: &RaftInstance,
     voters: &BTreeMap<VoterId, Address>,
+    transfers: &mut u32,
     timeout: Duration,
 ) -> Result<(), ChangeError> {
+    let raft = &instance.raft;
     let wanted: BTreeSet<VoterId> = voters.keys().copied().collect();
     let metrics = raft.metrics().borrow_watched().clone();
     let successor = successor(&metrics, |id| wanted.contains(&id));
     if !wanted.contains(&metrics.id)
         && let Some(successor) = successor
     {
+        // openraft lets the leader campaign again after one election timeout, so the leader would beat a successor with a
+        // slow disk every time.
+        instance.election_delay.extend(backoff(*transfers));
+        *transfers = transfers.saturating_add(1);
         raft.trigger().transfer_leader(successor).await?;
         raft.wait(Some(timeout))
             .metrics(|metrics| !metrics.state.is_leader(), "the lead is handed over")
             .await?;
         return Ok(());
     }
+    *transfers = 0;
 
     let membership: Membership = leave_joint_membership(raft, &wanted, timeout).await?;
     let known: BTreeSet<VoterId> = membership.nodes().map(|(id, _)| *id).collect();

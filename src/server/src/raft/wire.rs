@@ -101,6 +101,9 @@ pub enum RpcError {
     /// The request is addressed to a voter id that this node doesn't have, or doesn't have yet.
     #[error("message for another voter")]
     OtherVoter,
+    /// The log is waiting for disk space.
+    #[error("the disk of the Raft log is full")]
+    DiskFull,
     /// The log is shutting down, or has failed.
     #[error("the Raft log is stopped")]
     Stopped,

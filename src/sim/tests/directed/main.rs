@@ -19,6 +19,7 @@ mod forwarding;
 mod join;
 mod lanes;
 mod large_values;
+mod latency;
 mod lease;
 mod leave;
 mod level;

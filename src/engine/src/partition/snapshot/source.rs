@@ -42,7 +42,25 @@ impl Unread {
     }
 }
 
+/// The number of entries, apart from those whose hashes collide, that a reader scans before it reads the large
+/// collections among them.
+pub const ENTRIES_PER_SCAN: usize = 64;
+
 impl Reader {
+    /// A reader that skips the entries before this scan cursor.
+    pub fn starting_at(cursor: u64) -> Reader {
+        Reader { cursor, ..Reader::default() }
+    }
+
+    /// Reads an entry wherever the cursor is. A small entry is appended at once, and a large collection is queued for
+    /// reading from the sort key `from` on.
+    pub fn add_rest(&mut self, entry: &EntryView<'_>, from: SortKey, out: &mut Vec<u8>) {
+        match entry.value.is_large_collection() {
+            true => self.large.push(Unread { from, ..Unread::of(entry.map, entry.key.into()) }),
+            false => record::encode(&whole(entry), out),
+        }
+    }
+
     /// Whether everything was read.
     pub fn is_at_end(&self) -> bool {
         self.cursor == Shard::CURSOR_END && self.large.is_empty()
@@ -93,7 +111,7 @@ impl Reader {
             }
             // Limit the bytes as well as the count, because a few large values would make the frame too large for a
             // link.
-            let limit = ScanLimit { count: 64, bytes: end - out.len() };
+            let limit = ScanLimit { count: ENTRIES_PER_SCAN, bytes: end - out.len() };
             let large = &mut self.large;
             let visit = |entry: &EntryView<'_>| {
                 if !wanted(entry) {

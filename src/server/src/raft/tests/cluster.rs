@@ -26,6 +26,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 struct Links {
     logs: Mutex<BTreeMap<VoterId, RaftLog>>,
     cut: Mutex<BTreeSet<VoterId>>,
+    round_trip: Duration,
     /// Requests sent, by sender and by receiver, and how many were refused.
     traffic: watch::Sender<Traffic>,
 }
@@ -60,7 +61,8 @@ impl RpcSender for Link {
             });
             links.pass(from, to).await;
             let log = links.logs.lock().unwrap().get(&to).cloned().ok_or(RpcFailure::Unreachable)?;
-            let response = log.handle(route, body).await;
+            // As over QUIC, the receiver serves the request to its end even if the sender has given up.
+            let response = tokio::spawn(async move { log.handle(route, body).await }).await.unwrap();
             links.pass(to, from).await;
             response.map_err(|_| {
                 links.traffic.send_modify(|traffic| traffic.refusals += 1);
@@ -85,6 +87,9 @@ fn voter_sets_in(from: VoterId, body: &[u8]) -> usize {
 impl Links {
     /// Waits for ever if the link is cut: messages on it are lost, and the sender gets no error.
     async fn pass(&self, from: VoterId, to: VoterId) {
+        if !self.round_trip.is_zero() {
+            tokio::time::sleep(self.round_trip / 2).await;
+        }
         let is_cut = {
             let cut = self.cut.lock().unwrap();
             cut.contains(&from) || cut.contains(&to)
@@ -118,6 +123,23 @@ impl Cluster {
             let link = Arc::new(Link { links: cluster.links.clone() });
             let log = RaftLog::start(VoterId(node), cluster.config.clone(), link).await.unwrap();
             cluster.links.logs.lock().unwrap().insert(VoterId(node), log);
+        }
+        cluster
+    }
+
+    /// One node for each of `sync_times`, with the default timeouts. A node has a simulated disk unless its time is zero.
+    /// Needs Tokio's paused clock.
+    pub async fn with_latency(round_trip: Duration, sync_times: &[Duration]) -> Cluster {
+        let config = LogConfig { snapshot_entries: 10, kept_entries: 2, ..LogConfig::default() };
+        let cluster = Cluster { links: Arc::new(Links { round_trip, ..Links::default() }), config };
+        for (voter, sync_time) in (1..).map(VoterId).zip(sync_times) {
+            let link = Arc::new(Link { links: cluster.links.clone() });
+            let log = RaftLog::start(RaftLog::NO_VOTER, cluster.config.clone(), link).await.unwrap();
+            if !sync_time.is_zero() {
+                log.persist_to(Loaded { disk: Disk::simulated(*sync_time), saved: Default::default() }).await;
+            }
+            log.join(voter, Incarnation(1)).await.unwrap();
+            cluster.links.logs.lock().unwrap().insert(voter, log);
         }
         cluster
     }
@@ -236,7 +258,7 @@ impl Cluster {
                 if self.log(leader).propose(entry(name)).await.is_ok() {
                     return leader;
                 }
-                tokio::task::yield_now().await;
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
         })
         .await

@@ -5,6 +5,7 @@
 mod cluster;
 mod durability;
 mod encoding;
+mod latency;
 mod requests;
 mod samples;
 
