@@ -16,7 +16,9 @@ from dramatiq.brokers.redis import RedisBroker
 
 BACKLOG = 500
 THREADS = 16
-producer_url, worker_url = sys.argv[1:]
+# By default, redis-py stops waiting for a reply after 5 s, and a node holds a command for up to 8 s during a failover.
+# The jobs in a reply that the worker has abandoned would stay reserved for as long as that worker runs.
+producer_url, worker_url = (f"{url}?socket_timeout=20" for url in sys.argv[1:])
 ran, failed = set(), set()
 
 

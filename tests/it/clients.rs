@@ -4,6 +4,7 @@ use futures_util::future::{join, join_all};
 use ringdove::{Client, ClientConfig, Error, Node};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::tools;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -103,6 +104,8 @@ fn redis_py() {
     if !run(Command::new(&python).args(["-c", "import redis"])).status.success() {
         return tools::missing("the Python package redis is not installed; `pip install redis` does it");
     }
+    // One transaction has 6,000 commands on all partitions, and redis-py waits only 5 s for a reply.
+    let _permits = busy_permits();
     let cluster = Cluster::start(3);
     let said = content(
         Command::new(python)

@@ -4,7 +4,7 @@ use ringdove_client::pki::{Secret, Trust};
 use ringdove_client::quic::ClientDialer;
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
-use ringdove_testkit::permits::permit;
+use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::wait::eventually;
@@ -37,10 +37,12 @@ fn resident_bytes(node: &Process) -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// A connection with a small receive buffer.
+/// A connection whose buffers are small at both ends. The kernel sizes the node's send buffer by the segment size. With
+/// loopback's large segments, it would take megabytes for each client before the node had to keep any reply.
 fn narrow(address: SocketAddr) -> Socket {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None).expect("a socket");
     socket.set_recv_buffer_size(4 << 10).expect("a small buffer");
+    socket.set_tcp_mss(1_400).expect("small segments");
     socket.connect(&address.into()).expect("the node accepts");
     socket
 }
@@ -218,6 +220,7 @@ fn connections_without_a_tls_handshake_count_towards_max_clients() {
 
 #[test]
 fn a_flood_of_handshakes_with_another_secret_starves_no_member() {
+    let _permits = busy_permits();
     let mut secret = tempfile::NamedTempFile::new().expect("a file");
     writeln!(secret, "the secret that the members share").expect("a file");
     let secret = secret.path().to_str().expect("a plain path").to_owned();
