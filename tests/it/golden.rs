@@ -239,6 +239,10 @@ const ADDED: [&str; 4] = [
     ", goes_on: false",
 ];
 
+/// The field that level 5 has added to each assignment, with its value at the earlier levels.
+const NO_PAST: &str =
+    ", past: Past { learners: [], forks: [], inherited: s0, has_gap: false, lost_before: e0 }";
+
 /// Types, variants and fields that were renamed after their samples were recorded, as (current, recorded). Names are not
 /// part of any encoding.
 const RENAMED: &[(&str, &str)] = &[
@@ -296,7 +300,9 @@ fn compare(level: Level, as_then: fn(&str) -> String) {
             (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
         match recode(name, &bytes) {
             Some((again, now))
-                if again == bytes && as_then(&with_recorded_names(&now)) == with_recorded_names(said) => {}
+                if again == bytes
+                    && as_then(&with_recorded_names(&now.replace(NO_PAST, "")))
+                        == with_recorded_names(&said.replace(NO_PAST, "")) => {}
             Some((again, now)) => differ.push(format!("{line}\n  is now {} {now}", hexadecimal(&again))),
             None => differ.push(format!("{line}\n  is no longer understood")),
         }

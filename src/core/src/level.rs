@@ -49,6 +49,11 @@ impl Level {
     pub const RIVALS: Level = Level(5);
     /// From this level on, the Raft leader removes a member that is down when an operator asks for that.
     pub const FORGET: Level = Level(5);
+    /// From this level on, the partition table forgets no copy of a partition before that copy is replaced.
+    pub const RETAINED_COPIES: Level = Level(5);
+    /// From this level on, the journal says which records are committed, and keeps a replica until its replacement is
+    /// completely written.
+    pub const JOURNALED_COMMITS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -144,6 +144,19 @@ pub enum Mutant {
     /// When a partition resumes after an outage, its absent in-sync replicas are not kept as eligible replicas, from
     /// which the partition could later be recovered.
     ForgetAbsent,
+    /// A partition is recovered from a replica that has records which its history lacks. This mutant and the next five
+    /// are for `src/sim/tests/directed/lost_directory.rs`.
+    RecoverFromFork,
+    /// A restarted primary commits the end of its log, although no other replica may have those records.
+    CommitResumedLog,
+    /// A primary commits records on fewer than `min_copies` copies if it has no learner to wait for.
+    CommitAlone,
+    /// The partition table forgets the replica of a member that is down.
+    ForgetRemoved,
+    /// A learner that is removed or has restarted forgets that it has received records.
+    FormerLearnerForgets,
+    /// A member's data directory counts as lost once another process has had the member's address for a while.
+    GiveUpByAddress,
     /// Restarted nodes ignore their Raft logs. They resume the cluster even if one of the members that their partition
     /// table lists as live is still missing.
     ContinueWithoutOne,

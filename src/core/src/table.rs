@@ -9,6 +9,7 @@
 mod apply;
 mod checks;
 mod codec;
+mod copies;
 mod incarnations;
 mod maps;
 mod stores;
@@ -16,6 +17,7 @@ mod stores;
 mod tests;
 
 pub use apply::Applied;
+pub use copies::{Basis, Fork, Past};
 pub use maps::{MapChange, MapSlot};
 pub use stores::Stores;
 
@@ -205,8 +207,11 @@ pub struct Assignment {
     pub since: BTreeMap<NodeId, TableVersion>,
     /// The replicas that are eligible for recovery. They have left the in-sync set, but their data plus the records
     /// that the learners have received since may still cover every acknowledged write. While this list is not empty,
-    /// the primary serves reads and commits writes only if a learner takes part.
+    /// the primary commits its writes only if a learner takes part.
     pub eligible: Vec<EligibleReplica>,
+    /// What else a recovery needs to know. Exists since level 5, and is encoded at the end of the table.
+    #[serde(skip)]
+    pub past: Past,
 }
 
 /// A former in-sync replica that is remembered for recovery. If all in-sync replicas die before a learner is complete,
@@ -431,6 +436,31 @@ pub enum TableChange {
     Catalog(NodeId, CatalogRequest),
     /// Creates or destroys a temporary map. Requires level 4.
     Map(MapChange),
+    /// Brings an offline partition back at `epoch + 1`. Requires level 5, where it takes the place of `Recover`,
+    /// `Return` and `Resume`.
+    Continue {
+        /// The partition.
+        partition: PartitionId,
+        /// The partition's epoch before this change.
+        epoch: Epoch,
+        /// The nodes, with the next primary first. Their replicas are identical.
+        isr: Vec<NodeId>,
+        /// The sequence of the last record in these replicas.
+        last: Sequence,
+        /// Where these replicas come from.
+        basis: Basis,
+        /// True if other copies may have acknowledged writes that these replicas lack.
+        may_lose: bool,
+        /// The listed processes whose copies the nodes in `isr` have now.
+        covered: Vec<NodeId>,
+    },
+    /// Records that the learners lack records which the eligible replicas need. Requires level 5.
+    NoteGap {
+        /// The partition.
+        partition: PartitionId,
+        /// The partition's epoch.
+        epoch: Epoch,
+    },
 }
 
 /// A request to swap two databases.

@@ -17,7 +17,7 @@ use ringdove_core::catalog::TableDelta;
 use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::outcome::Unavailable;
-use ringdove_core::table::{Assignment, Member, Table};
+use ringdove_core::table::{Assignment, Member, Past, Table};
 use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
@@ -401,6 +401,8 @@ pub enum Message<'a> {
     VotersChanging,
     /// The sender knows of a second cluster, and says whether it would leave its own cluster for that one.
     Rival(RivalNotice),
+    /// Like [`Message::TableStep`], with the [`Past`] of each changed assignment, which that message doesn't encode.
+    TableStepWithPasts(TableStep, Vec<Past>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -442,6 +444,7 @@ impl Message<'_> {
             Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
+            Message::TableStepWithPasts(..) => Level::RETAINED_COPIES,
             _ => Level::FIRST,
         }
     }
@@ -475,6 +478,24 @@ pub struct TableStep {
 }
 
 impl TableStep {
+    /// The message that carries this step.
+    pub fn into_message(self) -> Message<'static> {
+        let pasts: Vec<Past> =
+            self.partitions.iter().map(|(_, assignment)| assignment.past.clone()).collect();
+        match pasts.iter().all(|past| *past == Past::default()) {
+            true => Message::TableStep(self),
+            false => Message::TableStepWithPasts(self, pasts),
+        }
+    }
+
+    /// The step that [`Message::TableStepWithPasts`] carries.
+    pub fn with_pasts(mut self, pasts: Vec<Past>) -> TableStep {
+        for ((_, assignment), past) in self.partitions.iter_mut().zip(pasts) {
+            Arc::make_mut(assignment).past = past;
+        }
+        self
+    }
+
     /// The step between two tables; `None` if more than assignments changed.
     pub fn between(before: &Table, now: &Table) -> Option<TableStep> {
         let Table {

@@ -5,6 +5,7 @@
 //! leave. This module takes the place of the drivers and carries out the engines' outputs: frames travel over
 //! [`Network`], and table entries go through the [Raft log](crate::raft_log).
 
+use crate::checks::Monitor;
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::network::{Network, NetworkConfig};
@@ -77,6 +78,28 @@ pub struct SimNode {
     has_script_turn: bool,
     /// The jobs that are running, by number.
     jobs: BTreeMap<u64, Job>,
+}
+
+impl SimNode {
+    fn new(engine: Engine, clock: Clock, disk: Option<u16>) -> SimNode {
+        SimNode {
+            voter_state: disk.is_none().then(|| VoterState::new(engine.me().as_voter())),
+            engine,
+            up: true,
+            paused_until_us: 0,
+            left: false,
+            clock,
+            disk,
+            former: (Incarnation(0), 0),
+            data_discards: 0,
+            held: VecDeque::new(),
+            reported_term: (Incarnation(0), 0),
+            maintained: BTreeSet::new(),
+            seeds: None,
+            has_script_turn: false,
+            jobs: BTreeMap::new(),
+        }
+    }
 }
 
 /// The machines that a node's seeds resolve to at the moment.
@@ -152,6 +175,8 @@ pub struct Cluster {
     pub events_count: u64,
     /// The largest frame that was sent.
     pub largest_frame_bytes: usize,
+    /// The checks that the cluster runs by itself. A violation causes a panic.
+    pub monitor: Option<Box<Monitor>>,
     now_us: u64,
     events: BinaryHeap<Scheduled>,
     /// A scratch buffer for an engine's outputs. It is empty between inputs.
@@ -174,6 +199,10 @@ const LINK_FLUSH_US: u64 = 500_000;
 const PULSE_US: u64 = 200_000;
 /// How often a member dials the seeds to which it has no link.
 const REDIAL_US: u64 = 5_000_000;
+/// How often a stopping node checks whether its handovers are complete.
+pub(crate) const STOP_STEP_US: u64 = 20_000;
+/// The maximum time that a stopping node waits for its handovers.
+pub(crate) const STOP_US_MAX: u64 = 3_000_000;
 /// The maximum durations of a normal sync and of a slow sync.
 const SYNC_US: u64 = 10_000;
 const SLOW_SYNC_US: u64 = 500_000;
@@ -212,6 +241,7 @@ impl Cluster {
             trace: 0,
             events_count: 0,
             largest_frame_bytes: 0,
+            monitor: None,
             now_us: 1_000_000,
             events: BinaryHeap::new(),
             outputs: Vec::new(),
@@ -303,24 +333,10 @@ impl Cluster {
                 self.config.mutation,
             );
         }
-        let sim = SimNode {
-            engine,
-            up: true,
-            paused_until_us: 0,
-            left: false,
-            clock: node_spec.clock,
-            disk,
-            voter_state: disk.is_none().then(|| VoterState::new(node.as_voter())),
-            former: (Incarnation(0), 0),
-            data_discards: 0,
-            held: VecDeque::new(),
-            reported_term: (Incarnation(0), 0),
-            maintained: BTreeSet::new(),
-            seeds: None,
-            has_script_turn: false,
-            jobs: BTreeMap::new(),
-        };
-        self.nodes.insert(node, sim);
+        disk.and_then(|machine| self.disks.get_mut(&machine))
+            .into_iter()
+            .for_each(|disk| disk.user = Some(node));
+        self.nodes.insert(node, SimNode::new(engine, node_spec.clock, disk));
         if forms {
             let settings = self.settings;
             let incarnation = Incarnation::first(self.random.next());
@@ -561,7 +577,44 @@ impl Cluster {
         self.schedule_jobs(node);
         self.nodes.get_mut(&node).into_iter().for_each(|sim| sim.engine.release_lanes());
         trace::set_place(true_us, None);
+        self.run_monitor(|monitor, cluster| monitor.after_input(cluster, node));
         result
+    }
+
+    fn run_monitor(&mut self, check: impl FnOnce(&mut Monitor, &Cluster)) {
+        if let Some(mut monitor) = self.monitor.take() {
+            check(&mut monitor, self);
+            self.monitor = Some(monitor);
+        }
+    }
+
+    /// Limits the snapshots of all present and future processes to this many bytes per second; 0 removes the limit.
+    pub fn set_snapshot_rate(&mut self, bytes_per_s: u64) {
+        self.config.snapshot_bytes_per_s = bytes_per_s;
+        for node in self.live() {
+            self.input(node, |engine, _| {
+                engine.configure(|config| config.snapshot_bytes_per_s = bytes_per_s)
+            });
+        }
+    }
+
+    /// Stops a process as SIGTERM does: it hands its partitions over, and is expected back with its data directory.
+    pub fn stop(&mut self, node: NodeId) {
+        let until_us: u64 = self.now_us + STOP_US_MAX;
+        while self.input(node, |engine, now| engine.prepare_stop(now)) > 0 && self.now_us < until_us {
+            self.run(STOP_STEP_US);
+        }
+        self.finish_stop(node);
+        self.crash(node);
+    }
+
+    /// Takes the last steps of a process that has handed its partitions over.
+    pub(crate) fn finish_stop(&mut self, node: NodeId) {
+        self.input(node, |engine, now| {
+            engine.announce_stop(now);
+            engine.end_journal();
+        });
+        self.close_links(node);
     }
 
     /// Schedules a [`Step::Wake`] with `token` in `us` microseconds.
@@ -579,7 +632,9 @@ impl Cluster {
         let Some(Scheduled { at_us, event, .. }) = self.events.pop() else { return Step::Idle };
         self.now_us = self.now_us.max(at_us);
         trace::set_place(self.now_us, None);
-        self.handle_event(event)
+        let step: Step = self.handle_event(event);
+        self.run_monitor(Monitor::after_event);
+        step
     }
 
     /// Runs the simulation for `us` microseconds of virtual time.
@@ -874,6 +929,7 @@ impl Cluster {
 
 mod events;
 pub(crate) mod lanes;
+mod restart;
 mod scripts;
 #[cfg(test)]
 mod tests;

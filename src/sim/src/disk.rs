@@ -2,6 +2,7 @@
 
 use crate::raft_voter::VoterState;
 use crate::random::Random;
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::time::Now;
 use ringdove_engine::journal::{Condition, Frame, Position, StoreId};
@@ -36,6 +37,12 @@ pub struct Disk {
     /// The node's Raft state. Every change to this state is synced at once.
     #[serde(skip)]
     pub voter_state: Option<VoterState>,
+    /// The latest process that has opened the directory.
+    #[serde(skip)]
+    pub user: Option<NodeId>,
+    /// Whether the machine has ever lost power.
+    #[serde(skip)]
+    pub was_cut: bool,
     /// Whether the next process is started with `--data-moved`.
     #[serde(skip)]
     pub is_moved: bool,
@@ -45,6 +52,9 @@ pub struct Disk {
     /// If true, a power cut may lose bytes that the disk has reported as synced.
     #[serde(skip)]
     pub lies: bool,
+    /// If true, compaction pauses, so replicas from other nodes are not written.
+    #[serde(skip)]
+    pub is_behind: bool,
     /// Whether syncs fail.
     #[serde(skip)]
     pub fails: bool,
@@ -78,7 +88,7 @@ impl Disk {
     /// Does the driver's periodic work: saves replicas received from other nodes, compacts the journal, starts and
     /// deletes segments, and syncs once every `sync_us`.
     pub fn tick(&mut self, engine: &mut Engine, now: Now, sync_us: u64) {
-        if engine.has_unsaved() || self.bytes.len() > 4 * SEGMENT_BYTES {
+        if !self.is_behind && (engine.has_unsaved() || self.bytes.len() > 4 * SEGMENT_BYTES) {
             engine.rewrite(Position(self.end() as u64), STEP_BYTES);
             self.write(engine);
         }
@@ -131,7 +141,7 @@ impl Disk {
             let page = begin + random.below((left - begin) as u64) as usize;
             self.bytes[page..left.min(page + PAGE_BYTES)].fill(0);
         }
-        self.has_lost = true;
+        (self.has_lost, self.was_cut) = (true, true);
     }
 
     /// Flips a random bit in the synced part of the journal. Returns true if the next process will detect the damage
@@ -152,7 +162,7 @@ impl Disk {
     /// # Panics
     /// If the journal contradicts itself.
     pub fn read(&mut self, engine: &mut Engine, now: Now, mutation: Mutation) -> bool {
-        self.has_failed = false;
+        (self.has_failed, self.is_behind) = (false, false);
         engine.begin_replay();
         let (mut at, mut frames, mut complete) = (0, Vec::new(), (0, 0));
         let frame_at = |at| Frame::read(&self.bytes[at..], STORE, Position((self.base + at) as u64)).ok();

@@ -18,7 +18,7 @@ use crate::counts::counts;
 use crate::raft_voter::{Logged, VoterState};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::quorum::{Leadership, Voters};
-use ringdove_core::table::{Table, TableChange, TableEntry};
+use ringdove_core::table::{Basis, Table, TableChange, TableEntry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ const ELECTION_US_MIN: u64 = 1_200_000;
 const ELECTION_US_MAX: u64 = 2_400_000;
 
 /// The Raft log of one incarnation.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RaftLog {
     /// The partition table: the result of all committed entries.
     pub table: Arc<Table>,
@@ -119,6 +119,17 @@ impl RaftLog {
             notified: BTreeMap::new(),
             sent: BTreeMap::new(),
         }
+    }
+
+    /// Whether the other voters are a majority without `lost`.
+    pub(crate) fn survives(&self, lost: VoterId) -> bool {
+        self.config.have_majority(|voter| voter != lost)
+    }
+
+    /// This log after all its processes have ended.
+    pub(crate) fn after_outage(&self) -> RaftLog {
+        let (notified, sent) = Default::default();
+        RaftLog { leader: None, election_us: None, commits_until_us: 0, notified, sent, ..self.clone() }
     }
 
     fn logged(&self) -> Logged {
@@ -339,7 +350,8 @@ impl Cluster {
                 TableChange::Handover { .. } => self.committed.handovers += 1,
                 TableChange::CancelHandover { .. } => self.committed.withdrawn += 1,
                 TableChange::Complete { .. } => self.committed.completed += 1,
-                TableChange::Recover { accepted: true, .. } => self.committed.guessed += 1,
+                TableChange::Recover { accepted: true, .. }
+                | TableChange::Continue { basis: Basis::Loss, .. } => self.committed.guessed += 1,
                 TableChange::RemoveLagging { .. } => self.committed.lagging += 1,
                 _ => {}
             }

@@ -11,7 +11,7 @@ use crate::random::Random;
 use crate::rogue::Rogue;
 use crate::terms::{Clocks, FaultMode, Terms};
 use crate::workload::{Outcomes, Workload};
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::ClusterSettings;
@@ -89,6 +89,8 @@ counts! {
         pub divergent: u64,
         /// Partitions that stayed offline until their loss was accepted.
         pub dead: u64,
+        /// Times that the loss of a data directory was checked on copies of the other directories.
+        pub losses_checked: u64,
     }
 }
 
@@ -124,6 +126,9 @@ const GIVEN_UP_US: u64 = 15 * SECOND_US;
 const JOB_EXTENSION_US: u64 = 10 * SECOND_US;
 /// The maximum time for which keys stay locked once all partitions are served.
 const LOCKED_US: u64 = 10 * SECOND_US;
+/// The most losses of a directory that a run checks, and the chance of a check after a change of the partition table.
+const LOSSES_CHECKED_MAX: u64 = 4;
+const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -177,6 +182,10 @@ struct Run {
     rogue_random: Random,
     nodes: usize,
     dead: u64,
+    /// Chooses when the loss of a directory is checked; separate, so that the run's other choices stay the same.
+    loss_random: Random,
+    /// The number of checked losses.
+    losses_checked: u64,
 }
 
 impl Run {
@@ -216,6 +225,15 @@ impl Run {
             // to a write at once, and only the real driver holds the reply until the sync.
             always_syncs &= terms.settings.replicas > 1 && terms.nodes > 2;
         }
+        // A separate generator keeps the run's other random choices unchanged. Slow snapshots leave time for further
+        // faults while a partition has one complete replica.
+        let mut pace = Random::new(scenario.seed ^ 0x9A_CE);
+        if has_outages && pace.per_million(500_000) {
+            terms.engine.snapshot_bytes_per_s = pace.between(500, 5_000);
+        }
+        if has_disks && pace.per_million(100_000) {
+            terms.engine.peers.level_max = Level::DURABLE;
+        }
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
@@ -248,6 +266,8 @@ impl Run {
             rogue_random,
             nodes,
             dead: 0,
+            loss_random: Random::new(scenario.seed ^ 0x10_55),
+            losses_checked: 0,
         }
     }
 
@@ -346,7 +366,7 @@ impl Run {
     }
 
     fn work(&self) -> Work {
-        let mut work = Work { dead: self.dead, ..Work::default() };
+        let mut work = Work { dead: self.dead, losses_checked: self.losses_checked, ..Work::default() };
         for sim in self.cluster.nodes.values() {
             let stats = sim.engine.stats();
             work.operations += stats.operations;
@@ -432,6 +452,20 @@ impl Run {
         }
     }
 
+    /// After some changes of the partition table, checks the loss of a directory with a copy of a partition that has too
+    /// few in-sync replicas.
+    fn check_lost_directory(&mut self) -> Result<(), Violation> {
+        let Some(exposed) = self.checks.follow_table(&self.cluster) else { return Ok(()) };
+        let is_due: bool = !self.faults.lacks_directory(&self.cluster)
+            && self.dead == 0
+            && self.losses_checked < LOSSES_CHECKED_MAX
+            && self.loss_random.per_million(LOSS_CHECKS_PER_MILLION);
+        if let Some(lost) = self.loss_random.pick(&exposed).filter(|_| is_due) {
+            self.losses_checked += u64::from(self.checks.without_directory(&self.cluster, lost)?);
+        }
+        Ok(())
+    }
+
     /// Lets `us` pass, and checks the cluster after each event.
     fn drive(&mut self, us: u64) -> Result<(), Violation> {
         let end_us = self.cluster.now().mono_us + us;
@@ -449,6 +483,7 @@ impl Run {
                     None
                 }
                 Step::Wake(FAULT) => {
+                    self.checks.before_faults(&self.cluster)?;
                     let next_us = self.faults.act(&mut self.cluster);
                     if self.cluster.now().mono_us + next_us < self.faults.end_us() {
                         self.cluster.wake_after(next_us, FAULT);
@@ -466,6 +501,9 @@ impl Run {
             };
             if let Some(node) = touched {
                 self.checks.after_input(&self.cluster, node)?;
+            }
+            if self.cluster.sync_us.is_some() {
+                self.check_lost_directory()?;
             }
             if !self.cluster.replies.is_empty() || !self.cluster.woken.is_empty() {
                 self.workload.take_replies(&mut self.cluster)?;

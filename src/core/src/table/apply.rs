@@ -4,7 +4,7 @@
 //! arrives twice, or comes from a deposed leader.
 
 use super::{
-    Assignment, CopyCounts, EligibleReplica, HOLDERS_MAX, MEMBER_COUNT_MAX, Member, MemberStatus,
+    Assignment, Basis, CopyCounts, EligibleReplica, HOLDERS_MAX, MEMBER_COUNT_MAX, Member, MemberStatus,
     NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
 };
 use crate::database::DatabaseMaps;
@@ -27,14 +27,15 @@ impl Table {
     /// skipped and counted.
     pub fn apply(&mut self, entry: &[TableChange]) -> Applied {
         let applied = entry.iter().filter(|change| self.apply_change(change)).count();
-        self.forget_eligible();
+        self.forget_replaced_copies();
         self.version = self.version.next();
         debug_assert_eq!(self.checks(), Ok(()));
         Applied { version: self.version, applied, skipped: entry.len() - applied }
     }
 
-    /// Applies one change without advancing the version. Returns whether it had an effect.
-    pub fn apply_change(&mut self, change: &TableChange) -> bool {
+    /// Applies one change. From level 5 on, [`Table::apply_change`] then replaces what the change has done to the
+    /// eligible replicas.
+    pub(super) fn change(&mut self, change: &TableChange) -> bool {
         match change {
             TableChange::PutMember(member) => {
                 let may_add = self.level < Level(3);
@@ -126,6 +127,9 @@ impl Table {
                 // The leader only proposes a feature level that all members support, so this build should support it
                 // too.
                 let applies = *level > self.level && *level <= Level::NEWEST;
+                if applies && self.level < Level::RETAINED_COPIES && *level >= Level::RETAINED_COPIES {
+                    self.begin_to_retain_copies();
+                }
                 if applies {
                     self.level = *level;
                 }
@@ -146,6 +150,16 @@ impl Table {
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)
             }
+            TableChange::Continue { partition, epoch, isr, basis, covered, .. } => {
+                self.continue_from(*partition, *epoch, isr, *basis, covered)
+            }
+            TableChange::NoteGap { partition, epoch } => {
+                self.level >= Level::RETAINED_COPIES
+                    && self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
+                        !assignment.eligible.is_empty()
+                            && !std::mem::replace(&mut assignment.past.has_gap, true)
+                    })
+            }
             TableChange::SetReplicas(counts) => {
                 let CopyCounts { replicas, min_copies } = *counts;
                 let applies = *counts != self.settings.copies()
@@ -155,20 +169,6 @@ impl Table {
                     (self.settings.replicas, self.settings.min_copies) = (replicas, min_copies);
                 }
                 applies
-            }
-        }
-    }
-
-    /// Clears a partition's eligible replicas (former in-sync replicas that are kept for recovery) once its primary may
-    /// acknowledge writes or serve reads without a learner. Recovery from them would no longer be safe, because it
-    /// relies on a learner having all later writes. This runs once per Raft entry, because primaries only see the
-    /// result of whole entries.
-    pub(super) fn forget_eligible(&mut self) {
-        let needed = self.replicas_needed();
-        for assignment in &mut self.partitions {
-            let enough = assignment.isr.len() >= needed || assignment.learners.is_empty();
-            if enough && !assignment.eligible.is_empty() {
-                Arc::make_mut(assignment).eligible.clear();
             }
         }
     }
@@ -414,6 +414,30 @@ impl Table {
             assignment
                 .eligible
                 .extend(absent.iter().map(|&node| EligibleReplica { node, shared_until: last }));
+        }
+        applies
+    }
+
+    /// Brings an offline partition back. The learners stay, unless they are the new in-sync replicas or a loss was
+    /// accepted.
+    fn continue_from(
+        &mut self,
+        partition: PartitionId,
+        epoch: Epoch,
+        isr: &[NodeId],
+        basis: Basis,
+        covered: &[NodeId],
+    ) -> bool {
+        let Some(before) = self.partitions.get(partition.index()).cloned() else { return false };
+        let applies = self.level >= Level::RETAINED_COPIES && self.bring_back(partition, epoch, isr);
+        if applies
+            && basis != Basis::Loss
+            && let Some(assignment) = self.in_epoch(partition, epoch.next())
+        {
+            let stays = |(node, _): &(&NodeId, &TableVersion)| !isr.contains(node) && !covered.contains(node);
+            let learners = before.since.iter().filter(stays).take(HOLDERS_MAX - isr.len());
+            assignment.since = learners.map(|(&node, &since)| (node, since)).collect();
+            assignment.learners = assignment.since.keys().copied().collect();
         }
         applies
     }

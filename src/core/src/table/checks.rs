@@ -71,11 +71,18 @@ impl Table {
         if assignment.since.len() != assignment.learners.len() || !assignment.learners.iter().all(named) {
             return fail("a learner without an attachment");
         }
-        if !assignment.eligible.is_empty() && assignment.learners.is_empty() {
+        if self.level < Level::RETAINED_COPIES
+            && !assignment.eligible.is_empty()
+            && assignment.learners.is_empty()
+        {
             return fail("eligible replicas without a learner");
         }
         if assignment.eligible.len() > HOLDERS_MAX {
             return fail("too many eligible replicas");
+        }
+        let past = &assignment.past;
+        if past.learners.len().max(past.forks.len()) > HOLDERS_MAX || past.lost_before > assignment.epoch {
+            return fail("an impossible past");
         }
         if !holders.iter().all(|node| self.members.contains_key(node)) {
             return fail("a replica on a node that is not a member");

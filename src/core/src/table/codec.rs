@@ -4,8 +4,8 @@
 //! starts with a marker: a 0 in place of the incarnation (the cluster's identity), which is never 0 in an installed
 //! table. The level comes next, and determines the fields that follow.
 
-use super::{Assignment, ClusterSettings, MapDefinition, Member, Table};
-use crate::ids::{Incarnation, Level, NodeId, TableVersion};
+use super::{Assignment, ClusterSettings, MapDefinition, Member, Past, Table};
+use crate::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -21,6 +21,8 @@ const HEAD_COUNT: usize = 2;
 const LEVEL_3_COUNT: usize = 3;
 /// The number of trailing fields added in level 4.
 const LEVEL_4_COUNT: usize = 3;
+/// The number of trailing fields added in level 5.
+const LEVEL_5_COUNT: usize = 1;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -46,7 +48,9 @@ impl Serialize for Table {
         let head_count = if is_later { HEAD_COUNT } else { 0 };
         let third_count = if *level >= Level(3) { LEVEL_3_COUNT } else { 0 };
         let fourth_count = if *level >= Level::DURABLE { LEVEL_4_COUNT } else { 0 };
-        let mut fields = serializer.serialize_tuple(head_count + FIELD_COUNT + third_count + fourth_count)?;
+        let fifth_count = if *level >= Level::RETAINED_COPIES { LEVEL_5_COUNT } else { 0 };
+        let mut fields = serializer
+            .serialize_tuple(head_count + FIELD_COUNT + third_count + fourth_count + fifth_count)?;
         if is_later {
             fields.serialize_element(&Incarnation(0))?;
             fields.serialize_element(level)?;
@@ -70,13 +74,22 @@ impl Serialize for Table {
             fields.serialize_element(catalog)?;
             fields.serialize_element(map_slots)?;
         }
+        if *level >= Level::RETAINED_COPIES {
+            let all = self.partition_ids().zip(partitions.iter().map(|assignment| &assignment.past));
+            let pasts: Vec<(PartitionId, &Past)> =
+                all.filter(|(_, past)| **past != Past::default()).collect();
+            fields.serialize_element(&pasts)?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Table {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Table, D::Error> {
-        deserializer.deserialize_tuple(HEAD_COUNT + FIELD_COUNT + LEVEL_3_COUNT + LEVEL_4_COUNT, TableVisitor)
+        deserializer.deserialize_tuple(
+            HEAD_COUNT + FIELD_COUNT + LEVEL_3_COUNT + LEVEL_4_COUNT + LEVEL_5_COUNT,
+            TableVisitor,
+        )
     }
 }
 
@@ -106,7 +119,7 @@ impl<'de> Visitor<'de> for TableVisitor {
         let settings: ClusterSettings = take(&mut fields)?;
         let ever_three: bool = take(&mut fields)?;
         let members: BTreeMap<NodeId, Member> = take(&mut fields)?;
-        let partitions: Vec<Arc<Assignment>> = take(&mut fields)?;
+        let mut partitions: Vec<Arc<Assignment>> = take(&mut fields)?;
         let carried_by: Option<NodeId> = take(&mut fields)?;
         let maps: Vec<MapDefinition> = take(&mut fields)?;
         let retired: Vec<NodeId> = take(&mut fields)?;
@@ -121,6 +134,13 @@ impl<'de> Visitor<'de> for TableVisitor {
             stores = take(&mut fields)?;
             catalog = take(&mut fields)?;
             map_slots = take(&mut fields)?;
+        }
+        if level >= Level::RETAINED_COPIES {
+            for (id, past) in take::<Vec<(PartitionId, Past)>, A>(&mut fields)? {
+                let assignment =
+                    partitions.get_mut(id.index()).ok_or_else(|| A::Error::custom("an unknown partition"))?;
+                Arc::make_mut(assignment).past = past;
+            }
         }
         Ok(Table {
             incarnation,

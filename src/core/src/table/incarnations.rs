@@ -67,7 +67,7 @@ impl Table {
             let epoch = self.partitions[partition.index()].epoch;
             self.apply_change(&TableChange::CancelHandover { partition, epoch });
         }
-        self.forget_eligible();
+        self.forget_replaced_copies();
         debug_assert_eq!(self.checks(), Ok(()));
         self
     }

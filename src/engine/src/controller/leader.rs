@@ -15,7 +15,7 @@ use super::requests::{Pauses, Requests, Urgency};
 use super::swaps::Swaps;
 use super::{ControllerConfig, ControllerOutput, ControllerStatus};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
-use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange, TableEntry};
+use ringdove_core::table::{Member, MemberStatus, Table, TableChange, TableEntry};
 use ringdove_core::time::Now;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -308,11 +308,8 @@ impl LeaderState {
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
-        // An earlier leader may have removed a member whose replica left the in-sync set but may still be complete.
-        // Without data directories, that replica can never return.
-        let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_directories();
         self.recovery.accept_permanent_losses(now, &self.table, |node| {
-            observed.is_given_up(now, node) || is_removed(node)
+            observed.is_given_up(now, config, &self.table, node)
         });
         for (partition, epoch) in self.recovery.conclude(now, config, observed, &mut draft) {
             if let [primary, backups @ ..] = self.goal.of(partition) {
@@ -324,7 +321,7 @@ impl LeaderState {
             let since_us = self.since_us(now, gone, MemberStatus::Down);
             primary != config.me && observed.is_suspect(primary) && now.mono_us < since_us + PRUNE_DELAY_US
         };
-        prune(should_delay, &mut draft);
+        prune(config, should_delay, &mut draft);
         let pause_us = config.lagging_pause_ms * 1_000;
         let (goal, pauses) = (&mut self.goal, &mut self.pauses);
         self.requests.change_partitions(now, pause_us, goal, pauses, &self.stopping, &mut draft);
@@ -449,8 +446,8 @@ impl LeaderState {
             let since = self.since_us.get(&node);
             let has_returned = self.table.has_successor(node)
                 || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
-            let is_eligible =
-                |held: &Arc<Assignment>| held.eligible.iter().any(|eligible| eligible.node == node);
+            let holds_copy =
+                || self.table.partitions.iter().any(|held| held.copies().any(|other| other == node));
             // Forget a member early if its data is lost and a new process at the same address has joined the cluster.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
@@ -460,8 +457,11 @@ impl LeaderState {
             let is_replaced = observed.is_lost(now, node)
                 && !still_votes
                 && live.any(|member| member.node != node && Some(member.quic) == quic);
-            (has_returned || is_replaced) && !self.table.partitions.iter().any(is_eligible)
-                || may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + forget_us)
+            let is_overdue =
+                may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + forget_us);
+            // A node announces only those of its earlier processes that are still members.
+            (is_overdue && !self.table.has_store(node))
+                || ((has_returned || is_replaced || is_overdue) && !holds_copy())
         };
         retire(expired, observed.expects_successors, observed.voters(), draft);
     }

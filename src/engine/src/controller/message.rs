@@ -84,6 +84,13 @@ pub enum Report {
     /// An operator removes this member, which is down. The leader must support level 5, but the cluster need not be at
     /// that level, because the missing member may be what keeps it from rising.
     Forget(NodeId),
+    /// The learners of a partition lack records that its eligible replicas need. From level 5 on.
+    Gap {
+        /// The partition.
+        partition: PartitionId,
+        /// The partition's epoch.
+        epoch: Epoch,
+    },
 }
 
 impl Report {
@@ -94,6 +101,7 @@ impl Report {
             Report::Catalog(_) => Level::SCRIPTS,
             Report::Map(_) => Level::TEMPORARY_MAPS,
             Report::Forget(_) => Level::FORGET,
+            Report::Gap { .. } => Level::RETAINED_COPIES,
             _ => Level::FIRST,
         }
     }
@@ -108,7 +116,7 @@ pub struct Held {
     pub epoch: Epoch,
     /// If the member has a complete replica: the last epoch in which the replica was used, and its last sequence.
     pub replica: Option<(Epoch, Sequence)>,
-    /// True if the member was a learner and completed its replica in the epoch that has just ended. The partition table
+    /// True if the member has completed its replica as a learner, and that replica is a prefix of the history. The table
     /// does not list that replica as in sync.
     pub current: bool,
     /// The records that the member has received as a learner.
@@ -153,8 +161,8 @@ pub enum Order {
         to: NodeId,
     },
     /// Like [`Order::Seal`], but for offline partitions, and answered with [`Report::Held`]. The order goes to the
-    /// learners and to the eligible replicas (those that have left the in-sync set, but may still be complete). Once
-    /// data loss is accepted, the order goes to all live members.
+    /// learners and to the eligible replicas (those that have left the in-sync set, but may still be complete). From
+    /// level 5 on, and once data loss is accepted, the order goes to all live members.
     SealEligible {
         /// The dead primary.
         deposed: NodeId,

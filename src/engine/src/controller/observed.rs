@@ -1,7 +1,10 @@
 //! This node's own observations of other members: gossip's opinion, links, restarts and data directories. The
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
+use super::ControllerConfig;
 use ringdove_core::ids::{Level, NodeId, VoterId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +15,7 @@ const LINK_OVERRIDES_GOSSIP_US: u64 = 2_000_000;
 /// A new process announces its data directory within this time, if it has one.
 const DIRECTORY_ANNOUNCED_WITHIN_US: u64 = 2_000_000;
 
-/// For this long after a new process has taken a member's address, the member's data directory may still return at
-/// another address.
+/// In a cluster with data directories, a member that is not known to have one gets this long to return with one.
 const MOVES_WITHIN_US: u64 = 30_000_000;
 
 /// This node's observations. They are kept whether or not it is the leader.
@@ -32,6 +34,8 @@ pub(super) struct Observed {
     replaced_us: BTreeMap<NodeId, u64>,
     /// Since when each member has been down in the tables that this node has installed.
     pub(super) down_us: BTreeMap<NodeId, u64>,
+    /// Nodes that have been linked, and so have had the chance to announce a data directory.
+    met: BTreeSet<NodeId>,
     /// Nodes that have data directories.
     with_directory: BTreeSet<NodeId>,
     /// Members whose address now belongs to a node that moved there with a different directory. Their own directories
@@ -62,6 +66,7 @@ impl Observed {
         if live {
             self.links_us.entry(node).or_insert(now.mono_us);
             self.replaced_us.remove(&node);
+            self.met.insert(node);
         } else {
             self.links_us.remove(&node);
         }
@@ -139,8 +144,9 @@ impl Observed {
         self.replaced_us.contains_key(&node) && !self.links_us.contains_key(&node)
     }
 
-    /// Whether a member's data is gone along with its process. That is assumed once another process has had the
-    /// member's address for `DIRECTORY_ANNOUNCED_WITHIN_US`, and no node has announced the member's data directory.
+    /// Whether a member is not expected back, because another process has had its address for
+    /// `DIRECTORY_ANNOUNCED_WITHIN_US`, and no node has announced its data directory. This is a guess, which may shorten a
+    /// wait but must never lose data.
     pub(super) fn is_lost(&self, now: Now, node: NodeId) -> bool {
         let is_late = |&since_us: &u64| now.mono_us >= since_us.saturating_add(DIRECTORY_ANNOUNCED_WITHIN_US);
         self.is_replaced(node)
@@ -149,17 +155,29 @@ impl Observed {
             && !self.displaced.contains(&node)
     }
 
-    /// Whether any node is known to have a data directory.
-    pub(super) fn knows_directories(&self) -> bool {
-        !self.with_directory.is_empty()
-    }
-
-    /// Whether a member's data may be given up even if it includes the last complete replicas. This waits longer than
-    /// `is_lost`, because a data directory may still return at another address, as happens in Kubernetes.
-    pub(super) fn is_given_up(&self, now: Now, node: NodeId) -> bool {
-        let may_move = self.knows_directories()
-            && self.replaced_us.get(&node).is_some_and(|since_us| now.mono_us < since_us + MOVES_WITHIN_US);
-        self.is_lost(now, node) && !may_move
+    /// Whether a member's data is gone for good, so that its partitions may continue without an operator.
+    ///
+    /// **Invariant.** Only an operator gives up a data directory. An address can prove that a process has ended, but the
+    /// directory may return elsewhere at any time.
+    pub(super) fn is_given_up(
+        &self,
+        now: Now,
+        config: &ControllerConfig,
+        table: &Table,
+        node: NodeId,
+    ) -> bool {
+        let knows_directories: bool = !self.with_directory.is_empty();
+        if !table.members.contains_key(&node) {
+            return !knows_directories;
+        }
+        let may_have_directory: bool = table.has_store(node)
+            || self.with_directory.contains(&node)
+            || (knows_directories && table.level < Level::DURABLE && !self.met.contains(&node));
+        let may_move: bool =
+            knows_directories && self.given_up_us(node).is_some_and(|at_us| now.mono_us < at_us);
+        (!may_have_directory && self.is_lost(now, node)
+            || config.mutation.is(Mutant::GiveUpByAddress) && self.is_replaced(node))
+            && !may_move
     }
 
     /// The time at which the result of [`Observed::is_given_up`] may change without a new observation.
@@ -187,6 +205,7 @@ impl Observed {
         self.answered_us.retain(|&node, _| wanted(node));
         self.foreign_members.retain(|&node| wanted(node));
         self.replaced_us.retain(|&node, _| wanted(node));
+        self.met.retain(|&node| wanted(node) || self.links_us.contains_key(&node));
         self.displaced.retain(|&node| wanted(node));
         self.stores.retain(|&node, _| wanted(node) || self.links_us.contains_key(&node));
     }

@@ -7,6 +7,7 @@ use super::draft::Draft;
 use super::goal::Goal;
 use super::requests::{Pauses, is_served};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,11 @@ pub(super) fn assign(goal: &Goal, draft: &mut Draft) {
 ///
 /// An in-sync replica stays for now if `should_delay` says that its primary may be dead as well. When two members
 /// vanish together, the one that is declared down first may be the one that comes back.
-pub(super) fn prune(should_delay: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draft) {
+pub(super) fn prune(
+    config: &ControllerConfig,
+    should_delay: impl Fn(NodeId, NodeId) -> bool,
+    draft: &mut Draft,
+) {
     for partition in draft.table.partition_ids() {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
         let epoch = assignment.epoch;
@@ -48,7 +53,10 @@ pub(super) fn prune(should_delay: impl Fn(NodeId, NodeId) -> bool, draft: &mut D
             draft.push(TableChange::RemoveLearner { partition, epoch, node });
         }
         for node in replicas.into_iter().filter(|&node| !should_delay(primary, node)) {
-            draft.push(TableChange::RemoveReplica { partition, epoch, node });
+            draft.push(match config.mutation.is(Mutant::ForgetRemoved) {
+                true => TableChange::RemoveLagging { partition, epoch, node, sound: false },
+                false => TableChange::RemoveReplica { partition, epoch, node },
+            });
         }
     }
 }
@@ -93,10 +101,15 @@ pub(super) fn attach(
             continue;
         }
         let complete = complete_replicas(&draft.table, assignment);
-        let absent = goal
-            .of(partition)
-            .iter()
-            .filter(|&&node| !assignment.holds(node) && !pauses.is_paused(partition, node));
+        // A former learner would drop its records if another learner has received later ones.
+        let keeps_records = |node: NodeId| {
+            let is_holder =
+                |&(former, _): &(NodeId, _)| former == node || returned.get(&former) == Some(&node);
+            live >= wanted && assignment.past.learners.iter().any(is_holder)
+        };
+        let absent = goal.of(partition).iter().filter(|&&node| {
+            !assignment.holds(node) && !pauses.is_paused(partition, node) && !keeps_records(node)
+        });
         for (index, &node) in absent.enumerate() {
             // A node that has returned with its replica is added back without the rate limit, because the current
             // learners were only added to receive writes in its absence.

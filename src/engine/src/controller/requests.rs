@@ -30,6 +30,7 @@ pub(super) struct Requests {
     completed: BTreeMap<(PartitionId, NodeId), (Epoch, TableVersion)>,
     ready: BTreeMap<PartitionId, (Epoch, NodeId)>,
     cancelled: BTreeMap<PartitionId, Epoch>,
+    gaps: BTreeMap<PartitionId, Epoch>,
     /// The replicas that were reported as lagging. The flag is true if the replica's log is a prefix of the
     /// primary's.
     lagging: BTreeMap<(PartitionId, NodeId), (Epoch, bool)>,
@@ -83,6 +84,12 @@ impl Requests {
                 self.lagging.insert((partition, node), (epoch, sound && !different));
                 Urgency::Now
             }
+            Report::Gap { partition, epoch }
+                if table.is_live(from) && table.assignment(partition).is_some() =>
+            {
+                self.gaps.insert(partition, epoch);
+                Urgency::Soon
+            }
             Report::Leave if table.members.contains_key(&from) => {
                 self.leaves.insert(from);
                 Urgency::Soon
@@ -123,6 +130,7 @@ impl Requests {
             | Report::HandoverReady { .. }
             | Report::HandoverCancel { .. }
             | Report::Lagging { .. }
+            | Report::Gap { .. }
             | Report::Leave
             | Report::Forget(_)
             | Report::DefineMap(_)
@@ -256,6 +264,9 @@ impl Requests {
             draft.push(TableChange::DefineMap(map.clone()));
         }
         // The members repeat these requests, so the controller need not keep them.
+        for (partition, epoch) in std::mem::take(&mut self.gaps) {
+            draft.push(TableChange::NoteGap { partition, epoch });
+        }
         for change in self.map_changes.drain(..) {
             draft.push(TableChange::Map(change));
         }

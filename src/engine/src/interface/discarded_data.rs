@@ -1,10 +1,16 @@
 //! Tells the driver when this node discards its data, so that the driver can preserve the journal for an operator.
+//!
+//! **Invariant.** A node deletes a replica without this notice only if the partition's other replicas replace it. They
+//! don't if the node changes its incarnation, or if the partition has continued after a loss. A node learns of both from a
+//! partition table, so the notice is made before that table is installed or journaled.
 
 use super::Engine;
-use ringdove_core::ids::Incarnation;
+use crate::partition::Replica;
+use ringdove_core::ids::{Incarnation, Level, PartitionId};
+use ringdove_core::table::{Assignment, Table};
 
-/// A notice that this node discards its data, because it joins another incarnation: a different cluster, or one that
-/// other members have continued without it. It is possible that no other node has this data.
+/// A notice that this node discards data that no other node may have. Either the node joins another incarnation, or
+/// partitions have continued without the node's replicas after a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiscardedData {
     /// The incarnation in which the data was written.
@@ -23,6 +29,43 @@ impl Engine {
     #[inline]
     pub fn take_discarded_data(&mut self) -> Option<DiscardedData> {
         self.journal_state.take_discarded_data()
+    }
+
+    /// Makes a notice if `table` shows that partitions have lost data since this node's copies were last in use.
+    pub(super) fn set_aside_unreplaced(&mut self, before: &Table, table: &Table) {
+        let partitions = table.partition_ids().zip(&table.partitions);
+        let keys: u64 = partitions.map(|(id, held)| self.unreplaced_keys(id, before, held)).sum();
+        if keys > 0 {
+            let reason = "partitions have continued from data that may lack writes of this node's replicas";
+            let (former, next) = (table.incarnation, table.incarnation);
+            self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
+        }
+    }
+
+    fn unreplaced_keys(&self, id: PartitionId, before: &Table, held: &Assignment) -> u64 {
+        let since = held.lossless_since();
+        let is_chosen: bool = since > held.origin && held.isr.iter().any(|&node| self.node.view.is_own(node));
+        let Some(partition) = self.lanes.get(id.index()) else {
+            let is_new: bool = before.assignment(id).is_some_and(|known| known.lossless_since() < since);
+            return self
+                .lanes
+                .busy_figures(id)
+                .filter(|_| is_new && !is_chosen)
+                .map_or(0, |figures| figures.keys);
+        };
+        if partition.known_loss >= since {
+            return 0;
+        }
+        // A copy that the table still lists has lost nothing if it is a prefix of the history.
+        let is_listed: bool =
+            held.copies().any(|node| self.node.view.is_own(node)) && !held.eligible.is_empty();
+        let is_kept = |it: &Replica| {
+            it.epoch >= since
+                || (is_listed && Some(it.last) <= held.shared_until(Level::RETAINED_COPIES, it.epoch))
+        };
+        let keys = |replica: &Replica| if is_kept(replica) { 0 } else { replica.shard.key_count() as u64 };
+        let staged = partition.staging.as_ref().map(|staging| &staging.replica);
+        partition.replica.iter().filter(|_| !is_chosen).chain(staged).map(keys).sum()
     }
 
     /// Records that this node is about to drop its replicas in order to join the incarnation `next`.

@@ -54,7 +54,7 @@ impl JournalState {
 
     /// Keeps a notice of discarded data until the driver takes it.
     pub(super) fn record_discarded(&mut self, notice: DiscardedData) {
-        self.discarded_data = Some(notice);
+        self.discarded_data.get_or_insert(notice);
     }
 
     /// Appends the offset of the cluster's time, if it differs by at least `ms_min` from the offset last written.
@@ -117,6 +117,9 @@ impl JournalState {
         self.compaction.add(lane.shared.drain(..));
         let is_written = self.compaction.step(partition, &lane.memory.arena, at, bytes_max, journal);
         lane.compacting = self.compaction.reads().then_some(partition.id);
+        if is_written {
+            partition.journal_after_rewrite(lane);
+        }
         if let Some(replica) = partition.replica.as_mut().filter(|replica| is_written && !replica.is_saved) {
             replica.kept = None;
             self.written.push((at, partition.id, replica.attempt));

@@ -113,6 +113,7 @@ impl Engine {
             ),
             Message::Table(table) => self.table_received(from, *table),
             Message::TableStep(step) => self.table_step(from, step),
+            Message::TableStepWithPasts(step, pasts) => self.table_step(from, step.with_pasts(pasts)),
             Message::TableDelta(delta) => self.table_delta(from, *delta),
             Message::TablePull { incarnation, version } => self.node.answer_pull(from, incarnation, version),
             Message::TimePull { asked_us } => {

@@ -226,6 +226,7 @@ impl Engine {
 
     /// Journals that the node is stopping cleanly. No operation may be executed after this call.
     pub fn end_journal(&mut self) {
+        self.lanes().lanes_mut().for_each(|lane| lane.each(Partition::journal_commit));
         if let Some(journal) = self.journal() {
             journal.push(&Item::Stopped);
         }

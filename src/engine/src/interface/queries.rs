@@ -234,13 +234,8 @@ impl Engine {
     }
 
     pub(super) fn awaits_member(&self, held: &Assignment) -> bool {
-        held.eligible.iter().any(|former| {
-            self.node.directories.is_away(
-                &self.node.view,
-                &self.node.peers,
-                &self.node.controller,
-                former.node,
-            )
+        held.awaited().any(|node| {
+            self.node.directories.is_away(&self.node.view, &self.node.peers, &self.node.controller, node)
         })
     }
 

@@ -4,7 +4,7 @@
 
 use super::Engine;
 use crate::journal::marks::{Mark, OwnNote, Standing};
-use crate::journal::{Buffer, Condition, Item, Position, Replay};
+use crate::journal::{Buffer, Condition, Item, Position, Replay, Replayed};
 use crate::node::directories::DirectoryMessage;
 use crate::node::recovery::{StoredCluster, StoredLog};
 use crate::node::{DiscardedData, Marks};
@@ -171,9 +171,15 @@ impl Engine {
             });
         }
         let now = self.node.view.now;
-        for (id, mut replica, is_whole, learner_state) in replay.into_replicas() {
+        for Replayed { id, mut replica, is_whole, is_reverted, known_loss, learner: (state, since) } in
+            replay.into_replicas(&mut self.lanes)
+        {
             let Some((partition, lane)) = self.lanes.enter(id) else { continue };
-            (partition.learner_state, partition.learner_state_since) = learner_state;
+            if let Some(journal) = lane.journal.as_mut().filter(|_| is_reverted) {
+                journal.push(&Item::Reverted { partition: id });
+            }
+            partition.restore_attachment(since, state);
+            partition.known_loss = known_loss;
             match is_whole {
                 true => {
                     // It is unknown when the entries were last used before the restart, so idle times count from now.

@@ -77,6 +77,7 @@ impl Engine {
         if table.incarnation != before.incarnation {
             self.enter_incarnation(&table);
         }
+        self.set_aside_unreplaced(&before, &table);
         self.node.prepare_for_table(&table);
         // From now on, a deposed primary gets no new lease. The lanes learn of its remaining leases together with the
         // table.

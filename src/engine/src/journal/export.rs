@@ -1,6 +1,6 @@
 //! Turns a journal into a backup file, without a node or a cluster.
 
-use super::{Position, Replay, ReplayError};
+use super::{Position, Replay, ReplayError, Replayed};
 use crate::config::EngineConfig;
 use crate::lane::Lanes;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
@@ -80,13 +80,13 @@ impl ExportBuilder {
     /// Starts the export after the whole journal has been applied. Returns `None` if the journal has no partition table
     /// of a cluster.
     pub fn finish(self) -> Option<Export> {
-        let ExportBuilder { lanes, mut replay, wall_ms } = self;
+        let ExportBuilder { mut lanes, mut replay, wall_ms } = self;
         let table = replay.table.take().filter(|table| !table.partitions.is_empty())?;
         let now_ms = wall_ms.saturating_add_signed(replay.ahead_ms).max(replay.latest_ms());
         let processes = [&replay.originals[..], &replay.processes].concat();
         let mut coverage = Coverage { partitions: table.partitions.len(), ..Coverage::default() };
         let mut shards = Vec::new();
-        for (id, replica, is_whole, ..) in replay.into_replicas() {
+        for Replayed { id, replica, is_whole, .. } in replay.into_replicas(&mut lanes) {
             if is_whole {
                 let in_sync = table.assignment(id).map(|assignment| &assignment.isr[..]).unwrap_or_default();
                 coverage.held += 1;

@@ -99,9 +99,13 @@ impl OpenRewrite {
             | Item::Kept { partition, .. }
             | Item::Learns { partition, .. }
             | Item::Learned { partition, .. }
+            | Item::Completed { partition }
+            | Item::Reverted { partition }
             | Item::Unlearned { partition } => Some(partition),
             Item::Begins { .. }
             | Item::Replies { .. }
+            | Item::Commit { .. }
+            | Item::Uncommitted { .. }
             | Item::Table { .. }
             | Item::Time { .. }
             | Item::Stopped

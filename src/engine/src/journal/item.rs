@@ -26,6 +26,10 @@
 //! | 20 promised | `incarnation u64` |
 //! | 21 own note | an [`OwnNote`] in postcard's encoding; from level 4 on |
 //! | 22 peer note | a [`PeerNote`] in postcard's encoding; from level 4 on |
+//! | 32 commit | `partition u16, commit u64`, `first u64, last u64` of each range of housekeeping; from level 5 on |
+//! | 33 uncommitted | `partition u16, first u64, count u32`, records; from level 5 on |
+//! | 34 completed | `partition u16`; from level 5 on |
+//! | 35 reverted | `partition u16`; from level 5 on |
 
 use super::Position;
 use super::marks::{OwnNote, PeerNote};
@@ -54,6 +58,10 @@ const UNLEARNED: u8 = 19;
 const PROMISED: u8 = 20;
 const OWN_NOTE: u8 = 21;
 const PEER_NOTE: u8 = 22;
+const COMMIT: u8 = 32;
+const UNCOMMITTED: u8 = 33;
+const COMPLETED: u8 = 34;
+const REVERTED: u8 = 35;
 
 /// Bytes before the fields of an item.
 const HEAD_BYTES: usize = 5;
@@ -198,6 +206,36 @@ pub enum Item<'a> {
         /// The partition.
         partition: PartitionId,
     },
+    /// The replica's commit position. It may be up to a tenth of a second old.
+    Commit {
+        /// The partition.
+        partition: PartitionId,
+        /// The last committed record, or [`Sequence::MAX`] if one replica is enough to commit a record.
+        commit: Sequence,
+        /// The ranges of later records that no client has written.
+        housekeeping: &'a [u8],
+    },
+    /// Uncommitted records that compaction has written again. The replica's entries already reflect them.
+    Uncommitted {
+        /// The partition.
+        partition: PartitionId,
+        /// The sequence of the first record.
+        first: Sequence,
+        /// The number of records.
+        count: u32,
+        /// The records.
+        records: &'a [u8],
+    },
+    /// The replica that compaction has just written is one that this node has completed as a learner.
+    Completed {
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// A process has ended before it had written a [new replica](Item::Replaced), so the old replica stays in use.
+    Reverted {
+        /// The partition.
+        partition: PartitionId,
+    },
     /// The identity of this directory, and the process that writes to it.
     Own(OwnNote),
     /// How far another node's journal reaches.
@@ -252,6 +290,10 @@ impl<'a> Item<'a> {
             Item::Learns { .. } => LEARNS,
             Item::Learned { .. } => LEARNED,
             Item::Unlearned { .. } => UNLEARNED,
+            Item::Commit { .. } => COMMIT,
+            Item::Uncommitted { .. } => UNCOMMITTED,
+            Item::Completed { .. } => COMPLETED,
+            Item::Reverted { .. } => REVERTED,
             Item::Promised { .. } => PROMISED,
             Item::Own(_) => OWN_NOTE,
             Item::Peer(_) => PEER_NOTE,
@@ -277,6 +319,8 @@ impl<'a> Item<'a> {
             | Item::Gone { partition }
             | Item::Empty { partition }
             | Item::Replaced { partition }
+            | Item::Completed { partition }
+            | Item::Reverted { partition }
             | Item::Unlearned { partition } => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
             }
@@ -288,6 +332,17 @@ impl<'a> Item<'a> {
             Item::Learns { partition, after } => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
                 out.extend_from_slice(&after.0.to_le_bytes());
+            }
+            Item::Commit { partition, commit, housekeeping } => {
+                out.extend_from_slice(&partition.0.to_le_bytes());
+                out.extend_from_slice(&commit.0.to_le_bytes());
+                out.extend_from_slice(housekeeping);
+            }
+            Item::Uncommitted { partition, first, count, records } => {
+                out.extend_from_slice(&partition.0.to_le_bytes());
+                out.extend_from_slice(&first.0.to_le_bytes());
+                out.extend_from_slice(&count.to_le_bytes());
+                out.extend_from_slice(records);
             }
             Item::Removed { before } => out.extend_from_slice(&before.0.to_le_bytes()),
             Item::Process { node } => out.extend_from_slice(&node.0.to_le_bytes()),
@@ -342,6 +397,16 @@ impl<'a> Item<'a> {
                 }
             }
             LEARNS => Item::Learns { partition: partition()?, after: Sequence(number(rest)?) },
+            COMMIT => {
+                Item::Commit { partition: partition()?, commit: Sequence(number(rest)?), housekeeping: rest }
+            }
+            UNCOMMITTED => {
+                let (partition, first) = (partition()?, Sequence(number(rest)?));
+                let count = u32::from_le_bytes(take(rest).map_err(truncated)?);
+                Item::Uncommitted { partition, first, count, records: rest }
+            }
+            COMPLETED => Item::Completed { partition: partition()? },
+            REVERTED => Item::Reverted { partition: partition()? },
             UNLEARNED => Item::Unlearned { partition: partition()? },
             PROMISED => Item::Promised { incarnation: Incarnation(number(rest)?) },
             BEGINS => Item::Begins { partition: partition()? },

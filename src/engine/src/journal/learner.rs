@@ -2,7 +2,7 @@
 
 use crate::lane::LaneState;
 use crate::message::Records;
-use crate::partition::learner_log::LearnerState;
+use crate::partition::attachment::LearnerState;
 use crate::partition::snapshot::Staging;
 use ringdove_core::ids::{Epoch, NodeId, Sequence, TableVersion};
 
@@ -15,6 +15,8 @@ pub(super) struct LearnerReplay {
     is_written: bool,
     /// The version of the partition table that made the node a learner.
     since: Option<TableVersion>,
+    /// The attachments of the node that the last table lists.
+    listed: Vec<TableVersion>,
 }
 
 impl LearnerReplay {
@@ -35,6 +37,7 @@ impl LearnerReplay {
         if staging.records(state, message).is_err() {
             return self.end(state);
         }
+        staging.replica.epoch = message.epoch;
         while staging.replica.shard.lazy_free_step(&mut state.memory.arena) {}
     }
 
@@ -48,6 +51,11 @@ impl LearnerReplay {
         self.learner_state.as_ref().is_none_or(LearnerState::is_blank)
     }
 
+    /// Notes that the learner's replica was not written to its end, so that the collected records are still needed.
+    pub fn revert(&mut self) {
+        self.is_written = false;
+    }
+
     /// True if the learner has state that was rebuilt from earlier journal items.
     pub fn has_records(&self) -> bool {
         self.learner_state.is_some()
@@ -56,9 +64,14 @@ impl LearnerReplay {
     /// Notes that the whole replica has been read. If it is the learner's, it supersedes the collected records.
     pub fn complete(&mut self, state: &mut LaneState) {
         if std::mem::take(&mut self.is_written) {
-            self.end(state);
-            self.learner_state = Some(LearnerState::All);
+            self.supersede(state);
         }
+    }
+
+    /// Notes that the replica is the one that the learner has completed.
+    pub fn supersede(&mut self, state: &mut LaneState) {
+        self.end(state);
+        self.learner_state = Some(LearnerState::All);
     }
 
     /// Discards the collected records.
@@ -68,13 +81,21 @@ impl LearnerReplay {
         }
     }
 
-    /// Notes which table version made the node a learner, or `None` if it is not a learner. If this value has changed,
-    /// the collected records are discarded.
-    pub fn attached(&mut self, state: &mut LaneState, since: Option<TableVersion>) {
-        if self.since != since {
+    /// Notes the table versions that have made the node a present or a former learner. The collected records are
+    /// discarded unless the list covers their attachment.
+    ///
+    /// `is_next` is true if the list comes from a table that follows another one. A new attachment then has no records
+    /// yet. Otherwise its records may have been in a segment that is gone.
+    pub fn attached(&mut self, state: &mut LaneState, listed: Vec<TableVersion>, is_next: bool) {
+        let is_covered: bool = listed.iter().any(|&listed| Some(listed) <= self.since);
+        let continues: bool = listed == self.listed
+            || (is_covered && (is_next || !matches!(self.learner_state, Some(LearnerState::Nothing))));
+        if !continues {
             self.end(state);
-            self.since = since;
+            self.learner_state = (is_next && !listed.is_empty()).then_some(LearnerState::Nothing);
         }
+        self.since = listed.iter().max().copied().max(self.since.filter(|_| continues));
+        self.listed = listed;
     }
 
     /// Returns the learner's records, and the table version that made the node a learner.

@@ -34,6 +34,7 @@ mod learner;
 pub mod marks;
 pub mod replay;
 pub(crate) mod tables;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -53,4 +54,5 @@ pub use buffer::Buffer;
 pub use compaction::Compaction;
 pub use frame::{Frame, FrameFault, Position, SegmentHead, StoreId};
 pub use item::{Item, ItemError};
+pub(crate) use replay::Replayed;
 pub use replay::{Replay, ReplayError};

@@ -7,12 +7,15 @@ use super::item::{Item, ItemError};
 use super::learner::LearnerReplay;
 use super::marks::{OwnNote, PeerNote};
 use super::tables::TableReader;
-use crate::lane::Lanes;
+use super::tail::TailReplay;
+use crate::lane::{LaneState, Lanes};
 use crate::message::Records;
 use crate::partition::Replica;
-use crate::partition::learner_log::LearnerState;
+use crate::partition::attachment::LearnerState;
 use ringdove_core::dedup::{DedupLimits, DedupTable};
-use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
+use ringdove_core::ids::{
+    Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId,
+};
 use ringdove_core::key::KeyRef;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -49,12 +52,40 @@ pub struct Replay {
     tables: TableReader,
     /// The latest rewrite, if it has not ended and can be continued.
     open_rewrite: Option<OpenRewrite>,
+    /// Whether the last table has a level at which an unfinished replacement of a replica is reverted.
+    reverts: bool,
+}
+
+/// What the journal holds of one partition.
+pub(crate) struct Replayed {
+    pub id: PartitionId,
+    pub replica: Replica,
+    /// True if the replica has everything that the node had.
+    pub is_whole: bool,
+    /// True if the journal ends within the replacement of this replica. [`Item::Reverted`] must precede further items.
+    pub is_reverted: bool,
+    /// The epoch that began with the latest loss in the journal.
+    pub known_loss: Epoch,
+    /// What the node had received as a learner, and the table version that had made it one.
+    pub learner: (Option<LearnerState>, Option<TableVersion>),
+}
+
+/// A replica whose replacement is being read.
+struct Replaced {
+    replica: Replica,
+    tail: TailReplay,
+    is_whole: bool,
+    /// The hashes of the entries that were moved to the new replica.
+    kept: Vec<u64>,
+    /// True if records may have changed the moved entries.
+    is_changed: bool,
 }
 
 struct Restored {
     replica: Replica,
     /// The previous replica, kept while the new one may still reuse its entries.
-    replaced: Option<Replica>,
+    replaced: Option<Box<Replaced>>,
+    tail: TailReplay,
     learning: LearnerReplay,
     /// True if all items of the replica have been read, because none of them was in a removed segment.
     is_known: bool,
@@ -66,6 +97,7 @@ struct Restored {
     begun_at: Option<Position>,
     /// The last epoch in which the partition started empty (`Assignment::origin`), as of the start of that rewrite.
     origin: Epoch,
+    known_loss: Epoch,
     /// The partition needs no part of the journal before this position.
     needed_from: Position,
 }
@@ -75,14 +107,37 @@ impl Restored {
         Restored {
             replica: Replica::empty(epoch),
             replaced: None,
+            tail: TailReplay::default(),
             learning: LearnerReplay::default(),
             is_known: false,
             lacks_kept: false,
             is_whole: false,
             begun_at: None,
             origin: Epoch(0),
+            known_loss: Epoch(0),
             needed_from: Position(0),
         }
+    }
+
+    /// Returns to the old replica if its replacement is unfinished. Returns whether that was so.
+    fn revert(&mut self, state: &mut LaneState) -> bool {
+        let Some(replaced) = self.replaced.take() else { return false };
+        let Replaced { replica, tail, is_whole, kept, is_changed } = *replaced;
+        let mut new: Replica = std::mem::replace(&mut self.replica, replica);
+        let arena = &mut state.memory.arena;
+        for hash in kept {
+            let is_moved = |map, key: &[u8]| self.replica.shard.get(arena, KeyRef::new(map, key)).is_none();
+            if let Some((map, key, _)) = new.shard.key_of(arena, hash, |entry| is_moved(entry.map, entry.key))
+            {
+                self.replica.shard.adopt(arena, &mut new.shard, &KeyRef::new(map, &key));
+            }
+        }
+        state.memory.free_lazily(new.shard);
+        // The learner's records have the same changes, so a delta makes the replica consistent again.
+        self.replica.is_inconsistent |= is_changed;
+        (self.tail, self.is_whole, self.begun_at, self.lacks_kept) = (tail, is_whole, None, false);
+        self.learning.revert();
+        true
     }
 }
 
@@ -192,7 +247,7 @@ impl Replay {
             Item::Copied => self.originals.append(&mut self.processes),
             Item::Process { node } => {
                 self.used_by(node);
-                self.take_assignments(lanes);
+                self.take_assignments(lanes, false);
             }
             Item::Gone { partition } => self.begin(lanes, partition, at, false)?,
             Item::Empty { partition } => self.begin(lanes, partition, at, true)?,
@@ -210,6 +265,18 @@ impl Replay {
             Item::Unlearned { partition } => {
                 self.partition(partition)?.learning.end(&mut lanes.lane_of(partition).state);
             }
+            Item::Commit { partition, commit, housekeeping } => {
+                self.partition(partition)?.tail.commit(commit, housekeeping)
+            }
+            Item::Uncommitted { partition, first, count, records } => {
+                self.partition(partition)?.tail.take(first, count, records);
+            }
+            Item::Completed { partition } => {
+                self.partition(partition)?.learning.supersede(&mut lanes.lane_of(partition).state);
+            }
+            Item::Reverted { partition } => {
+                self.partition(partition)?.revert(&mut lanes.lane_of(partition).state);
+            }
             Item::Begins { partition } => {
                 let assignment = self.table.as_ref().and_then(|table| table.assignment(partition));
                 let origin = assignment.map_or(Epoch(0), |assignment| assignment.origin);
@@ -217,7 +284,7 @@ impl Replay {
                 (restored.begun_at, restored.origin) = (Some(at), origin);
             }
             Item::Records { partition, epoch, first, count, records } => {
-                let Restored { replica, learning, .. } = self.partition(partition)?;
+                let Restored { replica, replaced, tail, learning, .. } = self.partition(partition)?;
                 let state = &mut lanes.lane_of(partition).state;
                 // The first records may start at any sequence number, because compaction may have removed earlier ones.
                 let is_next =
@@ -230,6 +297,8 @@ impl Replay {
                     .map_err(|error| ReplayError::Record(partition, error))?;
                 replica.last = Sequence(first.0.saturating_add(u64::from(count)).saturating_sub(1));
                 replica.epoch = replica.epoch.max(epoch);
+                tail.take(first, count, records);
+                replaced.iter_mut().for_each(|replaced| replaced.is_changed |= !replaced.kept.is_empty());
                 // The learner's records are needed until the new replica is completely written.
                 learning.take(state, &received(partition, epoch, first, count, records));
             }
@@ -247,9 +316,11 @@ impl Replay {
                 self.partition(partition)?.replica.dedup = state.map_err(|_| ItemError::Truncated)?;
             }
             Item::Reached { partition, last, clock } => {
-                let replica = &mut self.partition(partition)?.replica;
+                let epoch: Epoch = self.epoch_of(partition);
+                let Restored { replica, tail, .. } = self.partition(partition)?;
                 replica.hlc.observe(clock);
-                replica.last = replica.last.max(last);
+                (replica.epoch, replica.last) = (epoch, replica.last.max(last));
+                tail.reach(replica.last);
                 replica.is_inconsistent = false;
             }
             Item::Ends { partition, last, entries, digest, clock } => {
@@ -263,6 +334,7 @@ impl Replay {
                     begun_at,
                     origin,
                     needed_from,
+                    ..
                 } = self.partition(partition)?;
                 let found = replica.shard.len() as u64;
                 let replaced = replaced.take();
@@ -281,14 +353,14 @@ impl Replay {
                     if is_equal {
                         learning.complete(&mut lanes.lane_of(partition).state);
                     }
-                    if replaced.is_none() {
+                    if replaced.as_ref().is_none_or(|replaced| is_equal && replaced.kept.is_empty()) {
                         *needed_from = begun_at;
                     }
                 }
                 replica.hlc.observe(clock);
                 replica.last = replica.last.max(last);
                 if let Some(replaced) = replaced {
-                    lanes.lane_of(partition).state.memory.free_lazily(replaced.shard);
+                    lanes.lane_of(partition).state.memory.free_lazily(replaced.replica.shard);
                 }
             }
         }
@@ -337,7 +409,7 @@ impl Replay {
             }
         }
         let memory = &mut lanes.lane_of(id).state.memory;
-        [Some(former.replica), former.replaced]
+        [Some(former.replica), former.replaced.map(|replaced| replaced.replica)]
             .into_iter()
             .flatten()
             .for_each(|replica| memory.free_lazily(replica.shard));
@@ -348,12 +420,16 @@ impl Replay {
     fn replace(&mut self, lanes: &mut Lanes, id: PartitionId) -> Result<(), ReplayError> {
         let epoch = self.epoch_of(id);
         let restored = self.partition(id)?;
-        let old = std::mem::replace(&mut restored.replica, Replica::empty(epoch));
-        (restored.is_whole, restored.begun_at) = (false, None);
+        restored.revert(&mut lanes.lane_of(id).state);
+        restored.replaced = Some(Box::new(Replaced {
+            replica: std::mem::replace(&mut restored.replica, Replica::empty(epoch)),
+            tail: std::mem::take(&mut restored.tail),
+            is_whole: std::mem::take(&mut restored.is_whole),
+            kept: Vec::new(),
+            is_changed: false,
+        }));
+        restored.begun_at = None;
         restored.learning.replace();
-        if let Some(older) = restored.replaced.replace(old) {
-            lanes.lane_of(id).state.memory.free_lazily(older.shard);
-        }
         Ok(())
     }
 
@@ -363,6 +439,7 @@ impl Replay {
             self.partition(id)?.lacks_kept = true;
             return Ok(());
         };
+        let Replaced { replica: replaced, kept, .. } = &mut **replaced;
         let arena = &mut lanes.lane_of(id).state.memory.arena;
         let (entries, _) = entries.as_chunks::<KEPT_BYTES>();
         for (at, entry) in entries.iter().enumerate() {
@@ -372,6 +449,7 @@ impl Replay {
             if let Some((map, key, _)) = replaced.shard.key_of(arena, hash, |held| held.version == version) {
                 replica.shard.adopt(arena, &mut replaced.shard, &KeyRef::new(map, &key));
                 replica.hlc.observe(version);
+                kept.push(hash);
             }
         }
         Ok(())
@@ -385,7 +463,9 @@ impl Replay {
             // The node was in another cluster before.
             for (id, mut former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
                 former.learning.end(&mut lanes.lane_of(id).state);
-                let replicas = [Some(former.replica), former.replaced].into_iter().flatten();
+                let replicas = [Some(former.replica), former.replaced.map(|replaced| replaced.replica)]
+                    .into_iter()
+                    .flatten();
                 replicas.for_each(|replica| lanes.lane_of(id).state.memory.free_lazily(replica.shard));
             }
         }
@@ -393,11 +473,12 @@ impl Replay {
         if !self.promised.same_lineage(table.incarnation) {
             self.promised = Incarnation(0);
         }
+        self.reverts = table.level >= Level::JOURNALED_COMMITS;
         self.used_by(node);
         // A new table shows that the node has rejoined the cluster since the directory was copied.
         self.originals.clear();
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {
-            let Restored { replica, is_whole, .. } = &mut self.partitions[id.index()];
+            let Restored { replica, replaced, tail, is_whole, .. } = &mut self.partitions[id.index()];
             let is_in_sync = assignment.isr.iter().any(|holder| self.processes.contains(holder));
             let is_void = replica.epoch != Epoch(0) && replica.epoch < assignment.origin;
             let is_unknown =
@@ -409,11 +490,16 @@ impl Replay {
                 self.open_rewrite.take_if(|rewrite| rewrite.partition == id);
                 let void = std::mem::replace(replica, Replica::empty(Epoch(0)));
                 lanes.lane_of(id).state.memory.free_lazily(void.shard);
+                if is_void {
+                    *tail = TailReplay::default();
+                    replaced.iter_mut().for_each(|replaced| replaced.is_whole = false);
+                }
                 *is_whole = is_in_sync && had_replica && assignment.epoch == assignment.origin;
             }
         }
-        self.table = Some(table);
-        self.take_assignments(lanes);
+        let is_next: bool =
+            self.table.replace(table).is_some_and(|before| before.level >= Level::RETAINED_COPIES);
+        self.take_assignments(lanes, is_next);
         let is_member =
             |process: &NodeId| self.table.as_ref().is_some_and(|table| table.members.contains_key(process));
         self.processes.retain(|process| *process == node || is_member(process));
@@ -421,15 +507,18 @@ impl Replay {
     }
 
     /// Applies the table to the processes that have used this data directory: notes since when each was a learner, and
-    /// gives each in-sync replica its partition's epoch.
-    fn take_assignments(&mut self, lanes: &mut Lanes) {
+    /// gives each in-sync replica its partition's epoch. For `is_next`, see [`LearnerReplay::attached`].
+    fn take_assignments(&mut self, lanes: &mut Lanes, is_next: bool) {
         let Some(table) = &self.table else { return };
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {
-            let Restored { replica, learning, .. } = &mut self.partitions[id.index()];
-            let since = self.processes.iter().find_map(|&process| assignment.attachment(process));
-            learning.attached(&mut lanes.lane_of(id).state, since);
+            let Restored { replica, replaced, learning, known_loss, .. } = &mut self.partitions[id.index()];
+            *known_loss = assignment.lossless_since();
+            let own = assignment.attachments().filter(|(process, _)| self.processes.contains(process));
+            learning.attached(&mut lanes.lane_of(id).state, own.map(|(_, since)| since).collect(), is_next);
             if assignment.isr.iter().any(|holder| self.processes.contains(holder)) {
                 replica.epoch = assignment.epoch;
+                // An old replica must not pass for the one that is in sync.
+                replaced.iter_mut().for_each(|replaced| replaced.is_whole = false);
             }
         }
     }
@@ -448,7 +537,7 @@ impl Replay {
     /// Whether no partition has ever received a record or an entry.
     pub fn is_blank(&self) -> bool {
         self.partitions.iter().all(|Restored { replica, replaced, learning, .. }| {
-            replica.is_blank() && replaced.as_ref().is_none_or(Replica::is_blank) && learning.is_blank()
+            replica.is_blank() && replaced.as_ref().is_none_or(|earlier| earlier.replica.is_blank()) && learning.is_blank()
         })
     }
 
@@ -473,7 +562,7 @@ impl Replay {
         let may_continue = self.interrupted_rewrite_bytes().is_some();
         let Some(rewrite) = self.open_rewrite.as_mut().filter(|_| may_continue) else { return false };
         let (partition, mut records) = (rewrite.partition, Vec::new());
-        let replica = &self.partitions[partition.index()].replica;
+        let Restored { replica, tail, .. } = &mut self.partitions[partition.index()];
         let is_at_end = rewrite.read(&replica.shard, lanes.arena_of(partition), bytes_max, &mut records);
         let Some(buffer) = lanes.journal() else { return false };
         if !records.is_empty() {
@@ -483,6 +572,7 @@ impl Replay {
             return true;
         }
         let ends = end_rewrite(partition, replica, buffer);
+        tail.write(partition, buffer);
         self.take(lanes, now, at, ends).is_ok()
     }
 
@@ -491,19 +581,24 @@ impl Replay {
         self.partitions.iter().map(|restored| restored.replica.shard.key_count()).sum()
     }
 
-    /// Returns the rebuilt replicas, with all their records marked as committed. Each comes with a flag that is true if
-    /// it has everything that the node had, and with what the node had received as a learner.
-    pub(crate) fn into_replicas(
-        self,
-    ) -> impl Iterator<Item = (PartitionId, Replica, bool, (Option<LearnerState>, Option<TableVersion>))>
-    {
-        let accepts_gaps = self.accepts_gaps;
-        (0..).map(PartitionId).zip(self.partitions).flat_map(move |(id, restored)| {
-            let Restored { mut replica, replaced, learning, is_whole, .. } = restored;
-            replica.commit = replica.last;
-            // The journal ended while entries were still being moved out of a replaced replica.
-            let replaced = replaced.map(|replica| (id, replica, false, (None, None)));
-            replaced.into_iter().chain([(id, replica, is_whole || accepts_gaps, learning.into_state())])
-        })
+    /// Returns what the journal holds of each partition.
+    pub(crate) fn into_replicas(self, lanes: &mut Lanes) -> Vec<Replayed> {
+        let Replay { partitions, accepts_gaps, reverts, .. } = self;
+        let finish = |(id, mut restored): (PartitionId, Restored)| {
+            let state: &mut LaneState = &mut lanes.lane_of(id).state;
+            let is_reverted: bool = reverts && restored.revert(state);
+            let Restored { mut replica, replaced, tail, learning, is_whole, known_loss, .. } = restored;
+            replaced.into_iter().for_each(|replaced| state.memory.free_lazily(replaced.replica.shard));
+            tail.finish(&mut replica);
+            Replayed {
+                id,
+                replica,
+                is_whole: is_whole || accepts_gaps,
+                is_reverted,
+                known_loss,
+                learner: learning.into_state(),
+            }
+        };
+        (0..).map(PartitionId).zip(partitions).map(finish).collect()
     }
 }

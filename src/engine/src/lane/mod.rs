@@ -155,6 +155,7 @@ impl Lane {
         // Release committed notifications first, because a demoted primary discards its notifications.
         self.release_notifications();
         self.observe(table.notifications);
+        let replicas_min: usize = self.state.view.replicas_min();
         let before = self.state.view.set_table(table.clone());
         // Skipped tables matter only below protocol level `STAND_INS`. From that level on, a primary lets no new
         // replica complete until it has reattached the learners of earlier epochs.
@@ -164,6 +165,7 @@ impl Lane {
         for partition in &mut self.partitions {
             let Some(assignment) = table.partitions.get(partition.id.index()) else { continue };
             let is_unchanged = before.incarnation == table.incarnation
+                && replicas_min == self.state.view.replicas_min()
                 && before.partitions.get(partition.id.index()) == Some(assignment);
             // An old replica may have become unnecessary through a change elsewhere in the table.
             let is_kept = matches!(partition.role, Role::Unassigned) && partition.replica.is_some();

@@ -166,6 +166,11 @@ impl NodeView {
         Failure { outcome: OpOutcome::NotRun(reason), error }
     }
 
+    /// Whether `node` is this process, or an earlier process of its data directory.
+    pub(crate) fn is_own(&self, node: NodeId) -> bool {
+        node == self.me || self.processes.contains(&node)
+    }
+
     /// Whether the current table names this node as the partition's primary.
     pub(crate) fn is_led_here(&self, partition: PartitionId) -> bool {
         self.table.assignment(partition).is_some_and(|assignment| assignment.primary == self.me)
@@ -219,8 +224,9 @@ impl NodeView {
     /// Whether the table lists the full number of in-sync replicas on live nodes, so that this node's replica is not
     /// needed. This node counts itself as an available member even before the table lists it as up.
     pub fn enough_replicas(&self, assignment: &Assignment) -> bool {
-        // If the table still lists an earlier process of this node, it may list other dead processes too.
-        if assignment.isr.iter().any(|node| self.processes.contains(node)) {
+        // A recovery may need a listed copy. If the table still lists an earlier process of this node as in sync, it may
+        // list other dead processes too.
+        if assignment.copies().any(|node| self.is_own(node)) {
             return false;
         }
         let live = assignment.isr.iter().filter(|&&node| self.table.is_live(node)).count();

@@ -216,9 +216,7 @@ impl LaneState {
                 }
             })
         };
-        !assignment.eligible.is_empty()
-            && now_us < since_us + config.rebuild_after_us
-            && assignment.eligible.iter().any(|eligible| may_return(eligible.node))
+        now_us < since_us + config.rebuild_after_us && assignment.awaited().any(may_return)
     }
 
     /// The most steps (about a nanosecond each) that an operation may take now. A longer operation must run in a job.

@@ -213,12 +213,15 @@ impl Lane {
         }
     }
 
-    /// Computes all totals in a single pass, because visiting each partition costs cache misses.
+    /// Computes all totals, journals the commit positions and reports gaps. One pass does all of that, because visiting
+    /// each partition costs cache misses.
     pub fn survey(&mut self) -> Survey {
         let Lane { partitions, state, next_due_s, .. } = self;
         let mut survey = Survey { is_sending: state.snapshots.is_sending(), ..Survey::default() };
         *next_due_s = u32::MAX;
-        for partition in partitions.iter() {
+        for partition in partitions.iter_mut() {
+            partition.journal_commit(state);
+            partition.report_gap(state);
             let Some(replica) = &partition.replica else { continue };
             let expiring = replica.shard.expiring() + replica.shard.with_expiring_elements();
             survey.wants_tick |= expiring > 0 || replica.shard.has_trash();

@@ -38,6 +38,7 @@ impl Message<'_> {
                 Report::Held(held) => held.iter().all(is_possible_held),
                 _ => true,
             },
+            Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),
             Message::Sealed(Sealed { partitions, .. }) => {
                 partitions.iter().all(|promise| all_in_range(&[promise.epoch.0, promise.last.0]))
             }
@@ -87,8 +88,8 @@ impl Message<'_> {
             | Message::Digest { .. }
             | Message::DigestMismatch { .. }
             | Message::Table(_)
-            | Message::TableStep(_)
             | Message::TableDelta(_)
+            | Message::TableStep(_)
             | Message::TablePull { .. }
             | Message::Join { .. } => true,
         }

@@ -65,7 +65,7 @@ impl Node {
             let former = theirs.eligible.iter().map(|former| &former.node);
             theirs.isr.iter().chain(former).any(is_own)
                 // The table may also rely on records that this node has received as a learner.
-                || theirs.since.iter().any(|(node, since)| is_own(node) && mine.since.get(node) == Some(since))
+                || theirs.attachments().any(|listed| is_own(&listed.0) && mine.attachments().any(|own| own == listed))
         };
         mine.incarnation.0 != 0
             && mine.incarnation.same_lineage(table.incarnation)
@@ -146,7 +146,7 @@ impl Node {
         let me = self.view.me;
         let step = before.and_then(|before| TableStep::between(before, table));
         let since = before.map_or(table.version, |before| before.version);
-        let message = step.map_or_else(|| table_message(table, Some(since)), Message::TableStep);
+        let message = step.map_or_else(|| table_message(table, Some(since)), TableStep::into_message);
         let gone = before.map(|before| &before.members).into_iter().flatten();
         let gone = gone.filter(|(node, _)| !table.members.contains_key(node));
         for (&node, member) in table.members.iter().chain(gone) {

@@ -8,16 +8,18 @@
 //! - [`snapshot`]: sending a snapshot to a learner, and building a replica from it.
 //! - [`handover`]: making another in-sync replica the primary.
 //! - [`recovery`]: recovery from an eligible replica when no in-sync replica is left.
-//! - `stand_in`: learners that receive new writes while a member is away, and how they keep those writes.
+//! - `attachment`: the records that a learner has received, and for how long it keeps them.
+//! - `stand_in`: learners whose snapshots are deferred while a member is away.
 //! - `persistence`: writing the partition's changes to the journal, if the node has one.
 //! - [`divergence`]: writes that a primary accepted after the cluster had continued without it.
 //!
 //! The protocol is primary/backup replication as in PacificA (Lin et al., 2008), with leases for reads.
 
+pub(crate) mod attachment;
 pub mod divergence;
 pub mod follower;
 pub mod handover;
-pub(crate) mod learner_log;
+pub(crate) mod housekeeping;
 pub mod log;
 mod messages;
 mod mutant;
@@ -32,21 +34,23 @@ mod stand_in;
 
 use crate::lane::LaneState;
 use crate::message::AppendError;
+use attachment::Attachment;
 use divergence::{DivergencePoint, Led};
-use learner_log::LearnerState;
+use housekeeping::Housekeeping;
 use log::Tail;
 use partial_group::PartialGroup;
 use primary::{OldLease, Primary};
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
 use ringdove_core::time::Now;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, Shard};
 use snapshot::Staging;
-use stand_in::{Absences, Attachment};
+use stand_in::Absences;
 use std::collections::BTreeMap;
 
 /// A node's replica of one partition, and the node's role in that partition.
@@ -68,27 +72,22 @@ pub struct Partition {
     pub replica: Option<Replica>,
     /// The staging replica, which a learner is still building.
     pub staging: Option<Box<Staging>>,
-    /// What an earlier process of this node received as a learner, restored from the journal.
-    pub learner_state: Option<LearnerState>,
-    /// The table version that had made the earlier process a learner, according to the journal.
-    pub learner_state_since: Option<TableVersion>,
-    /// True if the recovery report to the controller described `learner_state` instead of `staging`.
-    reports_learner_state: bool,
     /// The parts received so far of an operation that spans several messages.
     pub(crate) partial_group: PartialGroup,
-    /// True if this node has agreed to receive records since the table made it a learner. If so, writes may have
-    /// depended on its acks.
-    took: bool,
     /// What this learner knows about the records that it has received.
     attachment: Attachment,
     /// When each eligible (formerly in-sync) replica left the in-sync set.
     absences: Absences,
     /// The progress of an incoming delta: the writes that the local replica has missed and needs for recovery.
     delta_receiver: Option<DeltaReceiver>,
+    /// The learners whose deltas the local replica has applied completely in this epoch.
+    merged_from: Vec<NodeId>,
     /// Delta parts that arrived out of order, by part number.
     early_parts: BTreeMap<u32, EarlyPart>,
     /// The delta that this learner is sending to an eligible replica.
     delta_sender: Option<Box<DeltaSender>>,
+    /// The latest loss of the partition that this node's journal records, as the epoch that began with it.
+    pub(crate) known_loss: Epoch,
     /// The primary according to this node's current partition table.
     primary: NodeId,
     /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from the local node.
@@ -174,6 +173,10 @@ pub struct Replica {
     /// The records that this node executed as primary, from the start of its first term with this replica to the end of
     /// its last term.
     led: Option<Led>,
+    /// The uncommitted records that no client has written, if this node has logged them.
+    pub(crate) housekeeping: Housekeeping,
+    /// The commit position and the end of the housekeeping that were last written to the journal.
+    journaled_commit: Option<(Sequence, Sequence)>,
 }
 
 impl Replica {
@@ -197,6 +200,8 @@ impl Replica {
             kept: None,
             divergence: BTreeMap::new(),
             led: None,
+            housekeeping: Housekeeping::default(),
+            journaled_commit: None,
         }
     }
 
@@ -217,6 +222,12 @@ impl Replica {
             self.commit = commit;
             self.tail.trim(commit);
         }
+    }
+
+    /// The sequence after which `tail` has all records, provided that no record is waiting to be sent.
+    fn kept_after(&self) -> Sequence {
+        let first = self.tail.first().filter(|_| self.tail.last() == Some(self.last));
+        first.map_or(self.last, |first| Sequence(first.0 - 1))
     }
 
     /// Applies one or more records that follow `last`. All records are validated first, so either all or none are
@@ -300,16 +311,14 @@ impl Partition {
             role: Role::Unassigned,
             replica: None,
             staging: None,
-            learner_state: None,
-            learner_state_since: None,
-            reports_learner_state: false,
             partial_group: PartialGroup::default(),
-            took: false,
             attachment: Attachment::default(),
             absences: Absences::default(),
             delta_receiver: None,
+            merged_from: Vec::new(),
             early_parts: BTreeMap::new(),
             delta_sender: None,
+            known_loss: Epoch(0),
             primary: NodeId(0),
             earlier_leases: Vec::new(),
         }
@@ -329,7 +338,6 @@ impl Partition {
     pub fn is_blank(&self) -> bool {
         self.replica.as_ref().is_none_or(Replica::is_blank)
             && self.staging.as_ref().is_none_or(|staging| staging.replica.is_blank())
-            && self.learner_state.as_ref().is_none_or(LearnerState::is_blank)
     }
 
     /// Applies a newer table's assignment of this partition.
@@ -339,6 +347,7 @@ impl Partition {
         }
         debug_assert!(assignment.epoch >= self.epoch, "epochs never go back within an incarnation");
         self.undo_script(lane);
+        self.known_loss = assignment.lossless_since();
         let new_epoch = assignment.epoch != self.epoch;
         // True if the partition started empty in an epoch that this node has not seen yet. If this node is in sync, no
         // write was acknowledged without it, so an empty replica is complete.
@@ -353,9 +362,9 @@ impl Partition {
         self.keep_or_void_replica(lane, assignment, is_new_origin);
         self.delta_receiver = None;
         self.early_parts.clear();
-        self.prune_learner_state(lane, assignment);
         self.take_role(lane, assignment, new_epoch);
         self.drop_surplus(lane, assignment);
+        self.journal_commit(lane);
     }
 
     /// Moves to the assignment's epoch, and drops the state of the previous epoch.
@@ -365,6 +374,7 @@ impl Partition {
         self.epoch = assignment.epoch;
         self.promised = self.promised.max(assignment.epoch);
         self.drop_delta_sender(lane);
+        self.merged_from.clear();
         self.partial_group.clear();
     }
 
@@ -403,14 +413,24 @@ impl Partition {
     fn take_role(&mut self, lane: &mut LaneState, assignment: &Assignment, new_epoch: bool) {
         self.primary = assignment.primary;
         let in_sync = assignment.isr.contains(&lane.view.me);
+        if in_sync {
+            self.drop_staging(lane);
+            self.attachment = Attachment::default();
+        }
+        // An earlier level doesn't journal which records are committed.
+        let commits_all: bool = lane.view.table.level < Level::JOURNALED_COMMITS
+            || lane.view.config.mutation.is(Mutant::CommitResumedLog);
+        if let Some(replica) =
+            self.replica.as_mut().filter(|replica| in_sync && replica.is_back && commits_all)
+        {
+            replica.committed(replica.last);
+        }
         if in_sync && assignment.primary == lane.view.me {
             if let Some(replica) = &mut self.replica {
                 // If the replica was out of sync, the controller has chosen to recover the partition from it.
                 lane.stats.recovered += u64::from(replica.eligible);
                 replica.eligible = false;
             }
-            self.took = false;
-            self.drop_staging(lane);
             if self.is_primary() && !new_epoch {
                 self.update_ack_set(lane, assignment, false);
             } else if self.is_primary() {
@@ -420,19 +440,11 @@ impl Partition {
             }
         } else {
             self.step_down(lane);
-            let learned = matches!(self.role, Role::Follower { in_sync: false, .. });
-            self.took &= learned;
-            if !learned && assignment.learners.contains(&lane.view.me) {
-                lane.journal_learns(self.id, Sequence::MAX);
-            }
             self.role = if in_sync || assignment.learners.contains(&lane.view.me) {
                 Role::Follower { primary: assignment.primary, in_sync }
             } else {
                 Role::Unassigned
             };
-            if in_sync {
-                self.drop_staging(lane);
-            }
         }
         if in_sync && let Some(replica) = &mut self.replica {
             if replica.epoch != assignment.epoch {
@@ -446,14 +458,10 @@ impl Partition {
         }
     }
 
-    /// Drops this node's data for a partition that is assigned only to other nodes.
+    /// Drops the replica of a partition that is assigned only to other nodes, once enough of their replicas are complete.
     fn drop_surplus(&mut self, lane: &mut LaneState, assignment: &Assignment) {
-        if !assignment.holds(lane.view.me) {
-            self.drop_staging(lane);
-            // Never delete a replica before it is replaced, that is, before enough other replicas are complete.
-            if self.replica.is_some() && lane.view.enough_replicas(assignment) {
-                self.discard_replica(lane);
-            }
+        if self.replica.is_some() && lane.view.enough_replicas(assignment) {
+            self.discard_replica(lane);
         }
     }
 
@@ -480,7 +488,8 @@ impl Partition {
         }
     }
 
-    /// Drops the replica. Its memory is reclaimed in bounded steps.
+    /// Drops the replica. Its memory is reclaimed in bounded steps. The engine has [set the journal
+    /// aside](crate::node::DiscardedData) by now, unless other replicas replace this one.
     fn discard_replica(&mut self, lane: &mut LaneState) {
         if let Some(replica) = self.replica.take() {
             lane.free_lazily(replica.shard);
@@ -518,10 +527,9 @@ impl Partition {
         self.role = Role::Unassigned;
         self.drop_delta_sender(lane);
         self.drop_staging(lane);
-        self.drop_learner_state(lane);
         self.discard_replica(lane);
-        (self.attachment, self.absences) = Default::default();
-        self.epoch = Epoch(0);
+        (self.attachment, self.absences, self.merged_from) = Default::default();
+        (self.epoch, self.known_loss) = (Epoch(0), Epoch(0));
         self.earlier_leases.clear();
         self.promised = Epoch(0);
     }

@@ -4,11 +4,11 @@
 //! A learner with a journal reports its replica as complete only once the whole replica is on disk, because the report
 //! allows other replicas to be dropped.
 
-use super::{Partition, Replica};
+use super::{Partition, Replica, Role};
 use crate::journal::Item;
 use crate::lane::LaneState;
 use crate::message::Records;
-use ringdove_core::ids::{MapId, PartitionId, Sequence};
+use ringdove_core::ids::{Level, MapId, PartitionId, Sequence};
 use ringdove_store::record::{self, Effect};
 
 /// A key to which a collection was renamed or copied while the journal was being compacted. The collection must be
@@ -82,18 +82,60 @@ impl Partition {
         }
     }
 
+    /// Writes the replica's commit position to the journal if that position has changed.
+    pub(crate) fn journal_commit(&mut self, lane: &mut LaneState) {
+        let (Some(journal), Some(replica)) = (&mut lane.journal, &mut self.replica) else { return };
+        let commit: Sequence = if lane.view.replicas_min() > 1 { replica.commit } else { Sequence::MAX };
+        let state = Some((commit, replica.housekeeping.last().max(commit)));
+        if lane.view.table.level >= Level::JOURNALED_COMMITS && replica.journaled_commit != state {
+            replica.journaled_commit = state;
+            let housekeeping: Vec<u8> = replica.housekeeping.encode(commit);
+            journal.push(&Item::Commit { partition: self.id, commit, housekeeping: &housekeeping });
+        }
+    }
+
+    /// Writes what a rewrite of the replica's entries leaves out: the commit position, the records after that position,
+    /// and whether a learner has completed the replica.
+    pub(crate) fn journal_after_rewrite(&mut self, lane: &mut LaneState) {
+        self.replica.iter_mut().for_each(|replica| replica.journaled_commit = None);
+        self.journal_commit(lane);
+        let (Some(journal), Some(replica)) = (&mut lane.journal, &self.replica) else { return };
+        let (Some((commit, _)), partition) = (replica.journaled_commit, self.id) else { return };
+        if self.has_completed() {
+            journal.push(&Item::Completed { partition });
+        }
+        if commit == Sequence::MAX {
+            return;
+        }
+        for group in replica.tail.groups() {
+            journal.push(&Item::Uncommitted {
+                partition,
+                first: group.first,
+                count: group.count,
+                records: &group.records,
+            });
+        }
+        if let Role::Primary(primary) = &self.role {
+            for (first, records) in primary.unsent_records(replica) {
+                journal.push(&Item::Uncommitted { partition, first, count: 1, records });
+            }
+        }
+    }
+
     /// Replaces the local replica with one received from another node, and queues it to be written to the journal.
     pub(super) fn take_replica(&mut self, lane: &mut LaneState, mut replica: Replica) {
         // If the old replica that supplied the reused entries is gone, the whole new replica must be written.
         replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !old.is_consumed));
+        // After `Replaced`, a replay falls back to the old replica if the journal ends before the new one does.
+        let keeps_old: bool = self.replica.is_some() && lane.view.table.level >= Level::JOURNALED_COMMITS;
         if let Some(old) = self.replica.take() {
             lane.free_lazily(old.shard);
         }
         replica.is_saved = lane.journal.is_none();
         if let Some(journal) = &mut lane.journal {
-            journal.push(&match replica.kept {
-                Some(_) => Item::Replaced { partition: self.id },
-                None => Item::Gone { partition: self.id },
+            journal.push(&match keeps_old || replica.kept.is_some() {
+                true => Item::Replaced { partition: self.id },
+                false => Item::Gone { partition: self.id },
             });
             lane.compacting.take_if(|compacting| *compacting == self.id);
             lane.unsaved.push_back(self.id);

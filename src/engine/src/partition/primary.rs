@@ -4,6 +4,8 @@
 //! - `promotion.rs`: how a node's term as primary begins, changes and ends.
 //! - `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
+//! - `stall.rs`: serving reads while there are too few replicas to commit.
+//! - `fencing.rs`: the leases that rule out a recovery from an eligible replica.
 //! - `blocked.rs`: operations that wait for a key.
 //! - `eviction.rs`: deleting the entries that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
@@ -13,6 +15,7 @@
 mod acks;
 mod blocked;
 mod eviction;
+mod fencing;
 mod follower;
 mod pending;
 mod promotion;
@@ -20,6 +23,7 @@ mod replies;
 mod script;
 mod sender;
 mod sharing;
+mod stall;
 mod transactions;
 
 pub use follower::{Follower, Stage};
@@ -49,6 +53,7 @@ use ringdove_store::record::{Effect, RecordLog};
 use ringdove_store::{Keyspace, KeyspaceContext, TimelySweep};
 use script::{Script, SnapshotShare};
 use smallvec::SmallVec;
+use stall::Stall;
 
 /// The receiver of the reply to an operation executed here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,11 +82,13 @@ pub struct Primary {
     script: Option<Box<Script>>,
     /// The locks of the distributed transactions that are prepared here.
     locks: Option<Box<transactions::Locks>>,
+    /// Set while the partition table lists too few replicas to commit.
+    stall: Option<Box<Stall>>,
     /// The number of operations executed since this node became the primary.
     operations: u64,
     /// True if the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
     /// recovered without the local replica.
-    replaceable: bool,
+    pub(super) replaceable: bool,
     /// True if the other replicas have not answered for longer than the operation timeout.
     gives_up: bool,
     pending: Pending,
@@ -95,6 +102,7 @@ pub struct Primary {
     /// True if fenced reads are waiting for the next round.
     fence_due: bool,
     fence_sent_us: u64,
+    poll: fencing::Poll,
     /// Operations that wait for keys.
     blocked: Option<Box<Blocked>>,
     /// When this node promised the next epoch.
@@ -105,6 +113,12 @@ pub struct Primary {
     snapshot_share: SnapshotShare,
     /// The distributed transactions that this primary coordinates.
     coordinator: Option<Box<transactions::Coordinator>>,
+    /// The last record that another primary is known to have had too.
+    inherited: Sequence,
+    /// True if a learner was attached beyond the commit position while there were eligible replicas.
+    pub(super) has_gap: bool,
+    /// See [`Primary::began_with`].
+    began_with: (Epoch, Sequence, u64),
 }
 
 /// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
@@ -250,7 +264,7 @@ impl Partition {
         });
         cx.lane.stats.expired += entries as u64;
         cx.lane.stats.fields_expired += elements.elements as u64;
-        primary.account(&mut cx, logged);
+        primary.account_as_housekeeping(&mut cx, logged);
         primary.serve(&mut cx);
         entries + elements.work
     }
@@ -261,7 +275,7 @@ impl Partition {
         let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| keys.sweep_timely(sweep));
         cx.lane.stats.expired += entries as u64;
         cx.lane.stats.fields_expired += elements as u64;
-        primary.account(&mut cx, logged);
+        primary.account_as_housekeeping(&mut cx, logged);
         primary.serve(&mut cx);
         true
     }
@@ -446,7 +460,8 @@ impl Primary {
         }
         let short = self.is_short(lane);
         if !op.spec.is_write() {
-            let changes = (short || self.handover.is_some()) && read_would_write(lane, replica, op);
+            let is_obstructed = (short && !self.may_keep_house(cx)) || self.handover.is_some();
+            let changes = is_obstructed && read_would_write(lane, replica, op);
             let reason = if short { Unavailable::NoReplicas } else { Unavailable::TryAgain };
             return changes.then_some(reason);
         }
@@ -457,6 +472,11 @@ impl Primary {
             return Some(Unavailable::NoReplicas);
         }
         (!lane.view.sees_majority()).then_some(Unavailable::NoPrimary)
+    }
+
+    /// Whether a read may log records although there are too few replicas.
+    fn may_keep_house(&self, cx: &Context<'_>) -> bool {
+        self.stall.is_some() && cx.replica.tail.bytes() <= cx.lane.view.config.tail_bytes_max
     }
 
     /// Whether a write fits in memory and on disk on all nodes that hold a replica.
@@ -531,7 +551,7 @@ impl Primary {
         });
         if at_ms != 0 && op.spec.flags.has(Flags::BLOCKING) && Primary::may_wait(cx.lane, deadline_us) {
             // The command may have deleted an expired entry.
-            self.account(cx, logged);
+            self.account_as_housekeeping(cx, logged);
             out.truncate(start);
             return Err(Recheck { at_ms });
         }
@@ -590,7 +610,14 @@ impl Primary {
             return self.conclude_write(cx, op, reply_to, logged, out, start);
         }
         let wrote = self.account_as_one(cx, logged, ReplyTo::Nobody);
-        let sequence = if wrote { cx.replica.last } else { self.pending_sequence(op, cx.replica) };
+        if wrote {
+            cx.replica.housekeeping.add(logged, cx.replica.last, cx.replica.commit);
+        }
+        let sequence = if wrote && self.stall.is_none() {
+            cx.replica.last
+        } else {
+            self.pending_sequence(op, cx.replica)
+        };
         let condition = match op.spec.flags.has(Flags::FENCED) {
             true => self.next_fence(cx),
             false => ReleaseCondition::Leases,
@@ -633,15 +660,20 @@ impl Primary {
         self.operations
     }
 
+    /// The epoch in which this node became the primary, and the last record and the digest of its replica at that time.
+    pub fn began_with(&self) -> (Epoch, Sequence, u64) {
+        self.began_with
+    }
+
     /// The number of replicas that take part in every write, including this one.
     pub fn ack_set_len(&self) -> usize {
         1 + self.followers.iter().filter(|follower| follower.is_attached()).count()
     }
 
-    /// Whether there are followers to send records to.
+    /// Whether records are kept for followers, including those that a stalled primary waits for.
     #[inline]
     fn has_subscribers(&self) -> bool {
-        !self.followers.is_empty()
+        !self.followers.is_empty() || self.stall.is_some()
     }
 
     /// Number of executed effects that are not sent yet.
@@ -649,25 +681,31 @@ impl Primary {
         self.log.count()
     }
 
-    /// Whether records that the whole ack set (the in-sync replicas and attached learners) has may be committed.
+    /// The last record that may be committed once the whole ack set (the in-sync replicas and attached learners) has it.
     ///
+    /// - Nothing is committed on fewer than `min_copies` copies.
     /// - Commits wait until no earlier primary can still serve reads that would miss these records.
-    /// - With too few replicas, commits wait for the learners that are about to attach. If there are no such learners,
-    ///   the records are committed, but their writes are not acknowledged (see [`Primary::release`]).
     /// - While there are eligible replicas, commits also wait for a learner that is reattaching, because its records
     ///   would otherwise have a gap.
     #[inline]
-    fn may_commit(&mut self, lane: &LaneState) -> bool {
+    fn commit_limit(&mut self, lane: &LaneState) -> Sequence {
         if !self.old_leases.is_empty() {
             self.drop_expired_leases(lane);
         }
         let is_awaited = |follower: &Follower| {
             !follower.is_attached()
                 && (follower.holds_commits(lane.view.now.mono_us)
-                    || self.is_short(lane)
                     || (self.replaceable && follower.is_reattaching()))
         };
-        self.old_leases.iter().all(|old_lease| old_lease.in_sync) && !self.followers.iter().any(is_awaited)
+        if self.old_leases.iter().any(|old_lease| !old_lease.in_sync) || self.followers.iter().any(is_awaited)
+        {
+            return Sequence(0);
+        }
+        match &self.stall {
+            None if self.is_short(lane) => Sequence(0),
+            Some(_) if !lane.view.config.mutation.is(Mutant::CommitAlone) => self.stalled_limit(lane),
+            _ => Sequence::MAX,
+        }
     }
 
     /// Whether an earlier primary may still serve reads under a lease from the local node. While that is so, no learner
@@ -690,16 +728,16 @@ impl Primary {
     }
 
     /// Whether this node has a quorum, and holds a valid lease from every replica that must acknowledge writes. While
-    /// the table lists eligible (formerly in-sync) replicas, learners that are not attached must grant a lease too. Any
-    /// learner could help to recover the partition from an eligible replica.
+    /// the table lists eligible (formerly in-sync) replicas, its leases must also rule out a recovery from those.
     #[inline(always)]
     fn leased(&self, lane: &LaneState) -> bool {
         let now_us = lane.view.now.mono_us;
         let leased = self
             .followers
             .iter()
-            .filter(|follower| follower.is_attached() || self.replaceable)
-            .all(|follower| now_us < lane.peers.lease_until_us(follower.node));
+            .filter(|follower| follower.is_attached())
+            .all(|follower| now_us < lane.peers.lease_until_us(follower.node))
+            && (!self.replaceable || self.is_leased_against_recovery(lane));
         (leased && lane.view.sees_majority()) || lane.view.config.mutation.is(Mutant::IgnoreLease)
     }
 
@@ -769,6 +807,13 @@ impl Primary {
         self.account_for(cx, logged, ReplyTo::Nobody)
     }
 
+    /// Like [`Primary::account`], for effects that change no reply: the expiry of entries, and their access times.
+    fn account_as_housekeeping(&mut self, cx: &mut Context<'_>, logged: usize) {
+        if self.account(cx, logged) {
+            cx.replica.housekeeping.add(logged, cx.replica.last, cx.replica.commit);
+        }
+    }
+
     /// Assigns sequences to the last `logged` effects, and writes them to the journal. If no follower has to
     /// acknowledge them, they are normally committed at once. Otherwise their keys are marked as pending, so that reads
     /// wait for the commit. Returns whether there were any effects.
@@ -795,10 +840,13 @@ impl Primary {
             let log = if is_alone { &lane.lone_log } else { &self.log };
             log.hashes_since(log.count() - logged).for_each(|key| blocked.note_written(key));
         }
-        if self.followers.iter().all(|follower| !follower.is_attached()) && self.may_commit(lane) {
+        if self.followers.iter().all(|follower| !follower.is_attached())
+            && self.commit_limit(lane) == Sequence::MAX
+        {
             replica.committed(replica.last);
             self.pending.clear();
-        } else {
+        } else if self.stall.is_none() {
+            // A stalled primary logs only housekeeping.
             let log = if is_alone { &lane.lone_log } else { &self.log };
             for hash in log.hashes_since(log.count() - logged) {
                 self.pending.insert(hash.unwrap_or(WHOLE_PARTITION), replica.last, replica.commit);
@@ -822,7 +870,7 @@ impl Primary {
         let mut keys = op.spec.keys.of(op.args).peekable();
         if keys.peek().is_none() || op.spec.flags.has(Flags::ANY_KEY) {
             // A command over the whole partition may see every pending key.
-            return replica.last;
+            return self.stall.as_ref().map_or(replica.last, |stall| stall.written);
         }
         keys.map(|key| KeyRef::new(op.map, key).hash)
             .chain([WHOLE_PARTITION])

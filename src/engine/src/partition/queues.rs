@@ -74,12 +74,6 @@ impl<T> Queues<T> {
         self.slots.get(queue.first as usize)?.value.as_ref()
     }
 
-    /// The last element.
-    #[inline]
-    pub(crate) fn back(&self, queue: &Queue) -> Option<&T> {
-        self.slots.get(queue.last as usize)?.value.as_ref()
-    }
-
     /// All elements, in order.
     pub(crate) fn iter(&self, queue: &Queue) -> impl Iterator<Item = &T> {
         let at = |at: u32| self.slots.get(at as usize);
@@ -127,7 +121,7 @@ mod tests {
             } else {
                 assert_eq!(queues.pop_front(queue), apart.pop_front());
             }
-            assert_eq!((queues.front(queue), queues.back(queue)), (apart.front(), apart.back()));
+            assert_eq!(queues.front(queue), apart.front());
             assert_eq!(queue.is_empty(), apart.is_empty());
             assert!(queues.iter(queue).eq(apart.iter()));
         }

@@ -3,14 +3,13 @@
 //! learner has received since.
 //!
 //! The controller chooses the new primary, and `controller/recovery.rs` explains why no write is lost. This module
-//! carries out the controller's orders. It is safe to apply a delta twice or only in part: the delta only
+//! carries out the controller's orders. A delta that was interrupted can be applied again from its start, because it only
 //! makes keys of the eligible replica newer, and no client reads that replica before the partition table makes it
 //! the primary.
 
-use super::learner_log::{LearnerState, counts_instead, reported};
 use super::snapshot::Reader;
 use super::{Partition, Replica, Role, apply_effect};
-use crate::controller::{Held, Report, Taken};
+use crate::controller::{Held, Report};
 use crate::journal::Item;
 use crate::lane::LaneState;
 use crate::message::{DeltaEnd, Message};
@@ -66,44 +65,49 @@ const REPEAT_US: u64 = 1_000_000;
 
 impl Partition {
     /// Promises to accept no records from before `epoch`, and describes the data that this node holds. Returns `None`
-    /// if this node has already reached that epoch, or is still moving reused entries back to its old replica.
+    /// if this node has already reached that epoch, is still moving reused entries back to its old replica, or is still
+    /// writing a new replica to its journal.
     pub fn recovery(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Held> {
         if epoch <= self.epoch {
             return None;
         }
         self.seal(lane, epoch);
-        if !self.restore_base(lane) {
-            // The old replica is not complete yet. The controller will repeat its order.
+        // No table may list a replica as in sync before that replica is whole and on disk. The controller will repeat
+        // its order.
+        if !self.restore_base(lane) || self.replica.as_ref().is_some_and(|replica| !replica.is_saved) {
             return None;
         }
-        let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
-        let is_current = self.replica.as_ref().is_some_and(|replica| replica.is_current(self.epoch));
-        let current = learns && (is_current || self.has_completed());
-        let earlier = self.taken_earlier(lane);
-        let was_complete =
-            matches!((&self.learner_state, &earlier), (Some(LearnerState::All), Some(Taken::Records { .. })));
-        let own = match (&self.staging, &self.replica) {
-            _ if !learns || !self.took => Taken::Nothing,
-            (Some(staging), _) if self.is_behind_dropped(staging.replica.last) => Taken::Lost,
-            (Some(staging), _) => Taken::Records { after: staging.after(), last: staging.replica.last },
-            // The snapshot is complete, so the replica also has all writes from before the learner attached.
-            (None, Some(replica)) if current => Taken::Records { after: replica.last, last: replica.last },
-            _ => Taken::Lost,
+        let until: Sequence = self.prefix_until(lane);
+        let describe = |replica: &Replica| match replica.is_inconsistent && until != Sequence::MAX {
+            // A part of a delta may have come from records that the history lacks, so the replica must not pass as a prefix.
+            true => (replica.epoch, replica.last.max(until.next())),
+            false => (replica.epoch, replica.last),
         };
-        let earlier = earlier.filter(|&earlier| counts_instead(earlier, own));
-        self.reports_learner_state = earlier.is_some();
-        let (taken, current) = (earlier.unwrap_or(own), current || was_complete);
-        Some(Held {
-            partition: self.id,
-            epoch,
-            replica: self
-                .replica
-                .as_ref()
-                .filter(|replica| !replica.is_consumed)
-                .map(|replica| (replica.epoch, replica.last)),
-            current,
-            taken,
-        })
+        let replica = self.replica.as_ref().filter(|replica| !replica.is_consumed).map(describe);
+        Some(Held { partition: self.id, epoch, replica, current: self.has_completed(), taken: self.taken() })
+    }
+
+    /// The sequence up to which the local replica may be a prefix of the partition's history.
+    fn prefix_until(&self, lane: &LaneState) -> Sequence {
+        let table = &lane.view.table;
+        match (table.assignment(self.id), &self.replica) {
+            _ if self.has_completed() => Sequence::MAX,
+            (Some(held), Some(_)) if held.isr.iter().any(|&node| lane.view.is_own(node)) => Sequence::MAX,
+            (Some(held), Some(replica))
+                if held.eligible.iter().any(|eligible| lane.view.is_own(eligible.node)) =>
+            {
+                held.prefix_until(table.level, replica.epoch, |node| lane.view.is_own(node))
+            }
+            _ => Sequence(0),
+        }
+    }
+
+    /// Whether the local replica is known to be a prefix of the partition's history, apart from a delta of this epoch.
+    pub(super) fn holds_prefix(&self, lane: &LaneState) -> bool {
+        let until: Sequence = self.prefix_until(lane);
+        self.replica
+            .as_ref()
+            .is_some_and(|it| until == Sequence::MAX || (it.last <= until && !it.is_inconsistent))
     }
 
     /// Starts sending the delta (the changes received as a learner) to `to`, which has promised the same epoch. If the
@@ -112,9 +116,10 @@ impl Partition {
         if epoch != self.promised || epoch <= self.epoch {
             return;
         }
-        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learner_state) else {
-            return;
-        };
+        let Some(staging) = &self.staging else { return };
+        if to == lane.view.me && self.merged_from.contains(&to) {
+            return lane.outbox.report(Report::Merged { partition: self.id, epoch, learner: to });
+        }
         let now_us = lane.view.now.mono_us;
         let in_flight = self.delta_sender.as_ref().is_some_and(|delta_sender| {
             (delta_sender.epoch, delta_sender.to) == (epoch, to)
@@ -141,13 +146,13 @@ impl Partition {
     /// Sends the next part of the delta if `SnapshotPace` allows it now, and otherwise queues the delta there. If the
     /// receiver is the local node's own replica, all parts are applied at once.
     pub(super) fn pump_delta(&mut self, lane: &mut LaneState, node: NodeId) {
+        let prefix_of: Option<Epoch> =
+            (node == lane.view.me && self.holds_prefix(lane)).then_some(self.epoch);
         let Some(delta_sender) = self.delta_sender.as_mut().filter(|delta_sender| delta_sender.to == node)
         else {
             return;
         };
-        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learner_state) else {
-            return;
-        };
+        let Some(staging) = &self.staging else { return };
         let (partition, epoch, me) = (self.id, delta_sender.epoch, lane.view.me);
         while !delta_sender.ended {
             if node != me && !lane.snapshots.may_send_delta(node, partition) {
@@ -168,7 +173,14 @@ impl Partition {
             delta_sender.next += 1;
             if node == me {
                 let part = DeltaPart { number, crc, records: &records, end };
-                merge_into(partition, &mut self.replica, &mut self.delta_receiver, lane, me, part);
+                merge_into(
+                    (partition, prefix_of),
+                    &mut self.replica,
+                    &mut self.delta_receiver,
+                    lane,
+                    me,
+                    part,
+                );
                 continue;
             }
             let bytes = records.len() + end.map_or(0, |end| end.dedup.len());
@@ -184,6 +196,7 @@ impl Partition {
         }
         if node == me {
             self.delta_sender = None;
+            self.merged_from.push(me);
             lane.outbox.report(Report::Merged { partition, epoch, learner: me });
         }
     }
@@ -237,8 +250,8 @@ impl Partition {
         // Accept a delta only from a learner, or from a process that has restarted with a dead learner's data. An
         // in-sync replica needs no delta.
         let table = &lane.view.table;
-        let is_learner = |&learner: &NodeId| learner == from || !table.is_live(learner);
-        let learns = table.assignment(self.id).is_some_and(|it| it.learners.iter().any(is_learner));
+        let is_learner = |learner: NodeId| learner == from || !table.is_live(learner);
+        let learns = table.assignment(self.id).is_some_and(|it| it.all_learners().any(is_learner));
         if !learns || matches!(self.role, Role::Follower { in_sync: true, .. }) {
             lane.stats.refused.sender += 1;
             return;
@@ -271,16 +284,68 @@ impl Partition {
     /// Applies the next part of a delta, and acknowledges it.
     fn take_delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let number = part.number;
-        let merged = merge_into(self.id, &mut self.replica, &mut self.delta_receiver, lane, from, part);
+        let prefix_of: Option<Epoch> = self.holds_prefix(lane).then_some(self.epoch);
+        // A repeated delta is not applied, because the partition may continue from this replica at any moment.
+        let merged = match self.merged_from.contains(&from) {
+            true => {
+                self.delta_receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
+                Some(part.end.is_some())
+            }
+            false => merge_into(
+                (self.id, prefix_of),
+                &mut self.replica,
+                &mut self.delta_receiver,
+                lane,
+                from,
+                part,
+            ),
+        };
         let Some(ended) = merged else { return };
         lane.outbox.send(from, &Message::DeltaAck { partition: self.id, epoch, number });
         if ended {
+            self.merged_from.retain(|&learner| learner != from);
+            self.merged_from.push(from);
             lane.outbox.report(Report::Merged { partition: self.id, epoch, learner: from });
         }
     }
 }
 
 impl Replica {
+    /// Prepares for a delta. `prefix_of` is the current epoch if this replica is a prefix of the history.
+    pub(super) fn begin_delta(&mut self, prefix_of: Option<Epoch>) {
+        match prefix_of {
+            // The replica will hold records of this epoch, which the table's limit for its old log doesn't concern.
+            Some(epoch) => (self.epoch, self.eligible) = (epoch, true),
+            // A loss was accepted, and the delta may overwrite the writes whose exactly-once replies are stored.
+            None => self.dedup.forget_replies(),
+        }
+        // From now on, the replica no longer matches the records in `tail`, even if the other parts never arrive.
+        self.committed(self.last);
+        // Until all parts have arrived, a collection may have a later version but lack some of its elements.
+        self.is_inconsistent = true;
+    }
+
+    /// Ends a delta whose sender has reached the record `last` and the clock `clock`, and has stored the replies `dedup`.
+    pub(super) fn finish_delta(
+        &mut self,
+        lane: &mut LaneState,
+        id: PartitionId,
+        (last, clock): (Sequence, Version),
+        dedup: &DedupTable,
+    ) {
+        self.dedup.merge(dedup);
+        self.hlc.observe(clock);
+        self.last = self.last.max(last);
+        self.commit = self.last;
+        self.is_inconsistent = false;
+        if let Some(journal) = &mut lane.journal {
+            let mut state = Vec::new();
+            self.dedup.encode(&mut state);
+            journal.push(&Item::Replies { partition: id, state: &state });
+            journal.push(&Item::Reached { partition: id, last: self.last, clock: self.hlc.last() });
+        }
+    }
+
     /// Applies a learner's changes, which are newer than every acknowledged write in this replica.
     pub(super) fn delta(&mut self, lane: &mut LaneState, id: PartitionId, records: &[u8]) {
         let Replica { shard, hlc, dedup, .. } = self;
@@ -297,9 +362,9 @@ impl Replica {
 }
 
 /// Applies one part of a delta (the writes that the replica has missed). Returns whether it was the last part, or
-/// `None` if the part was refused.
+/// `None` if the part was refused. For `prefix_of`, see [`Replica::begin_delta`].
 fn merge_into(
-    id: PartitionId,
+    (id, prefix_of): (PartitionId, Option<Epoch>),
     replica: &mut Option<Replica>,
     delta_receiver: &mut Option<DeltaReceiver>,
     lane: &mut LaneState,
@@ -327,28 +392,12 @@ fn merge_into(
         return None;
     }
     if number == 0 {
-        // From now on, the replica no longer matches the uncommitted records in `tail`, even if the other parts never
-        // arrive. Its stored exactly-once replies are invalid too, because the delta may overwrite those writes.
-        replica.commit = replica.last;
-        replica.tail.trim(replica.last);
-        replica.dedup.forget_replies();
-        // Until all parts have arrived, a collection may have a later version but lack some of its elements.
-        replica.is_inconsistent = true;
+        replica.begin_delta(prefix_of);
     }
     replica.delta(lane, id, records);
     *delta_receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
     let (Some(end), Some(Ok(dedup))) = (end, dedup) else { return Some(false) };
-    replica.dedup.merge(&dedup);
-    replica.hlc.observe(end.clock);
-    replica.last = replica.last.max(end.last);
-    replica.commit = replica.last;
-    replica.is_inconsistent = false;
-    if let Some(journal) = &mut lane.journal {
-        let mut state = Vec::new();
-        replica.dedup.encode(&mut state);
-        journal.push(&Item::Replies { partition: id, state: &state });
-        journal.push(&Item::Reached { partition: id, last: replica.last, clock: replica.hlc.last() });
-    }
+    replica.finish_delta(lane, id, (end.last, end.clock), &dedup);
     Some(true)
 }
 
@@ -367,8 +416,9 @@ fn decodes(records: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::config::EngineConfig;
+    use crate::partition::attachment::LearnerState;
     use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
-    use ringdove_core::ids::ClientId;
+    use ringdove_core::ids::{ClientId, TableVersion};
 
     fn tag(client: u64) -> RequestTag {
         RequestTag { client: ClientId(client), request: 0, acknowledged_below: 0, age_ms: 0 }
@@ -390,7 +440,7 @@ mod tests {
         for _again in 0..2 {
             let part = |delta_receiver: &mut _, eligible: &mut _, lane: &mut _, number, end| {
                 let part = DeltaPart { number, crc: crc32fast::hash(&[]), records: &[], end };
-                merge_into(PartitionId(0), eligible, delta_receiver, lane, NodeId(2), part)
+                merge_into((PartitionId(0), None), eligible, delta_receiver, lane, NodeId(2), part)
             };
             assert_eq!(part(&mut delta_receiver, &mut eligible, &mut lane, 0, None), Some(false));
             assert_eq!(part(&mut delta_receiver, &mut eligible, &mut lane, 1, Some(end)), Some(true));
@@ -400,37 +450,20 @@ mod tests {
         assert_eq!(replica.dedup.check(&tag(3), 8), Verdict::Forgotten);
         assert_eq!(replica.dedup.check(&tag(1), 8), Verdict::Duplicate(b":53\r\n"));
     }
-    /// A replica restored from disk must not count as current, even if the restarted node becomes a learner in the same
-    /// epoch in which it stopped.
+    /// A replica restored from disk counts as current only if a learner has completed it, even if the restarted node becomes
+    /// a learner in the same epoch in which it stopped.
     #[test]
-    fn a_replica_from_the_disk_is_not_current() {
+    fn an_old_replica_from_the_disk_is_not_current() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
         let mut partition = Partition::new(PartitionId(0));
         partition.epoch = Epoch(1);
         partition.role = Role::Follower { primary: NodeId(2), in_sync: false };
-        for is_back in [false, true] {
-            partition.replica = Some(Replica { is_back, last: Sequence(4), ..Replica::empty(Epoch(1)) });
+        partition.replica = Some(Replica { is_back: true, last: Sequence(4), ..Replica::empty(Epoch(1)) });
+        for (state, is_current) in [(LearnerState::Nothing, false), (LearnerState::All, true)] {
+            partition.restore_attachment(Some(TableVersion(3)), Some(state));
             let held = partition.recovery(&mut lane, Epoch(2)).expect("an answer");
-            assert_eq!((held.replica, held.current), (Some((Epoch(1), Sequence(4))), !is_back));
+            assert_eq!((held.replica, held.current), (Some((Epoch(1), Sequence(4))), is_current));
         }
-    }
-
-    /// Regression: the node reported the records that it had received before its restart, but then sent those received
-    /// since, of which there were none.
-    #[test]
-    fn a_node_that_is_a_learner_twice_reports_the_latest_records() {
-        let records = |after, last| Taken::Records { after: Sequence(after), last: Sequence(last) };
-        let earlier = records(84, 104);
-        for (own, is_earlier) in [
-            (Taken::Nothing, true),
-            (records(104, 104), true),
-            (records(104, 105), false),
-            (records(80, 104), false),
-            (Taken::Lost, false),
-        ] {
-            assert_eq!(counts_instead(earlier, own), is_earlier, "{own:?}");
-        }
-        assert!(!counts_instead(Taken::Nothing, earlier) && counts_instead(Taken::Lost, earlier));
     }
 
     /// Regression: `partitions_recovered` did not count the recovery if the node was a learner in the first table that

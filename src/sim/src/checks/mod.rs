@@ -10,9 +10,12 @@
 mod alarms;
 mod clocks;
 mod commits;
+mod histories;
 mod leases;
 mod levels;
 mod logs;
+mod lost_directory;
+mod monitor;
 mod primaries;
 mod promises;
 mod replicas;
@@ -20,17 +23,21 @@ pub(crate) mod settled;
 mod stand_ins;
 mod transactions;
 
+pub use monitor::Monitor;
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
 
 use crate::cluster::Cluster;
-use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
 use ringdove_core::table::Table;
 use ringdove_engine::node::Engine;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+
+const HISTORY: &str = "(l) a partition continues from a prefix of its history";
+const LOST_DIRECTORY: &str = "(m) the loss of one directory loses nothing";
 
 /// An invariant that doesn't hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +117,8 @@ pub struct Checks {
     clocks: clocks::Clocks,
     leases: leases::Leases,
     stand_ins: stand_ins::StandIns,
+    histories: histories::Histories,
+    lost_directory: lost_directory::LostDirectory,
     /// Partitions whose loss an operator has accepted.
     excused: Vec<PartitionId>,
 }
@@ -171,7 +180,38 @@ impl Checks {
         named("(j) no read lease is valid after a later epoch commits", self.leases.check(seen))?;
         named("(f) no complete replica is dropped early", self.replicas.check(seen, &self.commits))?;
         named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.check(seen))?;
+        named(HISTORY, self.histories.check(seen.incarnation, seen.partition))?;
         named("(i) clocks never go back", self.clocks.check(seen))
+    }
+
+    /// Brings the histories up to date before processes end. Not every input is checked, and no check sees a busy lane.
+    ///
+    /// # Errors
+    /// A primary that has not continued its partition's history.
+    pub fn before_faults(&mut self, cluster: &Cluster) -> Result<(), Violation> {
+        let check = |node: NodeId| self.histories.check_node(&cluster.nodes[&node], &self.excused);
+        let checked: Finding = cluster.live().into_iter().try_for_each(check);
+        checked.map_err(|detail| Violation { invariant: HISTORY, detail, at_us: cluster.now().mono_us })
+    }
+
+    /// If the partition table has changed since the last call, returns the directories that hold a copy of a partition
+    /// with too few in-sync replicas.
+    pub fn follow_table(&mut self, cluster: &Cluster) -> Option<Vec<VoterId>> {
+        self.lost_directory.follow(cluster).then(|| self.lost_directory.exposed(false).into_iter().collect())
+    }
+
+    /// Checks that the cluster would survive the loss of the directory `lost`. Returns whether the check applied.
+    ///
+    /// # Errors
+    /// A partition that would stay offline, or would continue with other data than its history.
+    pub fn without_directory(&mut self, cluster: &Cluster, lost: VoterId) -> Result<bool, Violation> {
+        self.before_faults(cluster)?;
+        let checked = self.lost_directory.check(cluster, &self.histories, lost);
+        checked.map_err(|detail| Violation {
+            invariant: LOST_DIRECTORY,
+            detail,
+            at_us: cluster.now().mono_us,
+        })
     }
 
     /// Checks all nodes together.

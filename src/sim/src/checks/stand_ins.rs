@@ -30,6 +30,13 @@ impl StandIns {
         let Some(absent) = assignment.eligible.first() else { return Ok(()) };
         for follower in primary.followers.iter().filter(|it| it.sending().is_some_and(|it| it.is_deferred)) {
             let learner = follower.node;
+            if assignment.eligible.iter().all(|eligible| eligible.shared_until != Sequence::MAX)
+                && partition.epoch == assignment.epoch
+            {
+                return Err(format!(
+                    "{node} {id}: the snapshot for {learner} waits for a replica that may not be a prefix"
+                ));
+            }
             let staging =
                 cluster.engine(learner).partitions().get(id.index()).and_then(|it| it.staging.as_ref());
             let staging = staging.filter(|staging| staging.attempt() == follower.attempt);

@@ -7,20 +7,16 @@
 
 use super::Faults;
 use crate::checks::settled::under_replicated;
-use crate::cluster::{Cluster, NodeSpec};
+use crate::cluster::{Cluster, NodeSpec, STOP_STEP_US, STOP_US_MAX};
 use crate::disk::Disk;
-use ringdove_core::ids::{NodeId, PartitionId, Sequence};
-use ringdove_core::table::EligibleReplica;
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_engine::controller::pending_voters;
+use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
 
 const SECOND_US: u64 = 1_000_000;
 /// The maximum number of machines that are in use at once.
 const MACHINES_MAX: usize = 6;
-/// How often a stopping node checks whether its handovers are complete.
-const STOP_STEP_US: u64 = 20_000;
-/// The maximum time that a stopping node waits for its handovers.
-const STOP_US_MAX: u64 = 3 * SECOND_US;
 /// The duration of one step of a [`RollingOutage`]. It is long enough for the cluster to continue without the node
 /// that went down.
 const TURN_US: u64 = 8 * SECOND_US;
@@ -46,6 +42,8 @@ pub(super) struct Operator {
     backups: BTreeMap<u16, (Disk, u64)>,
     /// While a node is away, a second one is about to lose its directory. No other fault happens meanwhile.
     second_loss: Option<SecondLoss>,
+    /// True from the loss of a directory until the cluster has replaced it.
+    lacks_directory: bool,
     /// Nodes go down one after the other. No other fault happens meanwhile.
     rolling_outage: Option<RollingOutage>,
 }
@@ -116,15 +114,15 @@ impl Faults {
                 self.operator.stopping.push((node, until_us));
                 continue;
             }
-            cluster.input(node, |engine, now| {
-                engine.announce_stop(now);
-                engine.end_journal();
-            });
-            self.kill_temporarily(cluster, node);
-            cluster.close_links(node);
+            cluster.finish_stop(node);
+            match self.operator.second_loss.is_some_and(|second| Some(second.away) == self.spec_of(node)) {
+                true => cluster.crash(node),
+                false => self.kill_temporarily(cluster, node),
+            }
         }
         for (node, _) in self.operator.full.extract_if(.., |(_, until_us)| *until_us <= now_us) {
             cluster.input(node, |engine, _| engine.set_disk_full(false));
+            set_behind(cluster, node, false);
         }
         cluster.log_config.stays_joint = now_us < self.operator.joint_until_us;
     }
@@ -180,6 +178,7 @@ impl Faults {
             86..90 => {
                 if let Some(node) = cluster.random.pick(&live) {
                     cluster.input(node, |engine, _| engine.set_disk_full(true));
+                    set_behind(cluster, node, true);
                     self.operator.full.push((node, now_us + cluster.random.below(5 * SECOND_US)));
                     self.counts.full_disks += 1;
                     tracing::info!(at_us = now_us, %node, "fault: full disk");
@@ -194,6 +193,12 @@ impl Faults {
         }
         let us_max = [1, 3, 8][cluster.random.below(3) as usize] * SECOND_US;
         cluster.random.between(100_000, us_max)
+    }
+
+    /// Whether a directory was emptied or restored, and the cluster has not been calm since.
+    pub fn lacks_directory(&mut self, cluster: &Cluster) -> bool {
+        self.operator.lacks_directory = self.operator.lacks_directory && !self.is_calm(cluster);
+        self.operator.lacks_directory
     }
 
     /// Whether every node is running, every partition has all its replicas, and no voter change is pending. An operator
@@ -292,12 +297,21 @@ impl Faults {
         let others: Vec<NodeId> = live.iter().copied().filter(|&other| other != node).collect();
         let has_outage = cluster.random.per_million(500_000);
         let is_plain = live.iter().all(|&node| cluster.engine(node).member().weight > 0);
+        let is_second: bool = live.len() > 2 && is_plain && cluster.random.per_million(500_000);
+        if is_second && !has_outage {
+            // Only a member that has handed its partitions over leaves a usable copy of each of them.
+            let until_us: u64 = cluster.now().mono_us + STOP_US_MAX;
+            let Some(away) = self.spec_of(node) else { return SECOND_US };
+            self.operator.stopping.push((node, until_us));
+            self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(3) });
+            return 5 * SECOND_US;
+        }
         let Some(node_spec) = self.kill_one(cluster, node) else { return SECOND_US };
-        if live.len() > 2 && is_plain && cluster.random.per_million(500_000) {
-            let steps = cluster.random.below(if has_outage { 2 } else { 3 });
+        if is_second {
+            let steps = cluster.random.below(2);
             self.operator.second_loss = Some(SecondLoss { away: node_spec, steps });
             // Restart the other nodes together, so that the cluster makes no decision while one of them is missing.
-            for other in others.into_iter().filter(|_| has_outage) {
+            for other in others {
                 let node_spec = self.kill_one(cluster, other);
                 self.restarts
                     .extend(node_spec.map(|node_spec| (cluster.now().mono_us + SECOND_US, node_spec)));
@@ -328,7 +342,7 @@ impl Faults {
                 .iter()
                 .all(|held| held.ack_set().chain([held.primary]).all(|node| live.contains(&node)))
         });
-        if !is_served || (second.steps == 0 && has_unshared_write(cluster, one)) {
+        if !is_served || (second.steps == 0 && has_single_copy(cluster, one)) {
             return POLL_US;
         }
         if second.steps > 0 {
@@ -355,6 +369,7 @@ impl Faults {
     fn lose_directory(&mut self, cluster: &mut Cluster, machine: u16) {
         let now_us = cluster.now().mono_us;
         cluster.disks.remove(&machine);
+        self.operator.lacks_directory = true;
         match self
             .operator
             .backups
@@ -376,21 +391,23 @@ impl Faults {
     }
 }
 
-/// Whether `node` has the only copy of a write, which was in flight during the outage and became visible when `node`
-/// resumed the partition. Clients may have read that write since, so an operator would have to accept its loss: see
-/// "Partitions that stay offline" in `docs/recovery.md`.
-fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
+/// Whether `node` has the only usable copy of a partition, so that an operator would have to accept the loss of its
+/// directory.
+fn has_single_copy(cluster: &Cluster, node: NodeId) -> bool {
     let Some(table) = cluster.agreed() else { return false };
-    table.partitions.iter().enumerate().any(|(index, held)| {
-        let is_behind = |eligible: &EligibleReplica| {
-            let replica = cluster.nodes[&eligible.node]
-                .partition(PartitionId(index as u16))
-                .and_then(|it| it.replica.as_ref());
-            eligible.shared_until != Sequence::MAX
-                && replica.is_none_or(|replica| replica.last < eligible.shared_until)
-        };
-        held.isr == [node] && !held.eligible.is_empty() && held.eligible.iter().all(is_behind)
-    })
+    let has_gap =
+        |id: PartitionId| cluster.nodes.values().filter_map(|sim| sim.partition(id)).any(Partition::has_gap);
+    let mut alone = table.partition_ids().filter(|id| table.partitions[id.index()].isr == [node]);
+    alone.any(|id| table.has_single_copy(id) || has_gap(id))
+}
+
+/// Pauses or resumes compaction on the disk that `node` has used last, as a lack of space does.
+fn set_behind(cluster: &mut Cluster, node: NodeId, is_behind: bool) {
+    cluster
+        .disks
+        .values_mut()
+        .filter(|disk| disk.user == Some(node))
+        .for_each(|disk| disk.is_behind = is_behind);
 }
 
 /// Swaps the map's values for two machines.

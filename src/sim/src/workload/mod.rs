@@ -129,11 +129,6 @@ struct Pending {
     intent: Intent,
 }
 
-/// Whether any partition was ever recovered from an eligible (formerly in-sync) replica.
-fn has_recovered(cluster: &Cluster) -> bool {
-    cluster.nodes.values().any(|node| node.engine.stats().recovered > 0)
-}
-
 impl Pending {
     /// The same exactly-once request, sent again.
     fn again(mut self, node: NodeId, now_us: u64) -> Pending {

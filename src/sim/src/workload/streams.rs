@@ -6,7 +6,7 @@ mod replies;
 
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
-use super::{ANSWERED, PATIENCE_US, has_recovered, partition_of};
+use super::{ANSWERED, PATIENCE_US, partition_of};
 use crate::cluster::Cluster;
 use model::{Checked, Model};
 use ringdove_commands::op::ReplyBytes;
@@ -272,7 +272,6 @@ impl Streams {
         let Some(request) = self.requests.remove(&number) else { return Ok(()) };
         let Request { command, node, sent_us, .. } = &request;
         tracing::trace!(number, command, %node, sent_us, reply = %bytes.escape_ascii(), "stream command answered");
-        self.models.iter_mut().for_each(|model| model.has_recovered = has_recovered(cluster));
         if bytes.outcome() != OpOutcome::Answered
             || bytes.starts_with(b"-OOM")
             || bytes.starts_with(b"-MISCONF")
@@ -330,8 +329,7 @@ impl Streams {
             (Intent::ComparePending, _) => {
                 let (by_id, by_consumer) = replies::array(reply)?.split_at_checked(1)?;
                 let (by_id, by_consumer) = (replies::pending(by_id)?, replies::pending(by_consumer)?);
-                // Recovery from a delta may leave parts of a write that was never acknowledged.
-                match by_id == by_consumer || has_recovered(cluster) {
+                match by_id == by_consumer {
                     true => Ok(()),
                     false => Err(("both pending indexes agree", format!("{by_id:?} and {by_consumer:?}"))),
                 }

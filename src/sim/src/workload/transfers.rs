@@ -1,8 +1,8 @@
 //! Checks that scripts are atomic. A script moves an amount from a field of a large hash to a string, so every reader
 //! must find a total of zero. The script also sets a flag for as long as it runs, and publishes its serial number.
 
+use super::WINDOW_US;
 use super::answer::Reply;
-use super::{WINDOW_US, has_recovered};
 use crate::cluster::Cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::Kind;
@@ -72,9 +72,6 @@ impl Transfers {
         match reply {
             Reply::Integer(0) | Reply::Bulk(None) | Reply::Simple | Reply::Refused => {}
             Reply::InDoubt | Reply::Forgotten => {}
-            // As for transactions, recovery from an eligible replica may bring back a write that was in doubt, beneath
-            // later writes to some of its keys.
-            Reply::Integer(_) if has_recovered(cluster) => {}
             _ => return Err(format!("a reader saw a part of a transfer: {reply:?}")),
         }
         let from = std::mem::replace(&mut self.checked, cluster.messages.len());

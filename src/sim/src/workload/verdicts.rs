@@ -5,8 +5,8 @@ use super::counters::Counter;
 use super::expiring_keys::ExpiringKey;
 use super::locks::Token;
 use super::{
-    Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, has_recovered, lin, multi_key,
-    pairs, staged_hash,
+    Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, lin, multi_key, pairs,
+    staged_hash,
 };
 use crate::clock::Clock;
 use crate::cluster::Cluster;
@@ -211,11 +211,6 @@ impl Workload {
                     .or_else(|detail| if self.config.evicts_all { Ok(()) } else { Err((COUNTS, detail)) })?;
             }
             (Intent::Count(key), Reply::InDoubt) => {
-                self.counters.entry(key.clone()).or_default().in_doubt += 1;
-            }
-            // A primary may have lost the stored replies of exactly-once writes only if the partition was recovered
-            // from an eligible (formerly in-sync) replica.
-            (Intent::CountOnce { key, .. }, Reply::Forgotten) if has_recovered(cluster) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }
             // The first attempt was refused, so the increment has not run and never will.

@@ -25,8 +25,12 @@ pub(super) fn cluster(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
 }
 
 pub(super) fn empty_cluster(seed: u64, replicas: u8, mutation: Mutation) -> Cluster {
+    empty_cluster_with(seed, replicas, EngineConfig { mutation, ..EngineConfig::default() })
+}
+
+pub(super) fn empty_cluster_with(seed: u64, replicas: u8, config: EngineConfig) -> Cluster {
     // With small journal frames, an operation spans several frames, so a power cut can leave it partly written.
-    let config = EngineConfig { mutation, journal_frame_bytes_max: 512, ..EngineConfig::default() };
+    let config = EngineConfig { journal_frame_bytes_max: 512, ..config };
     let settings =
         ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
@@ -158,8 +162,8 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
         );
     }
     cluster.run(3 * SECOND_US);
+    cluster.stop(nodes[2]);
     let before = sent_bytes(&cluster);
-    cluster.crash(nodes[2]);
     cluster.run(3 * SECOND_US);
     for i in 0..20 {
         let key = format!("large{i}");
@@ -657,11 +661,32 @@ fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_directory_missing() {
 }
 
 #[test]
-fn the_data_of_a_dead_node_is_copied_only_after_rebuild_after() {
+fn only_the_partitions_that_a_dead_node_led_are_copied_at_once() {
     for seed in 0..3 {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(3 * SECOND_US);
+        let before = cluster.agreed().expect("a table").clone();
         cluster.crash(nodes[2]);
+        cluster.run(15 * SECOND_US);
+        let table = cluster.agreed().expect("a table");
+        for (id, (old, new)) in table.partition_ids().zip(before.partitions.iter().zip(&table.partitions)) {
+            let has_followed = old.isr.contains(&nodes[2]) && old.primary != nodes[2];
+            assert_eq!(
+                new.isr.len(),
+                if has_followed { 1 } else { 2 },
+                "seed {seed}: {old:?} became {new:?}"
+            );
+            assert!(!table.has_single_copy(id));
+        }
+    }
+}
+
+#[test]
+fn the_data_of_a_stopped_node_is_copied_only_after_rebuild_after() {
+    for seed in 0..3 {
+        let (mut cluster, nodes) = cluster(seed, 3);
+        cluster.run(3 * SECOND_US);
+        cluster.stop(nodes[2]);
         let before = sent_bytes(&cluster);
         cluster.run(EngineConfig::default().rebuild_after_us - SECOND_US);
         assert_eq!(sent_bytes(&cluster), before, "seed {seed}");

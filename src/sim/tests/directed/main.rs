@@ -24,6 +24,7 @@ mod lease;
 mod leave;
 mod level;
 mod loss;
+mod lost_directory;
 mod model;
 mod notifications;
 mod offline;

@@ -19,11 +19,11 @@ use std::sync::Arc;
 
 const SEEDS: u64 = 3;
 
-/// A cluster whose first node has been killed, and which has acknowledged the writes of round 1 since.
+/// A cluster whose first node has been stopped, and which has acknowledged the writes of round 1 since.
 struct Absence {
     cluster: Cluster,
     nodes: Vec<NodeId>,
-    /// When the first node was killed.
+    /// When the first node was stopped.
     since_us: u64,
 }
 
@@ -38,7 +38,7 @@ impl Absence {
         write(&mut cluster, nodes[0], 0);
         cluster.run(3 * SECOND_US);
         let since_us = cluster.now().mono_us;
-        cluster.crash(nodes[0]);
+        cluster.stop(nodes[0]);
         cluster.run(12 * SECOND_US);
         write(&mut cluster, nodes[1], 1);
         let absence = Absence { cluster, nodes, since_us };
@@ -187,10 +187,18 @@ fn a_stand_in_keeps_its_records_after_a_failover() {
     for seed in 0..SEEDS {
         let mut absence = Absence::new(seed, 5, 3);
         let (id, held) = absence.short().remove(0);
+        let after =
+            |absence: &Absence| absence.partition(held.learners[0], id).staging.as_ref().map(|it| it.after());
+        let before = after(&absence);
+        // The snapshot is no longer deferred, but must not end before the records are compared.
+        absence.cluster.set_snapshot_rate(1);
         absence.cluster.crash(held.primary);
-        absence.cluster.run(12 * SECOND_US);
-        assert!(absence.short().iter().any(|(other, now)| *other == id && now.primary != held.primary));
-        absence.assert_stand_ins_complete_the_replicas();
+        let is_attached = |cluster: &Cluster| {
+            let staging = cluster.engine(held.learners[0]).partitions()[id.index()].staging.as_ref();
+            staging.is_none_or(|staging| staging.replica.epoch > held.epoch)
+        };
+        assert!(absence.cluster.run_until(12 * SECOND_US, is_attached));
+        assert!(before.is_some() && after(&absence) == before, "seed {seed}");
     }
 }
 

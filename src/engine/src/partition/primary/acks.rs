@@ -110,6 +110,7 @@ impl Partition {
         for index in 0..primary.followers.len() {
             primary.tick_follower(&mut cx, index);
         }
+        primary.poll_voters(cx.lane);
         self.advance_commit(lane);
         self.tick_waiters(lane);
         self.tick_blocked(lane);
@@ -152,8 +153,9 @@ impl Partition {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if primary.may_commit(cx.lane) {
-            primary.commit(&mut cx);
+        let limit: Sequence = primary.commit_limit(cx.lane);
+        if limit > Sequence(0) {
+            primary.commit(&mut cx, limit);
         }
         primary.release(&mut cx);
     }
@@ -240,13 +242,14 @@ impl Primary {
         self.tick_snapshot(cx, index);
     }
 
-    /// Commits the records that all in-sync replicas and attached learners have acknowledged.
-    fn commit(&mut self, cx: &mut Context<'_>) {
+    /// Commits the records that all in-sync replicas and attached learners have acknowledged, up to `limit`.
+    fn commit(&mut self, cx: &mut Context<'_>, limit: Sequence) {
         let Context { lane, replica, .. } = cx;
         let ack_set = || self.followers.iter().filter(|follower| follower.is_attached());
         let reach = if ack_set().next().is_some() { self.sent_last(replica) } else { replica.last };
         let counts = |_: &&Follower| !lane.view.config.mutation.is(Mutant::AcknowledgeEarly);
-        let commit = ack_set().filter(counts).map(|follower| follower.acked).fold(reach, Sequence::min);
+        let commit =
+            ack_set().filter(counts).map(|follower| follower.acked).fold(reach.min(limit), Sequence::min);
         let commit = replica.tail.between_operations(commit);
         debug_assert!(commit <= replica.last);
         replica.committed(commit);

@@ -1,13 +1,12 @@
 //! The lifecycle of a primary: promotion, continuing in a later epoch, updating the ack set (the replicas that must
 //! acknowledge each write) from the partition table, and stepping down.
 
-use super::replies::{ReleaseCondition, next_waiter, refuse_waiter};
+use super::replies::{next_waiter, retry_waiter};
 use super::sharing::Shared;
-use super::{Context, Follower, Primary, ReplyTo, Stage, WHOLE_PARTITION};
-use crate::lane::{LaneState, Parked};
-use crate::message::ForwardOutcome;
+use super::{Context, Follower, Primary, Stage};
+use crate::lane::LaneState;
 use crate::partition::{Partition, Role};
-use ringdove_core::ids::{NodeId, Sequence};
+use ringdove_core::ids::{Level, NodeId, Sequence};
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::Assignment;
 
@@ -17,29 +16,21 @@ impl Partition {
         let Some(replica) = &mut self.replica else { return };
         replica.lead_from_here();
         replica.shard.begin_serving_reads(lane.view.now);
-        let mut primary = Primary::default();
+        let mut primary =
+            Primary { began_with: (self.epoch, replica.last, replica.shard.digest()), ..Primary::default() };
         if let Role::Follower { primary: before, .. } = self.role
             && !assignment.isr.contains(&before)
         {
             replica.note_divergence(before, replica.last);
         }
+        // Below level 5, the table forgets the eligible replicas of a stalled primary, so no recovery contradicts a commit.
+        primary.inherited = replica.last;
+        if assignment.isr.len() == 1 {
+            // Inherited records that this replica can't send to a learner have as many copies as they will get.
+            replica.committed(replica.kept_after().min(assignment.committable_alone()));
+        }
         // Records that are not known to be committed stay pending until the whole in-sync set has them.
-        for group in replica.tail.groups() {
-            let mut rest = &group.records[..];
-            while !rest.is_empty() {
-                let Ok(effect) = ringdove_store::record::decode(&mut rest) else {
-                    break;
-                };
-                let hash = effect.key_ref().map_or(WHOLE_PARTITION, |key| key.hash);
-                primary.pending.insert(hash, replica.last, replica.commit);
-            }
-        }
-        // A replica built from a snapshot has only the records after the snapshot, so an earlier write to any key may
-        // still be pending.
-        let covered = replica.tail.groups().next().map_or(replica.last, |group| Sequence(group.first.0 - 1));
-        if covered > replica.commit {
-            primary.pending.insert(WHOLE_PARTITION, replica.last, replica.commit);
-        }
+        primary.mark_pending(replica);
         self.role = Role::Primary(Box::new(primary));
         self.restore_transactions(lane);
         self.update_ack_set(lane, assignment, true);
@@ -75,7 +66,11 @@ impl Partition {
         let mut earlier_leases = self.earlier_leases.clone();
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.replaceable = !assignment.eligible.is_empty();
+        primary.has_gap &= primary.replaceable;
         primary.absent_since_us = absent_since_us;
+        if cx.lane.view.table.level >= Level::RETAINED_COPIES {
+            primary.inherited = assignment.committable_alone();
+        }
         // Send the executed effects before the set of followers changes: all records of a group go to the same
         // replicas.
         if primary.log.count() > 0 && primary.has_subscribers() {
@@ -91,6 +86,8 @@ impl Partition {
         }
         primary.old_leases = earlier_leases;
         primary.drop_followers(&mut cx, assignment);
+        let is_stalled: bool = assignment.ack_set().count() < cx.lane.view.replicas_min();
+        primary.set_stalled(&mut cx, is_stalled);
         let me = cx.lane.view.me;
         for &node in assignment.isr.iter().filter(|node| **node != me) {
             primary.follow_in_sync(&mut cx, node);
@@ -119,21 +116,7 @@ impl Partition {
         primary.hand_over_blocked(lane);
         primary.hand_over_attempts(lane);
         while let Some(waiter) = next_waiter(lane, &mut primary.waiters) {
-            match (waiter.reply_to, waiter.again) {
-                (ReplyTo::Local(request_id), Some(op)) => {
-                    // A blocking read may have to wait again, because the entry that woke it was not committed.
-                    let wait_us =
-                        op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
-                    lane.outbox.to_retry(Parked::new(request_id, op, lane.view.next_deadline_us() + wait_us))
-                }
-                (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
-                    let outcome = ForwardOutcome::Stale(lane.view.table.version);
-                    lane.outbox.reply(node, id, outcome, &[]);
-                }
-                (reply_to, _) => {
-                    refuse_waiter(lane, self.id, reply_to, waiter.release.condition, Unavailable::TryAgain)
-                }
-            }
+            retry_waiter(lane, self.id, waiter, Unavailable::TryAgain);
         }
         for follower in &primary.followers {
             lane.abandon_snapshot(follower);

@@ -3,7 +3,7 @@
 
 use super::blocked::deliver;
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::lane::LaneState;
+use crate::lane::{LaneState, Parked};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
 use crate::partition::queues::Queue;
@@ -79,6 +79,26 @@ pub(super) fn refuse_waiter(
     }
 }
 
+/// Lets a read whose reply cannot be released run again, here or at the next primary. The outcome of a write is unknown.
+pub(super) fn retry_waiter(
+    lane: &mut LaneState,
+    partition: PartitionId,
+    waiter: Waiter,
+    reason: Unavailable,
+) {
+    match (waiter.reply_to, waiter.again) {
+        (ReplyTo::Local(request_id), Some(op)) => {
+            // A blocking read may have to wait again, because the entry that woke it was not committed.
+            let wait_us = op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
+            lane.outbox.to_retry(Parked::new(request_id, op, lane.view.next_deadline_us() + wait_us))
+        }
+        (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
+            lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
+        }
+        (reply_to, _) => refuse_waiter(lane, partition, reply_to, waiter.release.condition, reason),
+    }
+}
+
 impl Partition {
     /// Fails the replies that have waited too long for replicas, leases or fences.
     pub(super) fn tick_waiters(&mut self, lane: &mut LaneState) {
@@ -120,12 +140,11 @@ impl Primary {
     }
 
     /// Whether every replica that acknowledges writes has confirmed the epoch in this round or a later one. That proves
-    /// that no other node was primary when the round began. If the partition could be recovered from a formerly in-sync
-    /// replica, at least one follower has to confirm.
+    /// that no other node was primary when the round began.
     fn is_confirmed(&self, round: u64) -> bool {
-        let mut attached = self.followers.iter().filter(|follower| follower.is_attached()).peekable();
-        (!self.replaceable || attached.peek().is_some())
-            && attached.all(|follower| follower.confirmed >= round)
+        let mut attached = self.followers.iter().filter(|follower| follower.is_attached());
+        attached.all(|follower| follower.confirmed >= round)
+            && (!self.replaceable || self.is_confirmed_against_recovery(round))
     }
 
     /// The fence round that a read executed now waits for. All reads until the next flush share that round.
@@ -174,15 +193,15 @@ impl Primary {
         &mut self,
         cx: &mut Context<'_>,
         reply_to: ReplyTo,
-        mut release: Release,
+        release: Release,
         op: Option<&Op<'_>>,
         out: &mut Vec<u8>,
         start: usize,
     ) -> Executed {
         let lane = &mut *cx.lane;
-        // Sequences in the queue must not decrease, so wait at least as long as the previous reply.
-        if let Some(last) = lane.waiters.back(&self.waiters) {
-            release.sequence = release.sequence.max(last.release.sequence);
+        if self.stall.is_some() {
+            // The next flush refuses the reply if it depends on a record that cannot be committed.
+            lane.dirty(cx.id);
         }
         let again = match reply_to {
             ReplyTo::Local(_) => {
@@ -214,29 +233,28 @@ impl Primary {
         Executed::Waiting(bytes)
     }
 
-    /// Releases, in order, the replies whose conditions hold.
+    /// Releases, in order, the replies whose conditions hold. A stalled primary refuses the replies that depend on records
+    /// which it cannot commit.
     pub(super) fn release(&mut self, cx: &mut Context<'_>) {
         let Context { lane, replica, id, .. } = cx;
-        let is_next =
-            lane.waiters.front(&self.waiters).is_some_and(|next| next.release.sequence <= replica.commit);
-        if !is_next || !lane.view.sees_majority() {
-            return;
-        }
-        let (leased, short) = (self.leased(lane), self.is_short(lane));
+        let mut leased: Option<bool> = None;
         while let Some(&Waiter { release: Release { sequence, condition }, .. }) =
             lane.waiters.front(&self.waiters)
-            && sequence <= replica.commit
         {
-            if !self.may_release(lane, condition, || leased) {
-                break;
+            let is_committed: bool = sequence <= replica.commit;
+            let is_due: bool = match is_committed {
+                true => {
+                    lane.view.sees_majority()
+                        && self
+                            .may_release(lane, condition, || *leased.get_or_insert_with(|| self.leased(lane)))
+                }
+                false => self.stall.is_some() && sequence > self.stalled_limit(lane),
+            };
+            let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
+            match is_committed {
+                true => deliver(lane, waiter.reply_to, waiter.reply),
+                false => refuse_waiter(lane, *id, waiter.reply_to, condition, Unavailable::NoReplicas),
             }
-            let Some(waiter) = next_waiter(lane, &mut self.waiters) else { break };
-            if short && condition == ReleaseCondition::Commit {
-                // The write must not be acknowledged, because fewer replicas have it than the configured minimum.
-                refuse_waiter(lane, *id, waiter.reply_to, condition, Unavailable::NoReplicas);
-                continue;
-            }
-            deliver(lane, waiter.reply_to, waiter.reply);
         }
     }
 }

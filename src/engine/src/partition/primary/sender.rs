@@ -17,6 +17,15 @@ impl Primary {
         Sequence(replica.last.0 - self.log.count() as u64)
     }
 
+    /// Each record that is not sent yet, with its sequence.
+    pub(in crate::partition) fn unsent_records(
+        &self,
+        replica: &Replica,
+    ) -> impl Iterator<Item = (Sequence, &[u8])> {
+        let sequences = (self.sent_last(replica).next().0..).map(Sequence);
+        sequences.zip(self.log.iter().map(|(_, range)| &self.log.records()[range]))
+    }
+
     /// Moves the unsent records to `replica.tail`, which keeps them until they are committed. Sends them to each
     /// attached follower that has been sent all earlier records.
     pub(super) fn send_log(&mut self, cx: &mut Context<'_>) {

@@ -26,7 +26,7 @@ const MISSING_KEYS_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fingerprint {
     /// The entry's version, which is all that builds below level 4 can compare. Two replicas can have different values
-    /// under one version if a recovery has applied a learner's records on top of an unacknowledged write. The snapshot
+    /// under one version if an accepted loss has applied a learner's records on top of an unacknowledged write. The snapshot
     /// then fails its final comparison, and is sent again in full.
     Version,
     /// The entry's digest, which also covers its value and its expiry.
@@ -152,6 +152,7 @@ impl Partition {
     ///
     /// Each call moves a limited number of entries. Returns false if another call is needed.
     pub(in crate::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
+        let is_prefix: bool = self.holds_prefix(lane);
         let can_be_whole = |base: &&mut Replica| base.is_consumed && !base.is_inconsistent && !base.has_lost;
         let Some(base) = self.replica.as_mut().filter(can_be_whole) else { return true };
         let Some(staging) = &mut self.staging else { return true };
@@ -162,7 +163,12 @@ impl Partition {
         if !staging.adopted.is_empty() {
             return false;
         }
+        base.is_consumed = false;
+        if staging.first_version.is_none() {
+            return true;
+        }
         // The journal contains the old replica, so these changes must be written to the journal too.
+        base.begin_delta(is_prefix.then_some(self.epoch));
         let part_bytes = lane.view.config.chunk_bytes;
         for part in staging.delta_changes(&lane.memory.arena, part_bytes) {
             base.delta(lane, self.id, &part);
@@ -173,10 +179,11 @@ impl Partition {
             staging.delta_entries(&lane.memory.arena, &mut reader, part_bytes, &mut part);
             base.delta(lane, self.id, &part);
         }
-        // If records are missing between the old replica's last one and the learner's first, a collection may have the
-        // latest version without the missing changes.
-        base.is_inconsistent = staging.first_version.is_some() && base.last < staging.after();
-        base.is_consumed = false;
+        // Otherwise the replica stays inconsistent: a collection may have the latest version without earlier changes.
+        if is_prefix && staging.after() <= base.last {
+            let Replica { last, hlc, dedup, .. } = &staging.replica;
+            base.finish_delta(lane, self.id, (*last, hlc.last()), dedup);
+        }
         true
     }
 
@@ -186,7 +193,7 @@ impl Partition {
         let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
             || self.has_completed();
-        if (has_entries || self.needs_snapshot_now()) && lane.view.table.level >= Level(3) {
+        if (has_entries || self.has_gap()) && lane.view.table.level >= Level(3) {
             lane.outbox.send(primary, &Message::Base { partition: self.id, attempt });
         }
     }

@@ -88,6 +88,7 @@ impl Primary {
         // used as an upper bound on the acknowledged writes.
         let kept_from = replica.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
         follower.sent = kept_from.filter(|&after| after >= replica.commit).unwrap_or(executed);
+        self.has_gap |= self.replaceable && follower.sent > replica.commit;
         let now_us = lane.view.now.mono_us;
         // Below this protocol level, the learner may run a build that drops its records without saying so.
         let may_forget = is_repeated && lane.view.table.level < Level::STAND_INS;
@@ -392,7 +393,7 @@ mod tests {
             isr: vec![me],
             learners: vec![learner],
             since: [(learner, since)].into(),
-            eligible: Vec::new(),
+            ..Assignment::default()
         };
         partition.install(&mut lane, &assignment);
         for (table_version, replicas) in [(TableVersion(3), 1), (since, 2)] {

@@ -104,7 +104,7 @@ impl Partition {
                 false => self.begin_replica(lane, from, attempt, after),
             }
         }
-        self.took = true;
+        self.attachment.took = true;
         self.offer_base(lane, from, attempt);
         lane.outbox.send(from, &Message::Attached { partition: self.id, attempt });
     }
@@ -118,6 +118,7 @@ impl Partition {
             self.discard_replica(lane);
         }
         self.staging = Some(Box::new(Staging::new(self.epoch, primary, attempt, after)));
+        self.attachment.is_complete = false;
         self.attachment.is_prefix = !lane.view.config.mutation.is(Mutant::StandInForgets);
         lane.journal_learns(self.id, after);
     }
@@ -133,6 +134,7 @@ impl Partition {
             staging.adopted_earlier = staging.adopted.len();
         } else if let Some(replica) = &mut self.replica {
             (replica.epoch, replica.attempt) = (self.epoch, attempt);
+            (replica.eligible, replica.is_back) = (false, false);
             // A disk sync that is already in progress confirms the replica only for the earlier attempt.
             if !replica.is_saved && !lane.unsaved.contains(&self.id) {
                 lane.unsaved.push_back(self.id);
@@ -244,6 +246,7 @@ impl Partition {
                 staging.first_version.unwrap_or(Version(staging.replica.hlc.last().0.saturating_add(1)));
             let kept = Kept::of(staging.adopted, until);
             self.take_replica(lane, Replica { epoch: self.epoch, attempt, kept, ..staging.replica });
+            self.attachment.is_complete = true;
         }
         let verdict = self.replica.as_ref().map_or(SnapshotVerdict::NotYet, |replica| replica.verdict(lane));
         reply(lane, verdict);
@@ -627,9 +630,13 @@ mod tests {
         use ringdove_core::ids::TableVersion;
         use ringdove_core::table::Assignment;
         for (epoch, can_continue) in [(Epoch(1), true), (Epoch(2), false)] {
-            let (lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
+            let (mut lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
             let since = [(lane.view.me, TableVersion(9))].into();
-            partition.follow_attachment(&lane, &Assignment { epoch, since, ..Assignment::default() });
+            let learners = vec![lane.view.me];
+            partition.follow_attachment(
+                &mut lane,
+                &Assignment { epoch, learners, since, ..Assignment::default() },
+            );
             assert_eq!(partition.can_continue_after(Sequence(0)), can_continue, "{epoch}");
         }
     }

@@ -25,8 +25,6 @@ pub(super) struct Model {
     trimmed: StreamId,
     /// Whether the consumer group is known to exist.
     pub has_group: bool,
-    /// Whether a partition was recovered from a replica that may have entries whose XADD was never acknowledged.
-    pub has_recovered: bool,
 }
 
 impl Model {
@@ -58,16 +56,6 @@ impl Model {
         }
     }
 
-    /// Records an entry that a read has returned. After a recovery, an entry that no client has seen or added
-    /// successfully may appear between earlier ones.
-    fn learn(&mut self, entry: Entry) -> Checked {
-        let is_in_gap = self.gaps.range(..entry.0).next_back().is_some_and(|(_, to)| entry.0 < *to);
-        match self.has_recovered && is_in_gap && !self.known.contains_key(&entry.0) {
-            true => Ok(()),
-            false => self.insert(entry),
-        }
-    }
-
     fn insert(&mut self, (id, number): Entry) -> Checked {
         if self.known.insert(id, number).is_some_and(|other| other != number) {
             return Err((GROW, format!("two entries have the ID {id}")));
@@ -94,7 +82,7 @@ impl Model {
             if let Some((skipped, _)) = skipped.filter(|(skipped, _)| **skipped >= self.trimmed) {
                 return Err((MISSED, format!("{skipped} lies between {position} and {id}")));
             }
-            self.learn((id, number))?;
+            self.insert((id, number))?;
             self.gaps.entry(position).and_modify(|to| *to = id.max(*to)).or_insert(id);
             position = id;
         }
@@ -117,7 +105,7 @@ impl Model {
             Some((skipped, _)) => {
                 Err((MISSED, format!("a read from $ skipped {skipped}, and returned {}", first.0)))
             }
-            None => self.learn(first),
+            None => self.insert(first),
         }
     }
 
@@ -126,6 +114,6 @@ impl Model {
         if !self.delivered.insert(entry.0) {
             return Err(("a group delivers no new entry twice", entry.0.to_string()));
         }
-        self.learn(entry)
+        self.insert(entry)
     }
 }

@@ -118,7 +118,7 @@ impl Primary {
             (request.run_trial(&mut env, limits, (borrowed, op.proto), keys), keys.lookups_and_hits())
         });
         // A read in a map with an idle timeout logs the access.
-        self.account(cx, logged);
+        self.account_as_housekeeping(cx, logged);
         if let Some(interpreter) = interpreter {
             cx.lane.scripts.return_interpreter(interpreter, stopwatch.now_us().saturating_sub(began_us));
         }

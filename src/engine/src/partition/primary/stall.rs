@@ -1,0 +1,75 @@
+//! A *stalled* primary has fewer followers than `min_copies` requires, and no learner on the way.
+//!
+//! **Invariant.** Nothing is committed on fewer than `min_copies` copies ([`Primary::commit_limit`]). The commit position
+//! of a stalled primary therefore stands still, and its eligible replicas keep every committed record.
+//!
+//! Reads continue meanwhile. A read fails at once if an uncommitted write of a client affects it. *Housekeeping* affects
+//! no read: it consists of the records of expiry and of access times, the stored replies of exactly-once writes, and
+//! the locks of distributed transactions.
+
+use super::replies::{next_waiter, retry_waiter};
+use super::{Context, Primary, WHOLE_PARTITION};
+use crate::lane::LaneState;
+use crate::partition::Replica;
+use ringdove_core::ids::{MapId, Sequence};
+use ringdove_core::outcome::Unavailable;
+use ringdove_store::record::{self, Effect};
+
+/// The state of a stalled primary.
+#[derive(Debug, Default)]
+pub(super) struct Stall {
+    /// The last record that a client's write has logged.
+    pub(super) written: Sequence,
+}
+
+impl Primary {
+    /// Begins or ends the stall. All executed records must be in the replica's tail.
+    pub(super) fn set_stalled(&mut self, cx: &mut Context<'_>, is_stalled: bool) {
+        if is_stalled == self.stall.is_some() {
+            return;
+        }
+        self.stall = is_stalled.then(Box::default);
+        if !is_stalled {
+            return;
+        }
+        self.pending.clear();
+        let written: Sequence = self.mark_pending(cx.replica);
+        self.stall.iter_mut().for_each(|stall| stall.written = written);
+        // Reads run again, because they may have waited only for housekeeping. No waiting write can be acknowledged.
+        let mut waiters = std::mem::take(&mut self.waiters);
+        while let Some(waiter) = next_waiter(cx.lane, &mut waiters) {
+            retry_waiter(cx.lane, cx.id, waiter, Unavailable::NoReplicas);
+        }
+    }
+
+    /// Marks the keys of the uncommitted records as pending, except for the housekeeping of a stalled primary. Returns the
+    /// sequence that must be committed before a read of all keys is answered.
+    pub(super) fn mark_pending(&mut self, replica: &Replica) -> Sequence {
+        let mut written: Sequence = replica.commit;
+        for group in replica.tail.groups() {
+            let mut rest: &[u8] = &group.records;
+            for sequence in (group.first.0..=group.last().0).map(Sequence) {
+                let Ok(effect) = record::decode(&mut rest) else { break };
+                let key = effect.key_ref();
+                let is_internal: bool = matches!(effect, Effect::Remember(_))
+                    || key.as_ref().is_some_and(|key| key.map == MapId::TRANSACTIONS);
+                if self.stall.is_none() || !(is_internal || replica.housekeeping.contains(sequence)) {
+                    written = written.max(group.last());
+                    self.pending.insert(key.map_or(WHOLE_PARTITION, |key| key.hash), written, replica.commit);
+                }
+            }
+        }
+        // A replica built from a snapshot has only the records after the snapshot, so an earlier write to any key may
+        // still be pending.
+        if replica.kept_after() > replica.commit {
+            written = replica.last;
+            self.pending.insert(WHOLE_PARTITION, written, replica.commit);
+        }
+        written
+    }
+
+    /// The last record that a stalled primary may commit. An inherited record has a further copy on the former primary.
+    pub(super) fn stalled_limit(&self, lane: &LaneState) -> Sequence {
+        if self.ack_set_len() + 1 >= lane.view.replicas_min() { self.inherited } else { Sequence(0) }
+    }
+}
