@@ -230,18 +230,26 @@ fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         0 => writeln!(text, "\nreplication: every partition has {wanted} in sync")?,
         short => writeln!(text, "\nreplication: {short} partitions have fewer than {wanted} in sync")?,
     }
+    // Where one replica is the target, the line above has said it.
+    if status.copies_wanted > 1 && !status.single_copy_partitions.is_empty() {
+        let ids: String = listed(&status.single_copy_partitions);
+        writeln!(text, "at risk: these partitions have only one usable copy: {ids}")?;
+    }
     if status.unavailable_partitions > 0 {
         writeln!(text, "unavailable: {} partitions have no live primary", status.unavailable_partitions)?;
     }
     if !status.dead_partitions.is_empty() {
-        let ids: Vec<String> = status.dead_partitions.iter().map(u16::to_string).collect();
         writeln!(
             text,
             "dead: these partitions have no complete replica and are offline: {} (see ringdove accept-loss)",
-            ids.join(", ")
+            listed(&status.dead_partitions)
         )?;
     }
     Ok(())
+}
+
+fn listed(partitions: &[u16]) -> String {
+    partitions.iter().map(u16::to_string).collect::<Vec<String>>().join(", ")
 }
 
 /// Writes whether a node may be stopped, and warns of a second cluster.
@@ -465,6 +473,7 @@ mod tests {
             has_majority: true,
             copies_wanted: 2,
             under_replicated_partitions: 7,
+            single_copy_partitions: vec![3, 8],
             dead_partitions: vec![77],
             unavailable_partitions: 1,
             level: 2,
@@ -525,6 +534,7 @@ mod tests {
             "database 0: 9 keys, 4 KiB on all nodes\n",
             "database 3: 1 key, 5 MiB on dove-2: it is about to outgrow its node, which can hold 6 MiB. ",
             "replication: 7 partitions have fewer than 2 replicas in sync\n",
+            "at risk: these partitions have only one usable copy: 3, 8\n",
             "dead: these partitions have no complete replica and are offline: 77 ",
             "migrations: 1 in progress, 2 MiB/s\n",
             "threads of dove-1, in percent of one core:\n  0        41 %  3 clients\n  jobs    180 %\n",

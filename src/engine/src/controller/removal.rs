@@ -16,8 +16,7 @@ pub fn check_removal(
     if table.is_live(node) {
         return Err(if answers(node) { ForgetError::Live } else { ForgetError::TooEarly });
     }
-    let is_listed =
-        |held: &Assignment| held.holds(node) || held.copies().any(|holder| holder == node);
+    let is_listed = |held: &Assignment| held.holds(node) || held.copies().any(|holder| holder == node);
     let listed = || table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_listed(held));
     let is_served = |held: &Assignment| table.is_live(held.primary) && answers(held.primary);
     match listed().filter(|&(id, _)| table.is_dead(id)).count() {

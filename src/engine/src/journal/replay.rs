@@ -537,7 +537,9 @@ impl Replay {
     /// Whether no partition has ever received a record or an entry.
     pub fn is_blank(&self) -> bool {
         self.partitions.iter().all(|Restored { replica, replaced, learning, .. }| {
-            replica.is_blank() && replaced.as_ref().is_none_or(|earlier| earlier.replica.is_blank()) && learning.is_blank()
+            replica.is_blank()
+                && replaced.as_ref().is_none_or(|earlier| earlier.replica.is_blank())
+                && learning.is_blank()
         })
     }
 

@@ -125,6 +125,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         dead_partitions: if is_healing(nodes) { vec![77] } else { vec![] },
         unavailable_partitions: u32::from(is_healing(nodes)),
         under_replicated_partitions: short as u32,
+        single_copy_partitions: Vec::new(),
         copies_wanted: wanted as u8,
         stop_obstacles: Some(Vec::from_iter(
             (short > 0).then(|| format!("{short} partitions have fewer than 2 replicas in sync")),

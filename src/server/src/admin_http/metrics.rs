@@ -236,6 +236,11 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         "Partitions with fewer in-sync replicas than the target number.",
         status.under_replicated_partitions.into(),
     );
+    single(
+        "ringdove_single_copy_partitions",
+        "Partitions with only one usable copy.",
+        status.single_copy_partitions.len() as f64,
+    );
     describe_load(status, metrics);
     describe_locks(status, metrics);
 }

@@ -72,6 +72,10 @@ pub struct ClusterStatus {
     pub unavailable_partitions: u32,
     /// Number of partitions with fewer complete live replicas than `copies_wanted`.
     pub under_replicated_partitions: u32,
+    /// Partitions with only one usable copy. They would lose acknowledged writes, or stay offline, if their primary
+    /// lost its data.
+    #[serde(default)]
+    pub single_copy_partitions: Vec<u16>,
     /// Target number of replicas per partition: the configured number, or the number of members that hold data if that
     /// is lower.
     pub copies_wanted: u8,

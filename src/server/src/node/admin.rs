@@ -292,6 +292,11 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         dead_partitions: dead,
         unavailable_partitions: unavailable,
         under_replicated_partitions: under,
+        single_copy_partitions: table
+            .partition_ids()
+            .filter(|&id| !table.is_dead(id) && table.has_single_copy(id))
+            .map(|id| id.0)
+            .collect(),
         copies_wanted: copies_wanted as u8,
         stop_obstacles: Some(engine.stop_obstacles()),
         second_cluster: engine.rival().map(|rival| rival.to_string()),

@@ -165,10 +165,9 @@ fn hits_and_misses_in_transactions_are_counted() {
     assert_eq!((stats.hits, stats.misses), (2, 2));
 }
 
-/// A partition with too few replicas refuses writes, but still serves read-only transactions. The exception is a read
-/// of an expired key, because it would delete the key.
+/// A partition with too few replicas refuses writes, but still serves read-only transactions, even on an expired key.
 #[test]
-fn transactions_read_unexpired_keys_without_enough_replicas() {
+fn transactions_read_without_enough_replicas() {
     let settings = ClusterSettings { partitions: 1, replicas: 3, min_copies: 3, survival: Survival::Auto };
     let (mut cluster, _) = formed_with(2, EngineConfig::default(), settings, 3);
     settle(&mut cluster);
@@ -186,7 +185,7 @@ fn transactions_read_unexpired_keys_without_enough_replicas() {
         String::from_utf8_lossy(&reply).into_owned()
     };
     assert_eq!(ask(3, b"READ", &[b"GET", b"{t}a"]), "*1\r\n$1\r\nv\r\n");
-    assert!(ask(4, b"READ", &[b"GET", b"{t}b"]).starts_with("-NOREPLICAS"));
+    assert_eq!(ask(4, b"READ", &[b"GET", b"{t}b"]), "*1\r\n$-1\r\n");
     assert!(ask(5, b"WRITE", &[b"DEL", b"{t}a"]).starts_with("-NOREPLICAS"));
 }
 
