@@ -463,9 +463,9 @@ fn epoch_of_replica(lone: &SingleNode, process: NodeId) -> Epoch {
     let mut replay = Replay::default();
     let mut lanes = Lanes::new(NodeId(3), EngineConfig::default(), 1);
     replay.apply(&mut lanes, lone.now, Position(0), &items).expect("a sound journal");
-    let (_, replica, is_whole, _) = replay.into_replicas().next().expect("a copy");
-    assert!(is_whole);
-    replica.epoch
+    let replayed = replay.into_replicas(&mut lanes).remove(0);
+    assert!(replayed.is_whole);
+    replayed.replica.epoch
 }
 
 /// Regression: a replica that had applied only part of a delta (the writes that it had missed) was compacted. After a
@@ -481,7 +481,7 @@ fn an_inconsistent_replica_is_still_inconsistent_after_a_restart() {
         items.extend_from_slice(frame.expect("a frame").items);
         let (mut replay, mut lanes) = (Replay::default(), Lanes::new(NodeId(2), EngineConfig::default(), 1));
         replay.apply(&mut lanes, lone.now, Position(0), &items).expect("a sound journal");
-        replay.into_replicas().next().expect("a copy").1.is_inconsistent
+        replay.into_replicas(&mut lanes)[0].replica.is_inconsistent
     };
     let mut partition = Partition::new(PartitionId(0));
     for is_inconsistent in [false, true] {
