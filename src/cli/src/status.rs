@@ -96,6 +96,7 @@ fn render(status: &ClusterStatus) -> String {
     let mut text = String::new();
     if status.members.is_empty() {
         let _ = writeln!(text, "not in a cluster yet: see this node's log or /readyz for the reason")
+            .and_then(|()| remedy(status, &mut text))
             .and_then(|()| data_folder(status, &mut text));
         return text;
     }
@@ -113,6 +114,10 @@ fn render(status: &ClusterStatus) -> String {
     text
 }
 
+fn remedy(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    status.remedy.iter().try_for_each(|remedy| writeln!(text, "the cluster cannot continue: {remedy}"))
+}
+
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let verdict = match status.health {
         Health::Healthy => "healthy",
@@ -127,6 +132,7 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     };
     let leader = status.leader.as_deref().map_or("none", |leader| name(status, leader));
     writeln!(text, "{verdict}")?;
+    remedy(status, text)?;
     writeln!(
         text,
         "{} partitions × {}, level {}, incarnation {:016x}, table {}, leader {leader}\n",
@@ -544,6 +550,14 @@ mod tests {
             "p5      dove-1 → dove-2   42 %  2 MiB/s\n",
         ] {
             assert!(text.contains(part), "`{part}` is missing in\n{text}");
+        }
+    }
+
+    #[test]
+    fn the_remedy_is_shown_inside_and_outside_a_cluster() {
+        for status in [sample(), ClusterStatus::default()] {
+            let text = render(&ClusterStatus { remedy: Some("run this".to_owned()), ..status });
+            assert!(text.contains("\nthe cluster cannot continue: run this\n"), "{text}");
         }
     }
 

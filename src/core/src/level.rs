@@ -21,6 +21,9 @@ impl Level {
     pub const OLRIC: Level = Level(3);
     /// From this level on, voters with a data directory keep their Raft log on disk.
     pub const DURABLE: Level = Level(4);
+    /// From this level on, nodes announce the earlier runs of their data directories, and each segment of the journal
+    /// lists those runs.
+    pub const ANCESTRY: Level = Level(5);
     /// From this level on, a learner that its primary attaches a second time either keeps the records that it has
     /// received, or asks for its snapshot at once. Stand-ins (learners that receive new writes in place of an absent
     /// member) rely on this.

@@ -163,6 +163,11 @@ pub enum Mutant {
     /// Restarted nodes ignore their Raft logs. They count a member as present if any node has returned whose data
     /// directory was once used at that member's address.
     CountAddresses,
+    /// Peers compare only the run counter and the position of a data directory, so a restored directory looks current
+    /// after enough restarts. This mutant and the next are for `src/sim/tests/directed/succession.rs`.
+    CompareRunCounters,
+    /// A node that was paused continues without the absent members, although their directories may have later writes.
+    TakeOverAfterPause,
     /// A participant of a distributed transaction votes before its prepared entry is committed.
     VoteUncommitted,
     /// A new primary, or a node that has restarted, does not rebuild the locks of prepared transactions.

@@ -430,6 +430,7 @@ impl Message<'_> {
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
+            Message::Store(DirectoryMessage::Descends(_) | DirectoryMessage::Witnessed(_)) => Level::ANCESTRY,
             Message::Store(_) | Message::DiskFull(_) | Message::VotersChanging => Level(4),
             Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,
             Message::Rival(_) => Level::RIVALS,

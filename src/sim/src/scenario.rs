@@ -14,7 +14,7 @@ use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
-use ringdove_core::table::ClusterSettings;
+use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::node::Engine;
 use std::ops::AddAssign;
 
@@ -220,6 +220,10 @@ impl Run {
             terms.fault_mode = FaultMode::Outages;
             if disks.per_million(200_000) {
                 terms.settings = ClusterSettings { replicas: 1, min_copies: 1, ..terms.settings };
+            }
+            // A separate generator keeps the run's other random choices unchanged.
+            if Random::new(scenario.seed ^ 0x7A_CE).per_million(100_000) {
+                terms.settings.survival = Survival::Takeover;
             }
             // Syncing before every reply is only simulated with several replicas. With one replica, the engine replies
             // to a write at once, and only the real driver holds the reply until the sync.

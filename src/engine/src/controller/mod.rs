@@ -32,7 +32,7 @@ mod voters;
 
 pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
 pub use removal::check_removal;
-pub use voters::{may_take_over, pending_voters, voters};
+pub use voters::{pending_voters, voters};
 
 use goal::Goal;
 use leader::LeaderState;

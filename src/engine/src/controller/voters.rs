@@ -1,7 +1,7 @@
-//! The choice of Raft voters, and which node may continue without a majority of them.
+//! The choice of Raft voters.
 
-use ringdove_core::ids::{Epoch, NodeId, VoterId};
-use ringdove_core::table::{Assignment, Member, MemberStatus, Survival, Table};
+use ringdove_core::ids::{NodeId, VoterId};
+use ringdove_core::table::{Member, MemberStatus, Table};
 use std::collections::BTreeSet;
 
 /// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent
@@ -110,43 +110,4 @@ fn quorum_size(members: usize) -> usize {
 
 fn zone_of(member: &Member) -> Option<&str> {
     member.zone.as_deref()
-}
-
-/// Whether `me`, cut off from the voters, may continue the cluster on its own, as a new incarnation with a new Raft
-/// log. `alive` is true for a node that gossip considers alive or that is linked. `may_return` is true for a member
-/// with a data directory.
-///
-/// With [`Survival::Auto`], this applies to clusters that have never had three members. Two nodes can't both survive
-/// the loss of either and rule out a split, so the survivor is allowed to continue. It must be in sync for every
-/// partition, because data that only the other node holds is given up. That is not required if each partition has a
-/// single replica and the other node has no data directory, because that node's data is lost anyway.
-///
-/// With [`Survival::Takeover`], the rule also applies to a once larger cluster that is down to two live members. If
-/// several members are lost at once, the others continue together: see `Node::tick_availability`.
-pub fn may_take_over(
-    table: &Table,
-    me: NodeId,
-    alive: impl Fn(NodeId) -> bool,
-    may_return: impl Fn(NodeId) -> bool,
-) -> bool {
-    let able = |member: &Member| member.status != MemberStatus::Down && member.weight > 0;
-    if !table.members.get(&me).is_some_and(able) {
-        return false;
-    }
-    let may_be_large = match table.settings.survival {
-        Survival::Majority => return false,
-        Survival::Auto => false,
-        Survival::Takeover => true,
-    };
-    let others = table.members.values().filter(|member| member.node != me);
-    let mut live = others.filter(|member| member.status != MemberStatus::Down);
-    let alone = match (live.next(), live.next()) {
-        (Some(other), None) => !alive(other.node),
-        _ => false,
-    };
-    let is_lost =
-        |held: &Assignment| table.settings.replicas < 2 && !held.isr.iter().copied().any(&may_return);
-    let complete =
-        table.partitions.iter().all(|held| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held));
-    (may_be_large || !table.ever_three) && alone && complete
 }

@@ -120,6 +120,9 @@ impl Engine {
                 journal.push(&Item::Process { node });
             }
         }
+        if self.node.recovery.former_level(&self.node.view) >= Level::ANCESTRY {
+            self.with_marks(Marks::write_ancestry);
+        }
         self.with_marks(Marks::write_all);
         self.journal_promise();
         self.journal_time(now, 0);

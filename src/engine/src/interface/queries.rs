@@ -191,6 +191,10 @@ impl Engine {
     pub fn waits_for(&self) -> Option<Reason> {
         self.node.joining.waits_for(&self.node.view, &self.node.peers, self.node.voting.is_leader())
     }
+    /// Why the cluster cannot continue without an operator, if that is so.
+    pub fn remedy(&self) -> Option<crate::node::Remedy> {
+        self.node.takeover.remedy()
+    }
     /// Human-readable names of the members that this node waits for after a restart with its data directory.
     pub fn missing_members(&self) -> Vec<String> {
         self.node.missing_members()

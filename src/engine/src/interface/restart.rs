@@ -5,7 +5,7 @@
 use super::Engine;
 use crate::journal::marks::{Mark, OwnNote, Standing};
 use crate::journal::{Buffer, Condition, Item, Position, Replay, Replayed};
-use crate::node::directories::DirectoryMessage;
+use crate::node::directories::{DirectoryMessage, SUPERSEDED};
 use crate::node::recovery::{StoredCluster, StoredLog};
 use crate::node::{DiscardedData, Marks};
 use ringdove_core::ids::{Level, NodeId, VoterId};
@@ -73,6 +73,7 @@ impl Engine {
         };
         self.node.directories.marks_mut().resume(
             own,
+            std::mem::take(&mut replay.ancestry),
             std::mem::take(&mut replay.peers),
             is_moved,
             replay.own.is_some(),
@@ -199,7 +200,16 @@ impl Engine {
             // The check needs the sender's earlier progress reports. They are in the journal, which is still being
             // read. The sender will ask again.
             DirectoryMessage::Opened(_) if self.is_reading() => {}
-            DirectoryMessage::Opened(store) => self.node.check_store(from, *store),
+            DirectoryMessage::Opened(store) => {
+                if self.node.check_store(from, *store) {
+                    let incarnation = self.table().incarnation;
+                    self.record_data_loss(incarnation, incarnation, SUPERSEDED);
+                }
+            }
+            DirectoryMessage::Witnessed(ancestry) => self.node.check_witnessed(from, &ancestry),
+            DirectoryMessage::Descends(ancestry) => {
+                self.node.directories.record_ancestry(&self.node.view, from, *ancestry);
+            }
             DirectoryMessage::Checked { is_stale } => {
                 if self.node.handle_check_result(from, is_stale) {
                     let incarnation = self.table().incarnation;
@@ -220,7 +230,10 @@ impl Engine {
             DirectoryMessage::Reached(progress) => {
                 // Journal the peer's progress now only if other items are waiting to be written. Otherwise it waits for
                 // the next tick, because a separate write would delay replies.
-                if self.node.directories.record_progress(from, progress) && self.unwritten_bytes() > 0 {
+                let is_member = !self.node.recovery.is_returning();
+                if self.node.directories.record_progress(from, progress, is_member)
+                    && self.unwritten_bytes() > 0
+                {
                     self.journal_notes();
                 }
             }

@@ -44,13 +44,10 @@ impl Engine {
         self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
         self.tick_membership(now);
         if !self.is_installing() && !self.has_long_job() {
-            // These steps may start a new incarnation of the cluster from the node's current table, so no lane (group
-            // of partitions) may have a later table.
-            if !self.node.tick_takeover(now) && !self.node.tick_reunion(now) {
-                self.node.tick_survival(now);
-            }
+            // This may start a new incarnation of the cluster from the node's current table, so no lane (group of
+            // partitions) may have a later table.
+            self.node.tick_succession(now);
         }
-        self.node.tick_availability(now);
         self.node.tick_level(now);
         if self.node.view.config.keeps_journal {
             self.tick_journal(now);

@@ -110,6 +110,7 @@ impl OpenRewrite {
             | Item::Time { .. }
             | Item::Stopped
             | Item::Own(_)
+            | Item::Ancestry { .. }
             | Item::Peer(_)
             | Item::Promised { .. }
             | Item::Removed { .. }

@@ -26,6 +26,7 @@
 //! | 20 promised | `incarnation u64` |
 //! | 21 own note | an [`OwnNote`] in postcard's encoding; from level 4 on |
 //! | 22 peer note | a [`PeerNote`] in postcard's encoding; from level 4 on |
+//! | 23 ancestry | an [`Ancestry`](super::ancestry::Ancestry) in postcard's encoding; from level 5 on |
 //! | 32 commit | `partition u16, commit u64`, `first u64, last u64` of each range of housekeeping; from level 5 on |
 //! | 33 uncommitted | `partition u16, first u64, count u32`, records; from level 5 on |
 //! | 34 completed | `partition u16`; from level 5 on |
@@ -58,6 +59,7 @@ const UNLEARNED: u8 = 19;
 const PROMISED: u8 = 20;
 const OWN_NOTE: u8 = 21;
 const PEER_NOTE: u8 = 22;
+const ANCESTRY: u8 = 23;
 const COMMIT: u8 = 32;
 const UNCOMMITTED: u8 = 33;
 const COMPLETED: u8 = 34;
@@ -240,6 +242,11 @@ pub enum Item<'a> {
     Own(OwnNote),
     /// How far another node's journal reaches.
     Peer(PeerNote),
+    /// The earlier runs of this directory.
+    Ancestry {
+        /// The [`Ancestry`](super::ancestry::Ancestry), encoded.
+        ancestry: &'a [u8],
+    },
     /// The local node has agreed that another node may start a new incarnation (generation) of the cluster. From now
     /// on, the local node starts or agrees to only higher incarnations.
     Promised {
@@ -297,6 +304,7 @@ impl<'a> Item<'a> {
             Item::Promised { .. } => PROMISED,
             Item::Own(_) => OWN_NOTE,
             Item::Peer(_) => PEER_NOTE,
+            Item::Ancestry { .. } => ANCESTRY,
         };
         out.extend_from_slice(&[kind, 0, 0, 0, 0]);
         match *self {
@@ -369,6 +377,7 @@ impl<'a> Item<'a> {
             Item::Time { ahead_ms } => out.extend_from_slice(&ahead_ms.to_le_bytes()),
             Item::Own(note) => append(&note, out),
             Item::Peer(note) => append(&note, out),
+            Item::Ancestry { ancestry } => out.extend_from_slice(ancestry),
             Item::Stopped | Item::Copied => {}
         }
         let len = u32::try_from(out.len() - start - HEAD_BYTES).expect("records are split far below 4 GiB");
@@ -424,6 +433,7 @@ impl<'a> Item<'a> {
             TIME => Item::Time { ahead_ms: number(rest)?.cast_signed() },
             OWN_NOTE => Item::Own(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             PEER_NOTE => Item::Peer(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
+            ANCESTRY => Item::Ancestry { ancestry: rest },
             STOPPED => Item::Stopped,
             COPIED => Item::Copied,
             REPLACED => Item::Replaced { partition: partition()? },

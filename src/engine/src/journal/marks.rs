@@ -4,7 +4,7 @@
 //! journal position ([`Progress`]) along with the records and acknowledgements that it sends, and its peers store that
 //! report in their own journals ([`PeerNote`]). A restarting node announces how far its directory reaches
 //! ([`Standing`]). If any peer has noted a later position, the directory is *stale*, and neither its vote nor its
-//! replicas count.
+//! replicas count. The directory's [ancestry](super::ancestry) extends this comparison over later restarts.
 
 use super::Position;
 use ringdove_core::ids::{NodeId, VoterId};

@@ -19,11 +19,13 @@
 //! - `tables`: partition tables and their catalogs.
 //! - [`buffer`]: items that are waiting to be written.
 //! - [`marks`]: how far a directory's journal reaches, which lets other nodes detect a stale directory.
+//! - [`ancestry`]: the earlier runs of a directory, which reveal a stale directory after it has restarted.
 //! - [`compaction`]: compaction of the journal. `interrupted` continues a rewrite after a restart.
 //! - [`replay`]: rebuilds the partitions at startup. `learner` rebuilds the records that the node received as a
 //!   learner.
 //! - [`export`]: turns a journal into a backup file.
 
+pub mod ancestry;
 pub mod buffer;
 pub mod compaction;
 pub mod export;

@@ -1,6 +1,7 @@
 //! Rebuilds the partitions at startup by applying the journal's items in order.
 
 use super::Position;
+use super::ancestry::Ancestry;
 use super::compaction::{KEPT_BYTES, end_rewrite};
 use super::interrupted::OpenRewrite;
 use super::item::{Item, ItemError};
@@ -38,6 +39,10 @@ pub struct Replay {
     pub promised: Incarnation,
     /// The node's last note about its own data directory; `None` if the cluster's protocol level is below 4.
     pub own: Option<OwnNote>,
+    /// The runs of the data directory.
+    pub ancestry: Ancestry,
+    /// The process that wrote the last partition table.
+    writer: NodeId,
     /// The last note about how far each peer's journal reaches.
     pub peers: BTreeMap<VoterId, PeerNote>,
     /// The position before which segments may have been removed, if the journal says so.
@@ -240,7 +245,13 @@ impl Replay {
             Item::Table { node, table } => self.take_table(lanes, node, table)?,
             Item::Time { ahead_ms } => self.ahead_ms = ahead_ms,
             Item::Stopped => {}
-            Item::Own(note) => self.own = Some(note),
+            Item::Own(note) => {
+                self.ancestry.record(&note, self.writer);
+                self.own = Some(note);
+            }
+            Item::Ancestry { ancestry } => {
+                self.ancestry.inherit(postcard::from_bytes(ancestry).map_err(|_| ItemError::Truncated)?);
+            }
             Item::Peer(note) => drop(self.peers.insert(note.voter, note)),
             Item::Promised { incarnation } => self.promised = self.promised.max(incarnation),
             Item::Removed { before } => self.removed_before = Some(before),
@@ -475,6 +486,7 @@ impl Replay {
         }
         self.reverts = table.level >= Level::JOURNALED_COMMITS;
         self.used_by(node);
+        self.writer = node;
         // A new table shows that the node has rejoined the cluster since the directory was copied.
         self.originals.clear();
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {

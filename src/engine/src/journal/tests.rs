@@ -403,6 +403,7 @@ fn items_are_encoded_and_decoded() {
         Item::Learned { partition, epoch, first, count, records },
         Item::Unlearned { partition },
         Item::Promised { incarnation: Incarnation(7) },
+        Item::Ancestry { ancestry: b"runs" },
     ];
     let mut bytes = Vec::new();
     items.iter().for_each(|item| item.encode(&mut bytes));

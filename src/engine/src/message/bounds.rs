@@ -5,7 +5,7 @@
 
 use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
-use crate::node::directories::PROCESSES_MAX;
+use crate::node::directories::{DirectoryMessage, PROCESSES_MAX};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
@@ -60,6 +60,9 @@ impl Message<'_> {
                 partitions.len() <= usize::from(PARTITION_COUNT_MAX) && partitions.is_sorted()
             }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
+            Message::Store(DirectoryMessage::Descends(ancestry) | DirectoryMessage::Witnessed(ancestry)) => {
+                ancestry.is_bounded()
+            }
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
                 all_in_range(&[*asked_us])

@@ -91,6 +91,8 @@ pub enum Reason {
     Turn(SocketAddr),
     /// Enough nodes have returned with their data directories, and elect a leader.
     Election,
+    /// The members have returned with their data directories, but too few voters have their Raft logs.
+    LostLogs,
     /// The data directory belongs to a different cluster than the seeds do.
     OtherCluster,
     /// The cluster recorded in the data directory may have continued without this node, so the node waits for the other
@@ -122,6 +124,7 @@ impl fmt::Display for Reason {
             ),
             Reason::Turn(addr) => write!(f, "{addr} forms the cluster"),
             Reason::Election => f.write_str("the nodes that have returned are electing a leader"),
+            Reason::LostLogs => f.write_str("the members have returned, but cannot elect a leader"),
             Reason::OtherCluster => f.write_str(
                 "the data directory belongs to another cluster than the seeds do. If the seeds have lost their \
                  directories, this directory may have the only copy of the data: stop the seeds, and run \

@@ -9,9 +9,11 @@
 use super::addresses::Addresses;
 use super::availability::linked_peers;
 use super::queues::WorkQueues;
+use super::succession::Log;
 use super::view::SharedView;
 use super::{Marks, Node, Output, send_build};
 use crate::controller::Controller;
+use crate::journal::ancestry::{Ancestry, Descent};
 use crate::journal::marks::{Progress, Standing};
 use crate::lane::{NodeView, Returns};
 use crate::message::Message;
@@ -29,8 +31,14 @@ use std::net::SocketAddr;
 const ANNOUNCE_AGAIN_US: u64 = 2_000_000;
 /// How often an announcement is repeated until it is answered.
 const ASK_AGAIN_US: u64 = 300_000;
+/// The maximum number of absent members whose ancestry is passed on to a returning node.
+const WITNESSED_MAX: usize = 16;
 /// The maximum number of node ids that are remembered for the processes that used a data directory before.
 pub const PROCESSES_MAX: usize = 256;
+
+/// Why a node's data is set aside after it has met a [fork](PeerDirectory::is_accepted_fork), as a clause for the log.
+pub(crate) const SUPERSEDED: &str =
+    "the cluster has continued with a directory that was set back, and may lack writes that this node has";
 
 /// What a node announces about its data directory, at every protocol level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +113,11 @@ pub enum DirectoryMessage {
     /// Tells the receiver that it is a seed of the sender, which has restarted with its directory. The receiver may not
     /// find the sender otherwise, because its own seeds may name the sender's old address.
     IsSeed,
+    /// The earlier runs of the sender's directory. It precedes [`DirectoryMessage::Opened`], from level 5 on.
+    Descends(Box<Ancestry>),
+    /// The ancestry of an absent member's directory, as the sender last saw it. A member sends this to a returning node
+    /// before [`DirectoryMessage::Checked`], from level 5 on.
+    Witnessed(Box<Ancestry>),
 }
 
 /// The data directories of this node and of its peers.
@@ -133,16 +146,29 @@ pub(super) struct PeerDirectory {
     pub store: Option<Store>,
     /// Whether this node has found the directory stale.
     pub is_stale: bool,
+    /// Whether the directory is stale, but other members had accepted it before this node could object. Such a directory
+    /// is part of the cluster's history, and this node's own history has ended.
+    pub is_accepted_fork: bool,
+    /// The earlier runs of the directory. Empty for builds below level 5.
+    pub ancestry: Ancestry,
     /// Whether the peer's disk falls behind with its journal.
     is_late: bool,
 }
 
 impl PeerDirectory {
     /// Whether the peer's directory is refused as stale. The local node then ignores the peer's vote, and its claim to
-    /// have the data of earlier processes. A stale directory that other members have already accepted is part of the
-    /// cluster's history, and is not refused.
+    /// have the data of earlier processes.
     pub fn is_refused(&self) -> bool {
-        self.is_stale && self.store.is_some_and(|store| store.entry != Entry::Confirmed)
+        self.is_stale && !self.is_accepted_fork
+    }
+
+    /// The state of the Raft log with which this directory has returned, given that `table` lists it as `member`.
+    pub fn log_of(&self, table: &Table, member: NodeId) -> Log {
+        match self.store.filter(|_| self.returned.incarnation >= table.incarnation) {
+            Some(store) if store.is_sole_voter => Log::SoleVoter,
+            Some(store) if store.voter == table.voter_of(member) => Log::Kept,
+            _ => Log::Lost,
+        }
     }
 
     /// Whether the directory is a copy from the cluster of `table`, and has given up the identity of its original.
@@ -267,6 +293,8 @@ impl Directories {
     pub(super) fn send_announcement(&mut self, peers: &mut Peers, node: NodeId) {
         let Some((returned, store)) = &self.own else { return };
         peers.send_control(node, &Message::Returned(Box::new(returned.clone())));
+        let ancestry = Box::new(self.marks.ancestry().clone());
+        peers.send_control(node, &Message::Store(DirectoryMessage::Descends(ancestry)));
         peers.send_control(node, &Message::Store(DirectoryMessage::Opened(Box::new(*store))));
         if self.is_late {
             peers.send_control(node, &Message::DiskLate(true));
@@ -279,6 +307,11 @@ impl Directories {
         peers.linked(node)
             && peers.builds.has_reported(node)
             && (self.marks.has_answered(node) || peers.level(node) < Level::DURABLE)
+    }
+
+    /// Whether this node has checked the directory of `node`, or that node announces none that can be checked.
+    pub(super) fn has_checked(&self, peers: &Peers, node: NodeId) -> bool {
+        peers.level(node) < Level::DURABLE || self.of(node).is_none_or(|other| other.store.is_some())
     }
 
     /// Repeats the announcement where it may have been lost, and forgets the directories of nodes that are gone.
@@ -332,15 +365,39 @@ impl Directories {
         }
     }
 
-    /// Records the directory that `from` announces, and returns whether that directory is stale. Returns `None` if the
-    /// peer's list of earlier processes has not arrived yet.
-    fn record_store(&mut self, view: &NodeView, peers: &Peers, from: NodeId, store: Store) -> Option<bool> {
+    /// Records the earlier runs of a peer's directory.
+    pub(crate) fn record_ancestry(&mut self, view: &NodeView, from: NodeId, ancestry: Ancestry) {
+        if let Some(other) = self.others.get_mut(&from)
+            && !view.config.mutation.is(Mutant::CompareRunCounters)
+        {
+            other.ancestry = ancestry;
+        }
+    }
+
+    /// Records and checks the directory that `from` announces. Returns `None` if the peer's list of earlier processes
+    /// has not arrived yet. `returns_to` is the incarnation in this node's directory, while this node is returning.
+    fn record_store(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        from: NodeId,
+        store: Store,
+        returns_to: Option<Incarnation>,
+    ) -> Option<&PeerDirectory> {
         let other = self.others.get_mut(&from)?;
-        let was_stale = other.is_stale;
-        other.store = Some(store);
-        other.is_stale = !view.config.mutation.is(Mutant::TrustReplicas)
-            && self.marks.finds_stale(from, &other.returned.processes, &store);
-        let is_stale = other.is_stale;
+        let descent = match view.config.mutation.is(Mutant::TrustReplicas) {
+            true => Descent::Current,
+            false => self.marks.descent(from, &other.returned.processes, &store, &other.ancestry),
+        };
+        let (was_stale, is_stale) = (other.is_stale, descent != Descent::Current);
+        // Other voters have the Raft log of a fork, unless its node was the only voter. Refusing that node would leave
+        // two returning voters with different histories.
+        let is_shared = descent == Descent::Forked
+            && !store.is_sole_voter
+            && returns_to.is_some_and(|own| other.returned.incarnation >= own);
+        (other.store, other.is_stale) = (Some(store), is_stale);
+        other.is_accepted_fork =
+            is_stale && (other.is_accepted_fork || is_shared || store.entry == Entry::Confirmed);
         if is_stale && !was_stale {
             let address = peers.get(from).and_then(|peer| peer.quic).map(|quic| quic.to_string());
             tracing::warn!(
@@ -348,13 +405,14 @@ impl Directories {
                 "the data directory of another node lacks writes that it had reported: it was set back to an older state"
             );
         }
-        Some(is_stale)
+        Some(other)
     }
 
     /// Records the journal progress that a peer reports. Returns true if the report was accepted, and has to be written
-    /// to the local journal.
-    pub(crate) fn record_progress(&mut self, from: NodeId, progress: Progress) -> bool {
-        let other = self.of(from).filter(|other| !other.is_refused());
+    /// to the local journal. A node that is not a member keeps its note about a fork, so that it finds the fork again if
+    /// it restarts.
+    pub(crate) fn record_progress(&mut self, from: NodeId, progress: Progress, is_member: bool) -> bool {
+        let other = self.of(from).filter(|other| !other.is_stale || (other.is_accepted_fork && is_member));
         let Some(store) = other.and_then(|other| other.store) else { return false };
         self.marks.note(from, store.voter, progress);
         true
@@ -551,11 +609,21 @@ impl Node {
     }
 
     /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is
-    /// stale.
-    pub(crate) fn check_store(&mut self, from: NodeId, store: Store) {
-        let Some(is_stale) = self.directories.record_store(&self.view, &self.peers, from, store) else {
-            return;
+    /// stale. Returns true if the caller must set this node's data aside.
+    pub(crate) fn check_store(&mut self, from: NodeId, store: Store) -> bool {
+        let own = self.recovery.former_incarnation(&self.view);
+        let returns_to = self.recovery.is_returning().then_some(own);
+        let was_fork = self.directories.of(from).is_some_and(|other| other.is_accepted_fork);
+        let Some(other) = self.directories.record_store(&self.view, &self.peers, from, store, returns_to)
+        else {
+            return false;
         };
+        let is_stale = other.is_refused();
+        let is_new_fork = other.is_accepted_fork && !was_fork && other.returned.incarnation == own;
+        let must_set_aside = is_new_fork && self.give_way_to_fork();
+        if store.entry == Entry::Waiting && self.view.table.incarnation.0 != 0 {
+            self.pass_on_ancestries(from);
+        }
         self.controller.keeps_store(self.view.now, from, store.voter);
         // Raft may have named the leader before this node knew which process has that voter id.
         if self.voting.reported().leader == Some(store.voter) {
@@ -565,6 +633,30 @@ impl Node {
         // the peer resume the old one.
         if !self.takeover.is_starting(self.view.now) {
             self.peers.send_control(from, &Message::Store(DirectoryMessage::Checked { is_stale }));
+        }
+        must_set_aside
+    }
+
+    /// Sends a returning node the ancestries that the absent members cannot announce themselves.
+    fn pass_on_ancestries(&mut self, to: NodeId) {
+        let Directories { others, marks, .. } = &self.directories;
+        let absent = others.iter().filter(|&(&node, _)| node != to && !self.answers(node));
+        let witnessed =
+            absent.filter_map(|(&node, other)| marks.witnessed(node, other.store?.voter, &other.ancestry));
+        for ancestry in witnessed.take(WITNESSED_MAX).collect::<Vec<_>>() {
+            self.peers.send_control(to, &Message::Store(DirectoryMessage::Witnessed(Box::new(ancestry))));
+        }
+    }
+
+    /// Checks the ancestry of an absent member's directory, which the member `from` has passed on.
+    pub(crate) fn check_witnessed(&mut self, from: NodeId, ancestry: &Ancestry) {
+        let own = self.recovery.former_incarnation(&self.view);
+        if self.recovery.is_returning()
+            && self.peers.get(from).is_some_and(|peer| peer.stated == Some(own))
+            && !self.directories.refuses(from)
+            && self.directories.marks.is_contradicted_by(ancestry)
+        {
+            self.give_way_to_fork();
         }
     }
 }

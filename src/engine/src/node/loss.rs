@@ -17,10 +17,13 @@ pub(crate) struct Survivors {
 
 impl Node {
     fn accept_loss_of_partitions(&mut self) -> Result<usize, AcceptLossError> {
-        if self.waits_for_members() {
+        if self.recovery.is_returning() && self.takeover.remedy().is_some() {
             return Err(AcceptLossError::NoMajority);
         }
         self.require_member()?;
+        if self.takeover.is_starting(self.view.now) {
+            return Err(AcceptLossError::TooEarly);
+        }
         let table = &self.view.table;
         if !self.has_working_leader() || !self.view.sees_majority() {
             return Err(if self.quorum.can_decide(&self.view) {
@@ -68,7 +71,8 @@ impl Node {
                 AcceptLossError::TooEarly
             });
         }
-        let lost = self.continue_with_survivors()?;
+        let survivors = self.remaining()?;
+        let lost = self.continue_with(&survivors);
         tracing::warn!(
             lost,
             "an operator accepted the loss of most members; the others continue without them"
@@ -78,17 +82,7 @@ impl Node {
 
     /// Continues the cluster with the members that answer, as a new incarnation with a new Raft log. Returns the number
     /// of members that are given up.
-    ///
-    /// # Errors
-    /// It is too early, or another member must decide.
-    pub(crate) fn continue_with_survivors(&mut self) -> Result<usize, AcceptLossError> {
-        let Survivors { reachable, gone } = self.remaining()?;
-        // A member that gossip still considers alive would rejoin at once.
-        if gone.iter().any(|&node| {
-            self.membership.is_alive(node) && !self.directories.has_ended(&self.peers, &self.addresses, node)
-        }) {
-            return Err(AcceptLossError::TooEarly);
-        }
+    pub(super) fn continue_with(&mut self, Survivors { reachable, gone }: &Survivors) -> usize {
         let (me, table) = (self.view.me, self.view.table.clone());
         let incarnation = table.incarnation.offshoot(me);
         tracing::warn!(
@@ -100,39 +94,54 @@ impl Node {
             &mut self.queues,
             table.survived_by(incarnation, me, |node| reachable.contains(&node)),
         );
-        Ok(gone.len())
+        gone.len()
     }
 
-    /// Divides the members into survivors and lost members. Only the survivor with the lowest id may start a new
-    /// incarnation, so the call fails on all other nodes.
+    /// Divides the members by their recent answers, because the link to a dead node stays up for a while.
+    pub(super) fn survivors(&self) -> Survivors {
+        let table = &self.view.table;
+        let (reachable, mut gone): (Vec<NodeId>, Vec<NodeId>) =
+            table.members.keys().partition(|&&node| self.answers(node));
+        gone.retain(|&node| table.is_live(node));
+        Survivors { reachable, gone }
+    }
+
+    /// Whether a lost member may still serve reads under a lease from this node.
+    pub(super) fn may_hold_leases(&self, survivors: &Survivors) -> bool {
+        let (peers, now_us) = (&self.peers, self.view.now.mono_us);
+        survivors.gone.iter().any(|&node| now_us < peers.granted_until_us(node) || peers.linked(node))
+    }
+
+    /// The survivors with which an operator may continue the cluster. Only the survivor with the lowest id may start a
+    /// new incarnation, so the call fails on all other nodes.
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(crate) fn remaining(&self) -> Result<Survivors, AcceptLossError> {
+    fn remaining(&self) -> Result<Survivors, AcceptLossError> {
         let (me, table, peers) = (self.view.me, &self.view.table, &self.peers);
-        let now_us = self.view.now.mono_us;
-        // Go by recent answers, because the link to a dead node stays up for a while.
-        let answers = |node| self.answers(node);
-        if self.voting.raft_voters().have_majority(answers) {
+        if self.voting.raft_voters().have_majority(|node| self.answers(node)) {
             // A majority of the voters answers, so Raft can still elect a leader.
             return Err(AcceptLossError::TooEarly);
         }
-        let (reachable, mut gone): (Vec<NodeId>, Vec<NodeId>) =
-            table.members.keys().partition(|&&node| answers(node));
-        gone.retain(|&node| table.is_live(node));
-        if let Some(&first) = reachable.iter().min()
+        let survivors = self.survivors();
+        if let Some(&first) = survivors.reachable.iter().min()
             && let Some(member) = table.members.get(&first).filter(|_| first != me)
         {
             return Err(AcceptLossError::Another { resp: Some(member.resp), quic: member.quic });
         }
-        let is_newer = |node| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
-        // The leases that this node granted to the lost members must have expired, because those members may still be
-        // serving reads.
-        let lingers = |node| now_us < peers.granted_until_us(node) || peers.linked(node);
-        if reachable.iter().any(|&node| is_newer(node)) || gone.iter().any(|&node| lingers(node)) {
+        let is_newer =
+            |&node: &NodeId| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
+        // A member that gossip still considers alive would rejoin at once.
+        let is_alive = |&node: &NodeId| {
+            self.membership.is_alive(node) && !self.directories.has_ended(peers, &self.addresses, node)
+        };
+        if survivors.reachable.iter().any(is_newer)
+            || survivors.gone.iter().any(is_alive)
+            || self.may_hold_leases(&survivors)
+        {
             return Err(AcceptLossError::TooEarly);
         }
-        Ok(Survivors { reachable, gone })
+        Ok(survivors)
     }
 
     /// Implements [`Engine::accept_loss`](crate::node::Engine::accept_loss).

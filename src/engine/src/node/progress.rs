@@ -3,6 +3,7 @@
 //! back to an older state, for example from a backup.
 
 use super::directories::{DirectoryMessage, Store};
+use crate::journal::ancestry::{Ancestry, Descent};
 use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
 use crate::journal::{Buffer, Item, Position};
 use crate::message::Message;
@@ -20,6 +21,8 @@ const FORMER_NOTES_MAX: usize = 256;
 pub struct Marks {
     /// The note about this node's own directory; `None` without one.
     own: Option<OwnNote>,
+    /// The runs of this node's directory before this process.
+    ancestry: Ancestry,
     journaling: Journaling,
     /// The peers that have checked this node's directory, each with the last report sent to it and the time of sending.
     reported: BTreeMap<NodeId, (Progress, u64)>,
@@ -50,11 +53,14 @@ impl Marks {
     pub fn resume(
         &mut self,
         own: OwnNote,
+        mut ancestry: Ancestry,
         notes: BTreeMap<VoterId, PeerNote>,
         is_moved: bool,
         is_journaled: bool,
     ) {
-        self.own = Some(own);
+        // The note says where the previous run has ended. It begins no run, so its writer does not matter.
+        ancestry.record(&own, NodeId::default());
+        (self.own, self.ancestry) = (Some(own), ancestry);
         self.journaling = if is_journaled { Journaling::Waiting } else { Journaling::Off };
         self.moved = notes.keys().copied().filter(|_| is_moved).collect();
         self.notes = notes;
@@ -94,6 +100,18 @@ impl Marks {
     pub fn write_own(&self, journal: &mut Buffer) {
         if let Some(own) = self.own.filter(|_| self.journaling != Journaling::Off) {
             journal.push(&Item::Own(own));
+        }
+    }
+
+    /// The runs of this node's directory before this process.
+    pub fn ancestry(&self) -> &Ancestry {
+        &self.ancestry
+    }
+
+    /// Appends the ancestry of this node's directory, for a new segment. It must precede the notes.
+    pub fn write_ancestry(&mut self, journal: &mut Buffer) {
+        if let Ok(ancestry) = postcard::to_stdvec(&self.ancestry) {
+            journal.push(&Item::Ancestry { ancestry: &ancestry });
         }
     }
 
@@ -161,15 +179,31 @@ impl Marks {
         self.unwritten.insert(voter);
     }
 
-    /// Whether the directory that `node` announces lacks journal progress that was reported to the local node before.
-    /// `earlier` lists the processes that used the directory before `node`.
-    pub(super) fn finds_stale(&self, node: NodeId, earlier: &[NodeId], store: &Store) -> bool {
-        self.notes.values().any(|note| {
+    /// Compares the directory that `node` announces with the journal progress that was reported to the local node
+    /// before. `earlier` lists the processes that used the directory before `node`.
+    pub(super) fn descent(
+        &self,
+        node: NodeId,
+        earlier: &[NodeId],
+        store: &Store,
+        ancestry: &Ancestry,
+    ) -> Descent {
+        let notes = self.notes.values().filter(|note| {
             (note.voter == store.voter || earlier.contains(&note.process))
                 && note.process != node
                 && !(store.is_moved && self.moved.contains(&note.voter))
-                && store.standing.lacks(&note.progress)
-        })
+        });
+        notes.map(|note| ancestry.compare(store.standing, note)).max().unwrap_or_default()
+    }
+
+    /// The ancestry of a peer's directory, up to and including the run of `process`.
+    pub(super) fn witnessed(&self, process: NodeId, voter: VoterId, ancestry: &Ancestry) -> Option<Ancestry> {
+        ancestry.continued_by(self.notes.get(&voter).filter(|note| note.process == process)?)
+    }
+
+    /// Whether an ancestry that another node has passed on is of another history than this node's notes.
+    pub(super) fn is_contradicted_by(&self, ancestry: &Ancestry) -> bool {
+        self.notes.values().any(|note| !self.moved.contains(&note.voter) && ancestry.contradicts(note))
     }
 
     /// Drops the notes about former members' directories that exceed `FORMER_NOTES_MAX`.

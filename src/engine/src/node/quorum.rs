@@ -12,6 +12,7 @@
 //! heartbeat, or announces the table that names the new voters.
 
 use super::Node;
+use super::takeover::IN_SYNC_US;
 use super::voter::recorded_voters;
 use crate::lane::NodeView;
 use crate::peers::Peers;
@@ -30,6 +31,12 @@ pub(crate) struct Quorum {
     leaderless_since_us: Option<u64>,
     /// Whether most members answered at the last check; `None` while this node is not a member.
     has_majority: Option<bool>,
+    /// The time of the last check, if this node heard a leader then.
+    heard_us: Option<u64>,
+    /// Whether this process was paused while it had a leader, and has not heard a leader since.
+    was_paused: bool,
+    /// When the cluster may last have been continuing without this node, because it was paused or had no leader.
+    out_of_touch_us: Option<u64>,
 }
 
 impl Quorum {
@@ -38,9 +45,36 @@ impl Quorum {
         self.leaderless_since_us = (!has_leader).then(|| self.leaderless_since_us.unwrap_or(now.mono_us));
     }
 
+    /// Records whether this node hears a leader now, and detects a pause since the last check.
+    fn record_contact(&mut self, view: &NodeView, hears_leader: bool) {
+        let now_us = view.now.mono_us;
+        if self.was_paused || self.has_just_resumed(now_us) {
+            self.was_paused = !hears_leader;
+            self.out_of_touch_us = Some(now_us);
+        } else if !self.can_decide(view) {
+            self.out_of_touch_us = Some(now_us);
+        }
+        self.heard_us = hears_leader.then_some(now_us);
+    }
+
+    fn has_just_resumed(&self, now_us: u64) -> bool {
+        self.heard_us.is_some_and(|heard_us| now_us > heard_us + IN_SYNC_US)
+    }
+
+    /// Whether this process was paused for long enough to be left behind, and has not heard a leader since.
+    pub(crate) fn was_paused(&self) -> bool {
+        self.was_paused
+    }
+
+    /// Whether this node has just been paused or without a leader.
+    pub(crate) fn was_out_of_touch(&self, now: Now) -> bool {
+        self.has_just_resumed(now.mono_us)
+            || self.out_of_touch_us.is_some_and(|at_us| now.mono_us < at_us + LEADERLESS_US)
+    }
+
     /// Restarts the wait for a leader, so that a new Raft group has the full time for its first election.
     pub(crate) fn reset(&mut self) {
-        self.leaderless_since_us = None;
+        *self = Quorum { has_majority: self.has_majority, ..Quorum::default() };
     }
 
     /// Whether a Raft leader can commit entries, or could within the last `LEADERLESS_US`, which allows for an election.
@@ -135,11 +169,20 @@ impl Node {
         }
     }
 
+    /// Whether this node has a working leader that has answered within the time of a lease. Unlike gossip, such an answer
+    /// states the version of the leader's table.
+    pub(super) fn hears_working_leader(&self) -> bool {
+        self.has_working_leader()
+            && (self.voting.is_leader()
+                || self.peers.leader.is_some_and(|leader| leader != self.view.me && self.answers(leader)))
+    }
+
     /// Checks whether there is a Raft leader that can commit entries, and whether the voters are changing.
     pub(crate) fn tick_quorum(&mut self, now: Now) {
         self.peers.is_quorate =
             !self.voting.is_leader() || self.voting.raft_voters().have_majority(|voter| self.answers(voter));
         self.peers.is_changing_voters = self.voting.is_changing(&self.view);
         self.quorum.record_leader(now, self.has_working_leader());
+        self.quorum.record_contact(&self.view, self.hears_working_leader());
     }
 }

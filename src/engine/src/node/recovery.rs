@@ -30,9 +30,10 @@ mod startup;
 
 use super::availability::linked_peers;
 use super::bootstrap::Reason;
-use super::directories::{Directories, Entry};
+use super::directories::{Directories, Entry, SUPERSEDED};
 use super::join::Joining;
 use super::process::Process;
+use super::succession::{Decision, Remedy, decide};
 use super::voter::Voting;
 use super::{Node, Output};
 use crate::lane::NodeView;
@@ -72,6 +73,8 @@ struct Restart {
     have_seeds_answered: bool,
     /// Whether this node was elected although no other member has checked its directory.
     is_alone: bool,
+    /// Whether the cluster has continued with a directory that lacks writes which this node knows of.
+    is_superseded: bool,
 }
 
 /// A phase of recovery. The [module documentation](self) describes each phase.
@@ -90,13 +93,14 @@ impl Restart {
         now.mono_us >= self.since_us + us
     }
 
-    /// Whether the peers have had their chance to find this directory stale, or in use by another process.
+    /// Whether the peers have had their chance to find this directory stale or in use by another process, and this node
+    /// has checked their directories.
     fn is_checked(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
         let has_moved = cx.directories.own().is_some_and(|(own, _)| own.had_other_address);
-        let have_answered = linked_peers(cx.peers)
-            .into_iter()
-            .all(|node| cx.directories.is_checked_by(cx.peers, node))
-            && (roll.missing.is_empty() || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
+        let have_answered = linked_peers(cx.peers).into_iter().all(|node| {
+            cx.directories.is_checked_by(cx.peers, node) && cx.directories.has_checked(cx.peers, node)
+        }) && (!roll.misses_live()
+            || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
         (have_answered && (!has_moved || self.has_lasted(now, CLONE_WAIT_US)))
             || self.has_lasted(now, ANSWER_WAIT_US)
     }
@@ -104,7 +108,8 @@ impl Restart {
     /// Whether this node may rejoin its Raft group with the log in its data directory.
     fn may_resume_log(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
         let stored = &self.stored;
-        let may_lead_alone = || roll.missing.is_empty() && self.has_asked_all(cx, now, roll);
+        let may_lead_alone =
+            || self.situation(cx, now, roll).is_accounted_for() && self.has_asked_all(cx, now, roll);
         stored.log.is_some()
             && cx.directories.is_durable(cx.view, cx.peers, &stored.table)
             && !self.has_found_later(cx)
@@ -114,8 +119,8 @@ impl Restart {
     /// Whether the seeds, and the members that the table lists as down, have had time to report that they continued
     /// without this node.
     fn has_asked_all(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
-        let knows_seeds = roll.present > 0 || !cx.joining.has_seeds() || self.have_seeds_answered;
-        (roll.silent_down == 0 && knows_seeds) || self.has_lasted(now, ANSWER_WAIT_US)
+        let knows_seeds = roll.present() > 0 || !cx.joining.has_seeds() || self.have_seeds_answered;
+        (!roll.misses_down() && knows_seeds) || self.has_lasted(now, ANSWER_WAIT_US)
     }
 
     fn is_elected(&self, cx: Context<'_>) -> bool {
@@ -137,7 +142,7 @@ impl Restart {
         running.chain(returned).any(|other| self.stored.compare(other) == Some(Ordering::Greater))
     }
 
-    fn reason_to_wait(&self, cx: Context<'_>, roll: &RollCall) -> Reason {
+    fn reason_to_wait(&self, cx: Context<'_>, roll: &RollCall, decision: Decision) -> Reason {
         let is_foreign = |(_, stated): (NodeId, Incarnation)| self.stored.compare(stated).is_none();
         let missing = roll.absent().count();
         let has_leader = self.phase == Phase::Voting && cx.voting.reported().leader.is_some();
@@ -150,22 +155,22 @@ impl Restart {
             _ if missing > 0 || self.stored.is_copy => {
                 Reason::Members { missing, is_copy: self.stored.is_copy }
             }
-            _ => self.preferred_founder(cx).map_or(Reason::Election, Reason::Turn),
+            _ => match decision {
+                Decision::Operator(Remedy::LostLogs) => Reason::LostLogs,
+                Decision::Defer(node) => {
+                    cx.peers.get(node).and_then(|it| it.quic).map_or(Reason::Election, Reason::Turn)
+                }
+                _ => Reason::Election,
+            },
         }
     }
 
-    /// Whether this node and its linked peers form a quorum. The voters are taken from the Raft log or, failing that,
-    /// from the partition table.
+    /// Whether this node and its linked peers form a quorum.
     fn has_voters(&self, cx: Context<'_>) -> bool {
-        let is_reachable = |voter| {
+        self.voters(cx).have_majority(|voter| {
             voter == cx.voting.voter()
                 || cx.peers.linked(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))
-        };
-        let noted = &self.latest.stores.voters;
-        match cx.voting.reported().voters.all().is_empty() {
-            true => noted.iter().filter(|&&voter| is_reachable(voter)).count() * 2 > noted.len(),
-            false => cx.voting.reported().voters.have_majority(is_reachable),
-        }
+        })
     }
 }
 
@@ -178,6 +183,8 @@ struct Context<'a> {
     directories: &'a Directories,
     voting: &'a Voting,
     joining: &'a Joining,
+    /// Whether this node has just allowed another node to begin an incarnation.
+    awaits_founder: bool,
 }
 
 /// This node's part in continuing a cluster after restarts.
@@ -201,6 +208,7 @@ impl Recovery {
             checked_us: now.mono_us,
             have_seeds_answered: false,
             is_alone: false,
+            is_superseded: false,
         });
     }
 
@@ -222,10 +230,11 @@ impl Recovery {
         }
     }
 
-    /// Stops using the Raft log of a stale directory. Returns true if the node may already have resumed that log.
-    fn discard_log(&mut self) -> bool {
+    /// Stops using the directory's Raft log. Returns true if the node may already have resumed that log.
+    fn discard_log(&mut self, is_stale: bool) -> bool {
         let Some(restart) = &mut self.restart else { return false };
-        (restart.stored.is_copy, restart.stored.log) = (true, None);
+        restart.stored.log = None;
+        restart.stored.is_copy |= is_stale;
         // Don't end the `Checking` phase early: the directory may also be a clone of one that is in use.
         if restart.phase == Phase::Checking {
             return false;
@@ -295,6 +304,11 @@ impl Recovery {
         self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table).incarnation
     }
 
+    /// The cluster's level or, while this node is returning, the level in its directory.
+    pub(crate) fn former_level(&self, view: &NodeView) -> Level {
+        self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table).level
+    }
+
     /// Records the linked processes, and restarts the wait if this process was paused. Returns the newest partition
     /// table that this node has, or `None` if the node is not returning.
     fn observe(&mut self, peers: &Peers, directories: &Directories, now: Now) -> Option<Arc<Table>> {
@@ -313,7 +327,9 @@ impl Recovery {
 impl Node {
     fn recovery_context(&self) -> Context<'_> {
         let Node { view, process, peers, directories, voting, joining, .. } = self;
-        Context { view, process, peers, directories, voting, joining }
+        let awaits_founder =
+            self.recovery.accepted_founder(view, peers, directories, &self.addresses).is_some();
+        Context { view, process, peers, directories, voting, joining, awaits_founder }
     }
 
     /// Advances recovery, if this node is not in its cluster yet.
@@ -335,8 +351,13 @@ impl Node {
         }
         if let Some(restart) = &self.recovery.restart {
             let cx = self.recovery_context();
-            let reason = restart.reason_to_wait(cx, &restart.roll_call(cx, now));
+            let roll = restart.roll_call(cx, now);
+            let decision = decide(&restart.situation(cx, now, &roll));
+            let reason = restart.reason_to_wait(cx, &roll, decision);
+            let has_waited = matches!(restart.phase, Phase::Waiting | Phase::Voting)
+                && restart.has_lasted(now, MISSING_AFTER_US);
             self.joining.wait_for(reason);
+            self.takeover.record(if has_waited { decision } else { Decision::Wait });
         }
     }
 
@@ -361,11 +382,14 @@ impl Node {
                 Some(Phase::Voting)
             }
             Phase::Voting
-                if is_elected && (roll.missing.is_empty() || restart.has_lasted(now, ANSWER_WAIT_US)) =>
+                if is_elected && (!roll.misses_live() || restart.has_lasted(now, ANSWER_WAIT_US)) =>
             {
                 self.enter_as_leader(now, &roll)
             }
-            Phase::Waiting | Phase::Voting => self.try_reunion(now, &roll),
+            Phase::Waiting | Phase::Voting => {
+                let situation = restart.situation(cx, now, &roll);
+                matches!(decide(&situation), Decision::Begin(_)).then(|| self.reunite(now, &situation))?
+            }
             Phase::Entering { until_us } => (now.mono_us >= until_us).then_some(Phase::Voting),
             Phase::Founding { until_us } => (now.mono_us >= until_us).then_some(Phase::Waiting),
         }
@@ -406,28 +430,45 @@ impl Node {
     /// Stops using the voter id of a stale directory, and stops claiming the data of the processes that used it before.
     /// The node then joins as a new member.
     fn give_up_identity(&mut self) {
+        self.directories.disown_processes();
+        self.give_up_voter(true);
+    }
+
+    /// Replaces the directory's voter id and Raft log with new ones.
+    fn give_up_voter(&mut self, is_stale: bool) {
         let (former, voter) = (self.voting.voter(), self.view.me.as_voter());
         self.voting.set_voter(voter);
-        self.directories.disown_processes();
         self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |own, store| {
-            own.processes.clear();
+            own.processes.retain(|_| !is_stale);
             (store.voter, store.former, store.is_sole_voter) = (voter, store.former.or(Some(former)), false);
         });
-        if self.recovery.discard_log() {
+        if self.recovery.discard_log(is_stale) {
             self.join_log(Incarnation(0), Level::DURABLE);
         }
     }
 
-    /// Whether this node waits for members of its cluster that may never return.
-    pub(crate) fn waits_for_members(&self) -> bool {
-        self.recovery
-            .restart
-            .as_ref()
-            .is_some_and(|restart| restart.has_lasted(self.view.now, MISSING_AFTER_US))
-            && matches!(
-                self.joining.waits_for(&self.view, &self.peers, self.voting.is_leader()),
-                Some(Reason::Members { .. })
-            )
+    /// Handles the discovery that the cluster has continued with a directory that lacks writes which this node knows
+    /// of. This node's Raft log and partition table then belong to a history that has ended, and must not mix with the
+    /// cluster's. Returns true if the caller must set this node's data aside now.
+    pub(super) fn give_way_to_fork(&mut self) -> bool {
+        match &mut self.recovery.restart {
+            Some(restart) if restart.is_superseded => false,
+            Some(restart) => {
+                tracing::warn!(
+                    "{SUPERSEDED}: this node sets its data aside, and votes again once it is admitted"
+                );
+                restart.is_superseded = true;
+                self.give_up_voter(false);
+                false
+            }
+            // A member that has stayed in touch with the leader is part of the cluster's present history.
+            None if !self.quorum.was_out_of_touch(self.view.now) => false,
+            None => {
+                tracing::error!("{SUPERSEDED}: this node sets its data aside, and has to be restarted");
+                self.queues.emit(Output::Stale);
+                true
+            }
+        }
     }
 
     /// The names and addresses of the members that have not returned and may have newer data.

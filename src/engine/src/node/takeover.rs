@@ -1,27 +1,31 @@
-//! Decides when the survivors of a lost quorum may continue without an operator, as a new *incarnation* of the cluster
-//! with a new Raft log. Normally, the missing members must be proven dead.
-//!
-//! Another process that answers at a member's address is the proof that the member's own process has ended, and its
-//! memory with it. Silence proves nothing: the member may be paused or cut off.
+//! Lets a running member continue its cluster as a new *incarnation*, with a new Raft log. This module gathers what the
+//! member knows, and carries out the result of [`decide`].
 
+use super::loss::Survivors;
 use super::queues::WorkQueues;
+use super::succession::{
+    Age, Candidate, Decision, Other, Plan, Presence, Remedy, Role, Rules, Running, Situation, decide,
+};
+use super::voter::recorded_voters;
 use super::{Node, Output};
-use crate::controller;
 use crate::lane::NodeView;
-use ringdove_core::ids::{Level, NodeId};
-use ringdove_core::loss::AcceptLossError;
+use ringdove_core::ids::{Epoch, Level, NodeId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{MemberStatus, Survival, Table};
+use ringdove_core::quorum::Voters;
+use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
+use std::collections::BTreeSet;
 
-/// A member can't have continued without the local node if a new process took its address within this time of its last
-/// answer. The member would first have had to detect the dead link, and to have the local node's replicas removed from
-/// the in-sync sets.
-const IN_SYNC_US: u64 = 1_500_000;
+/// The cluster cannot have continued without a node that was out of touch for less than this time. The other members
+/// would first have had to detect the dead link, and to have that node's replicas removed from the in-sync sets.
+pub(super) const IN_SYNC_US: u64 = 1_500_000;
 
-/// The two waits of a node that starts a new incarnation: for the lost voter's lease, and for the new Raft log.
+/// The waits of a node whose cluster needs a new incarnation: for an operator, for the lost voter's lease, and for the
+/// new Raft log.
 #[derive(Default)]
 pub(crate) struct Takeover {
+    /// Why the cluster needs an operator, if it does.
+    remedy: Option<Remedy>,
     /// Since when this node has met the conditions for taking over a small cluster.
     leader_lost_us: Option<u64>,
     /// Until this time, the node is waiting for a new incarnation that it has initiated. The current table is the basis
@@ -30,6 +34,24 @@ pub(crate) struct Takeover {
 }
 
 impl Takeover {
+    /// Why the cluster cannot continue without an operator, if that is so.
+    pub(crate) fn remedy(&self) -> Option<Remedy> {
+        self.remedy
+    }
+
+    /// Records the latest decision, and logs when it begins to need an operator.
+    pub(crate) fn record(&mut self, decision: Decision) {
+        let remedy = match decision {
+            Decision::Operator(remedy) => Some(remedy),
+            _ => None,
+        };
+        if std::mem::replace(&mut self.remedy, remedy) != remedy
+            && let Some(remedy) = remedy
+        {
+            tracing::warn!("the cluster cannot continue: {remedy}");
+        }
+    }
+
     /// Starts or continues the wait for the lost voter's lease. Returns true once the wait has lasted `lease_us`.
     fn wait_for_lease(&mut self, now: Now, lease_us: u64) -> bool {
         now.mono_us >= *self.leader_lost_us.get_or_insert(now.mono_us) + lease_us
@@ -47,7 +69,7 @@ impl Takeover {
 
     /// Records that this node has entered a new incarnation.
     pub(crate) fn finish(&mut self) {
-        self.begins_until_us = 0;
+        (self.begins_until_us, self.remedy) = (0, None);
     }
 
     /// Starts a new incarnation with `table`, which is derived from the current table.
@@ -66,98 +88,191 @@ impl Takeover {
 }
 
 impl Node {
-    /// Lets the survivor of a small cluster take over as a new incarnation. Returns whether a takeover has begun or is
-    /// pending.
-    pub(crate) fn tick_takeover(&mut self, now: Now) -> bool {
-        let me = self.view.me;
-        let table = self.view.table.clone();
-        // Never take over after asking to stop or leave, because the other node may then write alone.
-        let is_ending = self.departure.is_requested() || self.shutdown.is_requested();
-        if table.incarnation.0 == 0
-            || self.voting.is_leader()
-            || !table.members.contains_key(&me)
-            || is_ending
-        {
+    /// Begins a new incarnation if this running member has to.
+    pub(crate) fn tick_succession(&mut self, now: Now) {
+        if self.recovery.is_returning() {
+            return;
+        }
+        self.addresses.prune_replaced(&self.view.table);
+        let has_leader = self.quorum.can_decide(&self.view) && self.hears_working_leader();
+        if has_leader || !self.view.table.members.contains_key(&self.view.me) {
             self.takeover.cancel_wait();
-            return false;
+            return self.takeover.record(Decision::Raft);
         }
-        // A voter that has restarted with its Raft log counts as alive, because it can be elected again.
-        let resumes = |node: NodeId| {
-            let store = self.directories.holder_of(&self.peers, node).and_then(|(_, other)| other.store);
-            store.is_some_and(|store| store.level >= Level::DURABLE && store.voter == table.voter_of(node))
-        };
-        let alive = |node: NodeId| {
-            node == me || self.membership.is_alive(node) || self.peers.linked(node) || resumes(node)
-        };
-        if !controller::may_take_over(&table, me, alive, |node| {
-            self.directories.may_return(&self.peers, node)
-        }) {
+        let situation = self.situation_of_member();
+        let decision = decide(&situation);
+        self.takeover.record(decision);
+        if decision != Decision::Begin(Plan::TakeOver) {
             self.takeover.cancel_wait();
-            return false;
         }
-        // The lost voter may still serve reads on its lease from this node: wait until that has run out.
-        if !self.takeover.wait_for_lease(now, self.view.config.peers.lease_us) {
-            return true;
+        match decision {
+            Decision::Begin(plan) => self.begin(now, plan, &situation),
+            Decision::Fetch(node) => self.queues.pull_table(node),
+            Decision::Raft | Decision::Wait | Decision::Defer(_) | Decision::Operator(_) => {}
         }
-        self.takeover.cancel_wait();
-        let incarnation = table.incarnation.successor(me);
-        tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
-        self.takeover.begin_incarnation(&self.view, &mut self.queues, table.after_takeover(incarnation, me));
-        true
     }
 
-    /// Whether this node is a member of a cluster without a working leader, and needs proof that the missing members
-    /// are dead before it continues without them. With [`Survival::Takeover`], no proof is needed: see
-    /// [`Node::tick_availability`].
-    pub(super) fn lacks_leader(&self) -> bool {
+    /// Carries out `plan`, once the leases of the absent members have expired and the returned nodes have consented.
+    fn begin(&mut self, now: Now, plan: Plan, situation: &Situation) {
+        let (me, table) = (self.view.me, self.view.table.clone());
+        let survivors = self.survivors();
+        match plan {
+            // The lost voter may still serve reads on its lease from this node: wait until that has run out.
+            Plan::TakeOver if self.takeover.wait_for_lease(now, self.view.config.peers.lease_us) => {
+                self.takeover.cancel_wait();
+                let incarnation = table.incarnation.successor(me);
+                tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
+                self.takeover.begin_incarnation(
+                    &self.view,
+                    &mut self.queues,
+                    table.after_takeover(incarnation, me),
+                );
+            }
+            Plan::Survive if !self.may_hold_leases(&survivors) => {
+                let lost = self.continue_with(&survivors);
+                tracing::error!(
+                    lost,
+                    "too many members are lost to form a quorum; the others continue without them"
+                );
+            }
+            Plan::Reunite if !self.may_hold_leases(&survivors) => {
+                let returned = situation.candidates.iter().filter(|candidate| !candidate.is_running);
+                let returned: BTreeSet<NodeId> = returned.map(|candidate| candidate.node).collect();
+                let Node { view, peers, directories, recovery, .. } = self;
+                let Some(incarnation) = recovery.collect_consents(view, peers, directories, now, &returned)
+                else {
+                    return;
+                };
+                let Survivors { reachable, .. } = survivors;
+                tracing::warn!(
+                    %incarnation, members = reachable.len(), returned = returned.len(),
+                    "too few members run to form a quorum, and the others have returned with their data: continuing with \
+                     these as a new incarnation of the cluster"
+                );
+                let table = (*table).clone().continued_by(incarnation, me, |node| reachable.contains(&node));
+                self.takeover.begin_incarnation(&self.view, &mut self.queues, table);
+            }
+            Plan::TakeOver | Plan::Survive | Plan::Reunite => {}
+        }
+    }
+
+    fn situation_of_member(&self) -> Situation {
+        let Node { view, peers, directories, .. } = self;
+        let (me, table) = (view.me, &view.table);
+        let own = (table.incarnation, table.version);
+        let has_newer_table = |node| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
+        let returned = directories.returned_peers(peers);
+        let mut returned: BTreeSet<NodeId> = returned
+            .filter(|(_, it)| it.incarnation.same_lineage(table.incarnation))
+            .map(|(node, _)| node)
+            .collect();
+        let (mut others, mut candidates) = (Vec::new(), Vec::new());
+        for &node in
+            table.members.keys().filter(|&&node| node != me && !directories.processes().contains(&node))
+        {
+            let presence = match directories.holder_of(peers, node) {
+                _ if self.answers(node) => {
+                    let table = if has_newer_table(node) { Age::Newer } else { Age::Same };
+                    candidates.push(Candidate { node, is_running: true, table });
+                    Presence::Running
+                }
+                // The table also lists the process that has this member's directory now.
+                Some((holder, _)) if table.members.contains_key(&holder) => continue,
+                Some((holder, directory)) => {
+                    returned.extend(table.is_live(node).then_some(holder));
+                    Presence::Returned(directory.log_of(table, node))
+                }
+                None => self.presence_of_absent(node),
+            };
+            let lingers = peers.linked(node) || self.membership.is_alive(node);
+            others.push(Other { node, is_live: table.is_live(node), presence, lingers });
+        }
+        for (node, directory) in returned.into_iter().filter_map(|node| Some((node, directories.of(node)?))) {
+            let table = Age::of((directory.returned.incarnation, directory.returned.version), own);
+            candidates.push(Candidate { node, is_running: false, table });
+        }
+        let has_missed_table =
+            |other: &Other| other.presence != Presence::Running && has_newer_table(other.node);
+        let running = Running {
+            is_ending: self.departure.is_requested()
+                || self.shutdown.is_requested()
+                || self.takeover.is_starting(view.now),
+            lacks_leader: !self.quorum.can_decide(view),
+            is_complete: self.has_all_partitions(),
+            is_current: self.are_survivors_current(),
+            is_behind: (self.quorum.was_paused() || others.iter().any(has_missed_table))
+                && !view.config.mutation.is(Mutant::TakeOverAfterPause),
+        };
+        let is_first_release = |&node: &NodeId| peers.linked(node) && peers.level(node) == Level::FIRST;
+        let rules = Rules {
+            has_first_release: table.members.keys().any(is_first_release),
+            ..Rules::of(table, directories.is_durable(view, peers, table))
+        };
+        let (role, voters) = (Role::Running(running), self.known_voters());
+        Situation { me, is_live: table.is_live(me), role, rules, voters, others, candidates }
+    }
+
+    /// The voters according to this node's Raft log. A node without a log takes them from the partition table, unless a
+    /// voter says that the table is outdated.
+    fn known_voters(&self) -> Voters {
+        let (logged, recorded) = (self.voting.raft_voters(), recorded_voters(&self.view));
+        let is_changing =
+            |voter| self.answers(voter) && self.peers.get(voter).is_some_and(|it| it.is_changing_voters);
+        match logged.all().is_empty() && !recorded.all().into_iter().any(is_changing) {
+            true => recorded,
+            false => logged.clone(),
+        }
+    }
+
+    /// Whether the member `node` is known to have had a data directory, whatever has happened at its address since.
+    fn had_directory(&self, node: NodeId) -> bool {
+        self.view.table.has_store(node)
+            || self.directories.of(node).is_some()
+            || self.directories.may_return(&self.peers, node)
+    }
+
+    /// What has become of a member that does not answer, and whose directory no linked node has.
+    fn presence_of_absent(&self, node: NodeId) -> Presence {
+        let Node { view, peers, directories, .. } = self;
+        let has_directory = self.had_directory(node);
+        if view.config.mutation.is(Mutant::TakeSilenceForDeath) && !self.membership.is_alive(node) {
+            return Presence::Ended;
+        }
+        match self.addresses.is_replaced(node) {
+            true if !has_directory => Presence::Ended,
+            true if !directories.may_return(peers, node)
+                || directories.is_restored(peers, &view.table, node) =>
+            {
+                Presence::Emptied
+            }
+            _ => Presence::Silent { has_directory },
+        }
+    }
+
+    /// Whether this node holds data, and is in sync for every partition. If each partition has a single replica, a
+    /// partition whose replica cannot return does not count, because its data is lost anyway.
+    fn has_all_partitions(&self) -> bool {
+        let (me, table) = (self.view.me, &self.view.table);
+        let is_gone = |&node: &NodeId| {
+            !self.had_directory(node)
+                || (table.is_live(node) && !self.directories.may_return(&self.peers, node))
+        };
+        let is_lost = |held: &Assignment| table.settings.replicas < 2 && held.isr.iter().all(is_gone);
+        table.members.get(&me).is_some_and(|member| member.weight > 0)
+            && table
+                .partitions
+                .iter()
+                .all(|held| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held))
+    }
+
+    /// Whether the replicas of the members that answer are certain to be current, or those members have none.
+    fn are_survivors_current(&self) -> bool {
         let table = &self.view.table;
-        table.settings.survival != Survival::Takeover
-            && table.members.contains_key(&self.view.me)
-            && !self.departure.is_requested()
-            && !self.quorum.can_decide(&self.view)
-            // The survivor of a two-node cluster may have just started a takeover.
-            && !self.takeover.blocks_table(&self.view, table)
-    }
-
-    /// If the quorum is lost and all missing members are proven dead, the survivors continue as after
-    /// [`Engine::accept_loss`](crate::node::Engine::accept_loss). They only do so if their replicas are certain
-    /// to be current, or they have none.
-    pub(crate) fn tick_survival(&mut self, now: Now) {
-        let table = self.view.table.clone();
-        self.addresses.prune_replaced(&table);
-        if (self.addresses.replaced().is_empty()
-            && !self.view.config.mutation.is(Mutant::TakeSilenceForDeath))
-            || !self.lacks_leader()
-        {
-            return;
-        }
-        let mut gone = table
-            .members
-            .values()
-            .filter(|member| member.status != MemberStatus::Down && !self.answers(member.node))
-            .map(|member| member.node)
-            .peekable();
-        let silence = self.view.config.mutation.is(Mutant::TakeSilenceForDeath);
-        // Wait for members that may return with their data directories. With three or more voters, only an operator can
-        // give up a member that had a directory, even if it was emptied.
-        let is_voted_on = |node| table.has_store(node) && table.stores.voters.len() >= 3;
-        let is_gone = |node| {
-            self.addresses.is_replaced(node)
-                && (!self.directories.may_return(&self.peers, node)
-                    || self.directories.is_restored(&self.peers, &table, node))
-                && !is_voted_on(node)
-        };
-        if gone.peek().is_none() || !gone.all(|node| silence || is_gone(node)) {
-            return;
-        }
         let holds = table.partitions.iter().any(|assignment| {
             assignment.isr.iter().any(|&node| self.answers(node) && !self.addresses.is_replaced(node))
         });
         let was_in_sync = |&node: &NodeId| {
-            let Some(member) = table.members.get(&node) else { return true };
-            if member.status == MemberStatus::Down {
-                return true;
-            }
+            let Some(member) = table.members.get(&node).filter(|_| table.is_live(node)) else { return true };
             let next = self
                 .peers
                 .iter()
@@ -173,38 +288,6 @@ impl Node {
         // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged
         // any write on their own.
         let away = table.members.values().filter(|member| member.weight > 0 && !self.answers(member.node));
-        let could_write = away.count() >= table.replicas_needed();
-        if holds && could_write && !self.addresses.replaced().iter().all(was_in_sync) {
-            return;
-        }
-        match self.continue_with_survivors() {
-            Ok(lost) => tracing::error!(
-                lost,
-                "too many voters were restarted; the other members continue with their replicas, which are current"
-            ),
-            Err(AcceptLossError::Another { .. } | AcceptLossError::TooEarly) => {}
-            Err(refusal) => tracing::debug!(?refusal, "not continuing without the lost members yet"),
-        }
-        self.view.set_now(now);
-    }
-
-    /// With [`Survival::Takeover`], the survivors continue with their replicas, without a majority or an operator. If
-    /// the other members are in fact alive, the cluster splits in two.
-    pub(crate) fn tick_availability(&mut self, now: Now) {
-        let table = &self.view.table;
-        if table.settings.survival != Survival::Takeover
-            || self.departure.is_requested()
-            || !table.members.contains_key(&self.view.me)
-            || self.quorum.can_decide(&self.view)
-        {
-            return;
-        }
-        if let Ok(lost) = self.continue_with_survivors() {
-            tracing::error!(
-                lost,
-                "too many members are lost to form a quorum; the others continue without them"
-            );
-        }
-        self.view.set_now(now);
+        !holds || away.count() < table.replicas_needed() || self.addresses.replaced().iter().all(was_in_sync)
     }
 }

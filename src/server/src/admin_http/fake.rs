@@ -76,6 +76,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         leader: Some(id(0)),
         voters: (0..nodes.min(3)).map(id).collect(),
         has_majority: true,
+        remedy: None,
         settings: SettingsStatus {
             partitions: table.partitions.len() as u16,
             replicas: 2,

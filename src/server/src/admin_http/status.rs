@@ -25,6 +25,9 @@ pub struct ClusterStatus {
     pub voters: Vec<String>,
     /// Whether the answering node sees a majority of the voters.
     pub has_majority: bool,
+    /// Why the cluster cannot continue without an operator, and the command to run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
     /// The settings of the cluster.
     pub settings: SettingsStatus,
     /// The settings that the answering node was started with. Present only if they differ from the cluster's settings,

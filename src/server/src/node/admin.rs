@@ -274,6 +274,7 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
             && engine.peers().leader.is_some()
             && (voters.is_empty() || quorum.have_majority(is_reachable)),
         voters: voters.iter().map(NodeId::to_string).collect(),
+        remedy: engine.remedy().map(|remedy| remedy.to_string()),
         settings: settings_status(&table.settings),
         ignored_settings: (table.incarnation.0 != 0 && started_with != table.settings)
             .then(|| settings_status(&started_with)),
@@ -557,6 +558,7 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
         }
         Some(_) => {}
     }
+    reasons.extend(engine.remedy().map(|remedy| remedy.to_string()));
     if reasons.is_empty() {
         *was_ready = table.incarnation;
     }

@@ -440,8 +440,8 @@ impl NodeCore {
                     .to_owned(),
             ),
             Output::Stale => self.end(
-                "the data directory was set back to an older state, and another node has newer data: \
-                 restart this node, and it will join as a new member"
+                "the data directory of this node or of another was set back to an older state, and their \
+                 histories differ: restart this node, and it will adopt the data of the cluster"
                     .to_owned(),
             ),
             Output::Twin(other) => {

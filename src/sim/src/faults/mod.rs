@@ -4,6 +4,7 @@
 mod losses;
 mod outages;
 mod pair;
+mod succession;
 
 use crate::cluster::{Cluster, NodeSpec};
 use crate::counts::counts;
@@ -58,6 +59,10 @@ counts! {
         pub restored: u64,
         /// Directories that were emptied or restored while another node was away.
         pub second_losses: u64,
+        /// Paused nodes that resumed after all other nodes had been killed.
+        pub stale_minorities: u64,
+        /// Raft logs that were deleted from a data directory.
+        pub lost_logs: u64,
         /// Disks that were full for a while.
         pub full_disks: u64,
         /// Raft leaders deposed.

@@ -6,10 +6,12 @@
 //! be lost, and the cluster must recover by itself.
 
 use super::Faults;
+use super::succession::Episode;
 use crate::checks::settled::under_replicated;
 use crate::cluster::{Cluster, NodeSpec, STOP_STEP_US, STOP_US_MAX};
 use crate::disk::Disk;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::table::Survival;
 use ringdove_engine::controller::pending_voters;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
@@ -46,6 +48,8 @@ pub(super) struct Operator {
     lacks_directory: bool,
     /// Nodes go down one after the other. No other fault happens meanwhile.
     rolling_outage: Option<RollingOutage>,
+    /// The cluster is tempted to begin a new incarnation, or has to. No other fault happens meanwhile.
+    episode: Option<Episode>,
 }
 
 /// A sequence in which nodes go down one after another while the cluster may keep running, so that their directories
@@ -86,7 +90,14 @@ impl Faults {
                 + match (self.operator.second_loss, self.operator.rolling_outage.take()) {
                     (Some(second), _) => self.approach_second_loss(cluster, second),
                     (None, Some(rolling_outage)) => self.continue_rolling_outage(cluster, rolling_outage),
-                    (None, None) => self.operate(cluster),
+                    (None, None) => match self.operator.episode.take() {
+                        Some(episode) => {
+                            let (next, wait_us) = self.continue_episode(cluster, episode);
+                            self.operator.episode = next;
+                            wait_us
+                        }
+                        None => self.operate(cluster),
+                    },
                 };
         }
         let wait_us = self.operator.due_us - now_us;
@@ -144,6 +155,16 @@ impl Faults {
             && let Some(machine) = cluster.random.pick(&live).and_then(|node| cluster.nodes[&node].disk)
         {
             self.operator.backups.entry(machine).or_insert_with(|| (cluster.disks[&machine].clone(), now_us));
+        }
+        // With `Survival::Takeover`, most other faults would split the cluster.
+        let may_split = cluster.settings().survival == Survival::Takeover;
+        if is_calm && left_us > 35 * SECOND_US && (may_split || cluster.random.per_million(100_000)) {
+            let (episode, wait_us) = self.begin_episode(cluster, &live);
+            self.operator.episode = episode;
+            return wait_us;
+        }
+        if may_split {
+            return SECOND_US;
         }
         match cluster.random.below(100) {
             15..35 if is_calm && by_majority && left_us > 40 * SECOND_US => {

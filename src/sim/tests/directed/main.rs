@@ -43,6 +43,7 @@ mod split;
 mod stand_in;
 mod stop;
 mod stream;
+mod succession;
 mod takeover;
 mod transaction;
 mod users;

@@ -1,8 +1,8 @@
-//! Tests the choice of Raft voters, and when the survivor of a two-node cluster may continue alone.
+//! Tests the choice of Raft voters, and the table with which the survivor of a two-node cluster continues alone.
 
 use super::cluster::{member, settings};
-use crate::controller::{may_take_over, voters};
-use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use crate::controller::voters;
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::table::{MemberStatus, Survival, Table, TableChange};
 
 fn table(count: u64) -> Table {
@@ -92,54 +92,6 @@ fn assigned(count: u64, survival: Survival) -> Table {
         table.apply(&[TableChange::Assign { partition, primary: NodeId(1), backups }]);
     }
     table
-}
-
-#[test]
-fn either_of_two_nodes_may_take_over() {
-    let table = assigned(2, Survival::Auto);
-    for me in [1, 2] {
-        assert!(may_take_over(&table, NodeId(me), |_| false, |_| false));
-        assert!(!may_take_over(&table, NodeId(me), |_| true, |_| false));
-    }
-    assert!(!may_take_over(&table, NodeId(9), |_| false, |_| false), "a stranger");
-    let table = assigned(2, Survival::Majority);
-    assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
-}
-
-#[test]
-fn a_cluster_that_had_three_members_needs_a_majority() {
-    let mut table = assigned(3, Survival::Auto);
-    assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
-    set(&mut table, 3, MemberStatus::Down);
-    assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
-}
-
-#[test]
-fn a_member_that_lacks_replicas_or_is_down_does_not_take_over() {
-    let mut table = assigned(2, Survival::Auto);
-    let epoch = table.partitions[0].epoch;
-    set(&mut table, 2, MemberStatus::Down);
-    assert!(!may_take_over(&table, NodeId(2), |_| false, |_| false));
-    table.apply(&[TableChange::RemoveReplica { partition: PartitionId(0), epoch, node: NodeId(2) }]);
-    set(&mut table, 2, MemberStatus::Up);
-    assert!(!may_take_over(&table, NodeId(2), |_| false, |_| false));
-    assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
-}
-
-/// Having the lowest id must not be enough to take over. If a member of a healthy cluster took over, all other members
-/// would lose their data.
-#[test]
-fn availability_first_takes_nothing_over_from_members_that_live() {
-    for (members, lives) in [(2, true), (4, true), (4, false)] {
-        let table = assigned(members, Survival::Takeover);
-        assert!(
-            table.members.keys().all(|&node| !may_take_over(&table, node, |_| lives, |_| false)),
-            "{members}"
-        );
-    }
-    let mut table = assigned(2, Survival::Takeover);
-    table.ever_three = true;
-    assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
 /// After a takeover, only the survivor is in sync. The other member may have restarted without its data before it was

@@ -4,7 +4,7 @@
 
 use super::roll_call::RollCall;
 use super::{Phase, Restart};
-use crate::node::directories::Entry;
+use crate::node::directories::{Entry, SUPERSEDED};
 use crate::node::{Node, Output};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
@@ -59,9 +59,9 @@ impl Node {
             }));
             entry.extend(table.members.keys().copied().filter(is_own).map(TableChange::RemoveMember));
         }
-        tracing::info!(%incarnation, present = roll.present, "elected after a restart: continuing the cluster");
+        tracing::info!(%incarnation, present = roll.present(), "elected after a restart: continuing the cluster");
         self.queues.emit(Output::Propose(entry));
-        self.recovery.set_elected_alone(roll.present == 0);
+        self.recovery.set_elected_alone(roll.present() == 0);
         Some(Phase::Entering { until_us: now.mono_us + PROPOSAL_US })
     }
 
@@ -74,13 +74,12 @@ impl Node {
             store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }
         });
         self.join_log(table.incarnation, table.level);
-        let stored = restart?.stored;
+        let Restart { stored, is_superseded, .. } = restart?;
         if stored.is_copy {
             return None;
         }
-        if self.directories.linked(&self.peers).any(|(_, other)| other.is_stale && !other.is_refused()) {
-            let cause = "the cluster has continued with a directory that was set back, and may lack writes that this node has";
-            return Some((stored.table.incarnation, cause));
+        if is_superseded || self.directories.linked(&self.peers).any(|(_, other)| other.is_accepted_fork) {
+            return Some((stored.table.incarnation, SUPERSEDED));
         }
         // The founder is the node that started the new incarnation of the cluster. It had all acknowledged writes of
         // the local node if it was in sync for every partition that the local node was in sync for.

@@ -1,13 +1,17 @@
-//! Determines, after a restart, which members of the stored partition table are present. Members are recognized by
-//! their directories, never by their addresses.
+//! Determines, after a restart, which members of the stored partition table are present, and describes the result as a
+//! [`Situation`]. Members are recognized by their directories, never by their addresses.
 
-use super::{Context, Restart};
+use super::{Context, MISSING_AFTER_US, Restart};
+use crate::journal::ancestry::Descent;
 use crate::node::directories::{Directories, Store};
 use crate::node::process::Process;
-use ringdove_core::ids::{Incarnation, NodeId};
+use crate::node::succession::{Age, Candidate, Log, Other, Presence, Returning, Role, Rules, Situation};
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::quorum::Voters;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
+use std::cmp::Ordering;
 
 /// When a new, empty directory appears at a member's address, wait this long for the member's real directory to return
 /// elsewhere.
@@ -16,35 +20,30 @@ const EMPTIED_US: u64 = 8_000_000;
 /// another address.
 const DISPLACED_US: u64 = 30_000_000;
 
-/// The other members of a table, grouped by whether they are present.
-#[derive(Debug, Default)]
-pub(super) struct RollCall {
-    /// How many members run, or have returned with their directories, and have checked this node's directory.
-    pub present: usize,
-    /// Members that the table lists as live, but of which nothing is known.
-    pub missing: Vec<NodeId>,
-    /// Members that the table lists as live, but whose data is gone. Either their directory was emptied or set back to
-    /// an older state, or they had no directory and were restarted.
-    pub lost: Vec<NodeId>,
-    /// How many of the lost members were replaced by a process without a directory.
-    pub without_directory: usize,
-    /// How many members that were down have not answered.
-    pub silent_down: usize,
-}
+/// The other members of a table, and what has become of each.
+#[derive(Debug)]
+pub(super) struct RollCall(Vec<Other>);
 
 impl RollCall {
-    /// The live members whose data is unavailable: the missing and the lost ones.
-    pub fn absent(&self) -> impl Iterator<Item = NodeId> {
-        self.missing.iter().chain(&self.lost).copied()
+    /// How many members run, or have returned with their directories, and have checked this node's directory.
+    pub fn present(&self) -> usize {
+        self.0.iter().filter(|other| other.is_present()).count()
     }
-}
 
-/// What has become of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Attendance {
-    Present,
-    Lost { has_directory: bool },
-    Unknown,
+    /// Whether nothing is known about a member that the table lists as live.
+    pub fn misses_live(&self) -> bool {
+        self.0.iter().any(|other| other.is_live && other.is_silent())
+    }
+
+    /// Whether nothing is known about a member that the table lists as down.
+    pub fn misses_down(&self) -> bool {
+        self.0.iter().any(|other| !other.is_live && other.is_silent())
+    }
+
+    /// The live members whose data is unavailable.
+    pub fn absent(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().filter(|other| other.is_live && !other.is_present()).map(|other| other.node)
+    }
 }
 
 /// Used only to inject the bug [`Mutant::CountAddresses`], which recognizes members by address.
@@ -64,34 +63,100 @@ impl Restart {
                 || cx.view.config.mutation.is(Mutant::CountAddresses)
                     && had_address(cx.process, cx.directories, table, member)
         };
-        let mut roll = RollCall::default();
-        for member in table.members.values().filter(|member| !is_own(member)) {
-            match (self.attendance_of(cx, now, member), table.is_live(member.node)) {
-                (Attendance::Present, _) => roll.present += 1,
-                (Attendance::Lost { has_directory }, true) => {
-                    roll.lost.push(member.node);
-                    roll.without_directory += usize::from(!has_directory);
-                }
-                (Attendance::Unknown, true) => roll.missing.push(member.node),
-                (Attendance::Unknown, false) => roll.silent_down += 1,
-                (Attendance::Lost { .. }, false) => {}
-            }
-        }
-        roll
+        let other = |member: &Member| Other {
+            node: member.node,
+            is_live: table.is_live(member.node),
+            presence: self.presence_of(cx, now, member),
+            lingers: false,
+        };
+        RollCall(table.members.values().filter(|member| !is_own(member)).map(other).collect())
     }
 
-    fn attendance_of(&self, cx: Context<'_>, now: Now, member: &Member) -> Attendance {
+    /// What this node knows about the cluster of its directory.
+    pub(super) fn situation(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> Situation {
+        let (me, table, stored) = (cx.view.me, &self.latest, &self.stored);
+        let mut candidates = Vec::new();
+        for (node, stated) in cx.directories.linked_members(cx.peers).filter(|&(_, it)| stored.is_in(it)) {
+            let table = if stated == stored.table.incarnation { Age::Same } else { Age::LaterIncarnation };
+            candidates.push(Candidate { node, is_running: true, table });
+        }
+        for (node, returned) in cx.directories.returned_peers(cx.peers) {
+            let table = match stored.compare(returned.incarnation) {
+                Some(Ordering::Greater) => Age::LaterIncarnation,
+                Some(_) => Age::of(
+                    (returned.incarnation, returned.version),
+                    (stored.table.incarnation, stored.table.version),
+                ),
+                None => continue,
+            };
+            candidates.push(Candidate { node, is_running: false, table });
+        }
+        let log = match stored.log {
+            None => Log::Lost,
+            Some(_) if stored.is_sole_voter() => Log::SoleVoter,
+            Some(_) => Log::Kept,
+        };
+        let has_asked_all = self.has_asked_all(cx, now, roll) && !cx.awaits_founder;
+        let is_own = |node: &NodeId| *node == me || cx.directories.processes().contains(node);
+        let member_of = |voter: VoterId| match voter == cx.voting.voter() {
+            true => me,
+            false => table.member_of(voter).map_or(voter.first_process(), |member| member.node),
+        };
+        let mut situation = Situation {
+            me,
+            is_live: table.live_members().any(|member| is_own(&member.node)),
+            role: Role::Returning(Returning { log, is_copy: stored.is_copy, has_asked_all }),
+            rules: Rules::of(table, cx.directories.is_durable(cx.view, cx.peers, table)),
+            voters: self.voters(cx).map(member_of),
+            others: roll.0.clone(),
+            candidates,
+        };
+        let mutation = cx.view.config.mutation;
+        let guesses = (mutation.is(Mutant::ContinueWithoutOne) || mutation.is(Mutant::CountAddresses))
+            && table.ever_three
+            && roll.absent().count() == 1
+            && self.has_lasted(now, MISSING_AFTER_US);
+        if guesses || (mutation.is(Mutant::ReturnAlone) && roll.misses_live()) {
+            situation.others.retain(Other::is_present);
+            situation.rules.is_durable = false;
+        }
+        situation
+    }
+
+    /// The voters according to the Raft log or, failing that, the partition table.
+    pub(super) fn voters(&self, cx: Context<'_>) -> Voters<VoterId> {
+        let reported = &cx.voting.reported().voters;
+        match reported.all().is_empty() {
+            true => Voters::joint([self.latest.stores.voters.clone()]),
+            false => reported.clone(),
+        }
+    }
+
+    /// The state of `node`, a linked process that stands for `member`.
+    fn presence_as(&self, cx: Context<'_>, member: NodeId, node: NodeId) -> Presence {
+        let stated = cx.peers.get(node).and_then(|peer| peer.stated).unwrap_or_default();
+        if self.stored.is_in(stated) {
+            return Presence::Running;
+        }
+        Presence::Returned(match cx.directories.of(node) {
+            _ if stated.0 != 0 => Log::Lost,
+            // The member was admitted, but has not heard of that yet.
+            _ if node == member => Log::Kept,
+            Some(directory) => directory.log_of(&self.latest, member),
+            None => Log::Lost,
+        })
+    }
+
+    fn presence_of(&self, cx: Context<'_>, now: Now, member: &Member) -> Presence {
         let table = &self.latest;
         let voter = table.voter_of(member.node);
         let holder = cx.directories.holder_of(cx.peers, member.node).map(|(node, _)| node);
         let processes =
-            [Some(member.node), holder, Some(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))];
-        if processes
-            .into_iter()
-            .flatten()
-            .any(|node| cx.directories.is_checked_by(cx.peers, node) && !cx.directories.refuses(node))
-        {
-            return Attendance::Present;
+            [holder, Some(member.node), Some(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))];
+        let is_present =
+            |&node: &NodeId| cx.directories.is_checked_by(cx.peers, node) && !cx.directories.refuses(node);
+        if let Some(node) = processes.into_iter().flatten().find(is_present) {
+            return self.presence_as(cx, member.node, node);
         }
         let newcomers = cx.peers.iter().filter(|&(node, _)| cx.directories.is_checked_by(cx.peers, node));
         for (node, peer) in newcomers {
@@ -99,8 +164,11 @@ impl Restart {
             let is_out = peer.stated.is_some_and(|stated| stated.0 == 0 || self.stored.is_in(stated));
             let has_stayed = |us: u64| now.mono_us >= peer.linked_us + us;
             let Some(other) = cx.directories.of(node) else {
-                if is_at_address && is_out && (!table.has_store(member.node) || has_stayed(DISPLACED_US)) {
-                    return Attendance::Lost { has_directory: false };
+                if is_at_address && is_out && !table.has_store(member.node) {
+                    return Presence::Ended;
+                }
+                if is_at_address && is_out && has_stayed(DISPLACED_US) {
+                    return Presence::Emptied;
                 }
                 continue;
             };
@@ -114,7 +182,8 @@ impl Restart {
                 // can tell.
                 _ => {
                     let is_stale = |store: Store| {
-                        cx.directories.marks().finds_stale(node, &[], &Store { voter, ..store })
+                        let store = Store { voter, ..store };
+                        cx.directories.marks().descent(node, &[], &store, &other.ancestry) != Descent::Current
                     };
                     (other.belonged_to(voter) || (is_at_address && has_stayed(EMPTIED_US)))
                         && (other.is_outdated_copy(table)
@@ -122,9 +191,9 @@ impl Restart {
                 }
             };
             if is_lost {
-                return Attendance::Lost { has_directory: true };
+                return Presence::Emptied;
             }
         }
-        Attendance::Unknown
+        Presence::Silent { has_directory: table.has_store(member.node) }
     }
 }

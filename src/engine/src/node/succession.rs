@@ -1,0 +1,455 @@
+//! Decides whether a node begins a new *incarnation* of its cluster, that is, continues it with a new Raft log.
+//!
+//! [`decide`] is the only place that makes this decision without an operator. It is a pure function of a [`Situation`],
+//! which `takeover.rs` builds for a running member, and `recovery/roll_call.rs` for a node that returns with its data
+//! directory. Its rules follow from three facts:
+//!
+//! - Silence proves nothing. A silent member may be paused or cut off.
+//! - Another process at a member's address proves that the member's process has ended, and its memory with it. It says
+//!   nothing about a data directory, which may return at another address. The one exception is the peer of a two-node
+//!   cluster, whose emptied directory would otherwise stop the cluster for good.
+//! - While the voters that have their Raft logs can elect a leader, no new log is needed.
+
+#[cfg(test)]
+mod tests;
+
+use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use ringdove_core::quorum::Voters;
+use ringdove_core::table::{Survival, Table};
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// What one node knows about its cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Situation {
+    pub me: NodeId,
+    /// False if the table lists this node as down.
+    pub is_live: bool,
+    pub role: Role,
+    pub rules: Rules,
+    pub voters: Voters,
+    /// The other members of the newest partition table that this node has.
+    pub others: Vec<Other>,
+    /// The linked nodes that have the cluster's data, whether that table lists them or not.
+    pub candidates: Vec<Candidate>,
+}
+
+/// The properties of a cluster that select the rules.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    pub survival: Survival,
+    /// See [`Table::ever_three`].
+    pub ever_three: bool,
+    /// Whether the cluster has a single voter, which normally means at most two nodes.
+    pub is_small: bool,
+    /// Whether voters resume their Raft logs after a restart.
+    pub is_durable: bool,
+    /// Whether a member runs version 0.1.0, which would drop its replicas in a reunion.
+    pub has_first_release: bool,
+}
+
+impl Rules {
+    /// The rules for the cluster of `table`, none of whose members runs version 0.1.0.
+    pub(crate) fn of(table: &Table, is_durable: bool) -> Rules {
+        let nodes: BTreeSet<VoterId> = table.members.keys().map(|&node| table.voter_of(node)).collect();
+        let is_small = match table.level >= Level::DURABLE {
+            true => nodes.len() <= 2 || table.stores.voters.len() == 1,
+            false => !table.ever_three,
+        };
+        let (survival, ever_three) = (table.settings.survival, table.ever_three);
+        Rules { survival, ever_three, is_small, is_durable, has_first_release: false }
+    }
+}
+
+/// The state of the deciding node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Role {
+    Running(Running),
+    Returning(Returning),
+}
+
+/// A member that has its replicas in memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Running {
+    /// Whether it has asked to stop or leave, or has just begun an incarnation. The other members may then write
+    /// without it.
+    pub is_ending: bool,
+    /// Whether the cluster has been without a working leader for longer than an election takes.
+    pub lacks_leader: bool,
+    /// Whether it holds data, and has a replica of every partition that still has one.
+    pub is_complete: bool,
+    /// Whether the members whose processes have ended cannot have acknowledged a write that the survivors lack.
+    pub is_current: bool,
+    /// Whether it has a reason to believe that the cluster has moved on without it: it was paused and has not heard a
+    /// leader since, or a member has announced a table that never arrived.
+    pub is_behind: bool,
+}
+
+/// A node that has restarted with its data directory, and is not in the cluster yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Returning {
+    pub log: Log,
+    /// Whether the directory is a copy, or is stale.
+    pub is_copy: bool,
+    /// Whether its seeds and the members that are down have had time to answer, and it has promised no other node to
+    /// wait.
+    pub has_asked_all: bool,
+}
+
+/// The Raft log of a directory that has returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Log {
+    Lost,
+    Kept,
+    /// The log is kept, and makes its node the only voter.
+    SoleVoter,
+}
+
+/// Another member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Other {
+    pub node: NodeId,
+    /// False if the table lists the member as down.
+    pub is_live: bool,
+    pub presence: Presence,
+    /// Whether the member's process still has a link to this node, or gossip considers it alive.
+    pub lingers: bool,
+}
+
+/// What has become of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// It runs in the cluster, and answers.
+    Running,
+    /// A linked node has its data directory.
+    Returned(Log),
+    /// It had no data directory, and another process answers at its address.
+    Ended,
+    /// It had a data directory. A node without that directory, or with an outdated copy, has taken its place.
+    Emptied,
+    /// Nothing is known.
+    Silent { has_directory: bool },
+}
+
+/// A linked node that could begin the incarnation in place of the deciding node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Candidate {
+    pub node: NodeId,
+    /// False if the node has returned with a data directory, and is not in the cluster yet.
+    pub is_running: bool,
+    pub table: Age,
+}
+
+/// How a candidate's partition table compares with that of the deciding node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Age {
+    Older,
+    Same,
+    Newer,
+    LaterIncarnation,
+}
+
+impl Age {
+    /// Compares two tables of the same cluster, each given by its incarnation and version.
+    pub(crate) fn of(other: (Incarnation, TableVersion), own: (Incarnation, TableVersion)) -> Age {
+        match other.cmp(&own) {
+            _ if other.0 > own.0 => Age::LaterIncarnation,
+            Ordering::Greater => Age::Newer,
+            Ordering::Equal => Age::Same,
+            Ordering::Less => Age::Older,
+        }
+    }
+}
+
+/// The result of [`decide`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// The present Raft log has a leader, or can elect one.
+    Raft,
+    /// It is too early to tell.
+    Wait,
+    /// This other node decides.
+    Defer(NodeId),
+    /// This other node has a newer table, which the deciding node needs first.
+    Fetch(NodeId),
+    Begin(Plan),
+    /// Only an operator can continue the cluster, unless more members return.
+    Operator(Remedy),
+}
+
+/// How a new incarnation begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plan {
+    /// The survivor of two live members continues with its own replicas alone ([`Table::after_takeover`]).
+    TakeOver,
+    /// All live members that still have data are present, so none can have acted on a newer table. They continue together.
+    Reunite,
+    /// The members that answer continue as a separate cluster, and give up the others ([`Table::survived_by`]).
+    Survive,
+}
+
+/// Why a cluster needs an operator. The text of each variant names the command to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// Too many members are absent.
+    MissingMembers,
+    /// The members are present, but too few voters have their Raft logs.
+    LostLogs,
+    /// This node would continue without the absent members, but their directories may have later writes.
+    LaterWrites,
+    /// This node's data directory is a copy.
+    CopiedDirectory,
+}
+
+impl fmt::Display for Remedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Remedy::MissingMembers => {
+                "too few members are present to elect a leader. Start the missing members or, if they are gone for \
+                 good, run `ringdove accept-loss --of-members`"
+            }
+            Remedy::LostLogs => {
+                "too few voters have their Raft logs (raft.redb) to elect a leader. To continue with the data that \
+                 the members have, run `ringdove accept-loss --of-members`"
+            }
+            Remedy::LaterWrites => {
+                "this node was paused or has missed a partition table, so the absent members may have later writes. \
+                 Start those members or, if they are gone for good, run `ringdove accept-loss --of-members`"
+            }
+            Remedy::CopiedDirectory => {
+                "this node's data directory is a copy, and no member with an original is present. Start the \
+                 missing members or, if the original directory is gone, restart this node once with `--data-moved`"
+            }
+        })
+    }
+}
+
+/// Decides whether the node of `situation` begins a new incarnation.
+pub(crate) fn decide(situation: &Situation) -> Decision {
+    let Situation { role, rules, .. } = *situation;
+    let is_running = matches!(role, Role::Running(_));
+    if let Role::Running(running) = role {
+        if running.is_ending {
+            return Decision::Wait;
+        }
+        if situation.may_take_over(running) {
+            return Decision::Begin(Plan::TakeOver);
+        }
+        if !running.lacks_leader {
+            return Decision::Raft;
+        }
+    }
+    if let Role::Returning(Returning { is_copy: true, .. }) = role {
+        return situation
+            .candidate(|_| true)
+            .map_or(Decision::Operator(Remedy::CopiedDirectory), Decision::Defer);
+    }
+    // This node's table says nothing about a later incarnation. Below level 4, a running member fetches that table.
+    if let Some(later) = situation.candidate(|candidate| candidate.table == Age::LaterIncarnation)
+        && (!is_running || rules.is_durable)
+    {
+        return Decision::Defer(later);
+    }
+    if situation.can_elect() {
+        return Decision::Raft;
+    }
+    let plan = situation.plan();
+    // From level 4 on, a returned node passes on no table, because that table may contain uncommitted entries.
+    let offers_table = |candidate: &Candidate| candidate.is_running || plan == Ok(Plan::Reunite);
+    if is_running
+        && let Some(newer) =
+            situation.candidate(|candidate| candidate.table > Age::Same && offers_table(candidate))
+    {
+        return Decision::Fetch(newer);
+    }
+    let is_settled = match role {
+        Role::Running(_) => !situation.live().any(|other| other.lingers && other.is_silent()),
+        Role::Returning(returning) => returning.has_asked_all,
+    };
+    let running_member = situation.candidate(|candidate| candidate.is_running);
+    match (plan, situation.founder()) {
+        // With `Survival::Takeover`, the running members need no operator, whatever a returning node lacks.
+        (Err(_), Some(founder))
+            if !is_running && running_member.is_some() && rules.survival == Survival::Takeover =>
+        {
+            Decision::Defer(founder)
+        }
+        (Err(remedy), _) => Decision::Operator(remedy),
+        (Ok(_), Some(founder)) => Decision::Defer(founder),
+        (Ok(plan), None) if is_settled => Decision::Begin(plan),
+        (Ok(_), None) => Decision::Wait,
+    }
+}
+
+impl Other {
+    pub(crate) fn is_present(&self) -> bool {
+        matches!(self.presence, Presence::Running | Presence::Returned(_))
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self.presence, Presence::Silent { .. })
+    }
+}
+
+impl Situation {
+    /// The other members that the table lists as live.
+    pub(crate) fn live(&self) -> impl Iterator<Item = &Other> {
+        self.others.iter().filter(|other| other.is_live)
+    }
+
+    /// Whether every live member is present, or is known to have lost its data.
+    pub(crate) fn is_accounted_for(&self) -> bool {
+        self.live().all(|other| other.is_present() || self.is_gone(other))
+    }
+
+    /// The node that takes precedence over this one as the founder of the incarnation. A running member comes first,
+    /// because it has its replicas in memory. Among returned nodes, the newer table wins. The lower id breaks a tie.
+    pub(crate) fn founder(&self) -> Option<NodeId> {
+        let rank = |node: NodeId, is_running: bool, table: Age| {
+            (is_running, if is_running { Age::Same } else { table }, Reverse(node))
+        };
+        let own = rank(self.me, matches!(self.role, Role::Running(_)), Age::Same);
+        let ranks = self
+            .candidates
+            .iter()
+            .map(|candidate| rank(candidate.node, candidate.is_running, candidate.table));
+        ranks.max().filter(|&first| first > own).map(|(_, _, node)| node.0)
+    }
+
+    fn candidate(&self, is_wanted: impl Fn(&Candidate) -> bool) -> Option<NodeId> {
+        self.candidates.iter().find(|candidate| is_wanted(candidate)).map(|candidate| candidate.node)
+    }
+
+    /// Whether nothing that `other` held can return.
+    fn is_gone(&self, other: &Other) -> bool {
+        match other.presence {
+            Presence::Ended => true,
+            Presence::Emptied => {
+                let is_pair = self.rules.is_small && self.live().count() + usize::from(self.is_live) <= 2;
+                is_pair && self.live().all(|peer| peer.node == other.node || peer.is_present())
+            }
+            Presence::Running | Presence::Returned(_) | Presence::Silent { .. } => false,
+        }
+    }
+
+    /// Whether `other` takes part in elections, or is about to.
+    fn votes(&self, other: &Other) -> bool {
+        match other.presence {
+            Presence::Running => true,
+            Presence::Returned(log) => self.rules.is_durable && log != Log::Lost,
+            Presence::Ended | Presence::Emptied | Presence::Silent { .. } => false,
+        }
+    }
+
+    /// The logs of the directories that have returned, including that of this node.
+    fn returned_logs(&self) -> impl Iterator<Item = Log> {
+        let own = match self.role {
+            Role::Returning(returning) => Some(returning.log),
+            Role::Running(_) => None,
+        };
+        own.into_iter().chain(self.others.iter().filter_map(|other| match other.presence {
+            Presence::Returned(log) => Some(log),
+            _ => None,
+        }))
+    }
+
+    /// Whether a small cluster has lost a log, which may have been that of its only voter. The partition table cannot
+    /// tell, because it records a change of the voter late.
+    fn may_have_lost_voter(&self) -> bool {
+        self.rules.is_small
+            && (self.returned_logs().any(|log| log == Log::Lost)
+                || self.live().any(|other| self.is_gone(other)))
+    }
+
+    /// Whether the present Raft log can elect a leader.
+    fn can_elect(&self) -> bool {
+        let is_majority = |with_me: bool, counts: &dyn Fn(&Other) -> bool| {
+            self.voters.have_majority(|voter| match voter == self.me {
+                true => with_me,
+                false => self.others.iter().any(|other| other.node == voter && counts(other)),
+            })
+        };
+        let (is_running, has_log) = match self.role {
+            Role::Running(_) => (true, true),
+            Role::Returning(returning) => (false, returning.log != Log::Lost),
+        };
+        if is_majority(is_running, &|other| other.presence == Presence::Running) {
+            return true;
+        }
+        // The only voter resumes its log once no live member is missing, because such a member may have taken over.
+        let has_sole_voter = self.returned_logs().any(|log| log == Log::SoleVoter);
+        let waits = has_sole_voter || self.voters.all().len() == 1;
+        self.rules.is_durable
+            && (!waits || self.is_accounted_for())
+            && (has_sole_voter
+                || (!self.may_have_lost_voter() && is_majority(has_log, &|other| self.votes(other))))
+    }
+
+    /// Whether this node has reason to believe that a directory of an absent member has writes which it lacks.
+    fn would_override(&self, running: Running) -> bool {
+        let keeps_data = |other: &Other| match other.presence {
+            Presence::Running | Presence::Ended => false,
+            Presence::Returned(_) => true,
+            Presence::Emptied => !self.is_gone(other),
+            Presence::Silent { has_directory } => has_directory,
+        };
+        (running.is_behind && self.others.iter().any(keeps_data))
+            || self.candidates.iter().any(|candidate| !candidate.is_running && candidate.table > Age::Same)
+    }
+
+    /// Whether this node may continue without the only other live member. Two nodes cannot both survive the loss of
+    /// either and rule out a split, so this needs no proof that the other member has ended.
+    fn may_take_over(&self, running: Running) -> bool {
+        let is_allowed = match self.rules.survival {
+            Survival::Majority => false,
+            Survival::Auto => !self.rules.ever_three,
+            Survival::Takeover => true,
+        };
+        is_allowed
+            && self.is_live
+            && running.is_complete
+            && self.live().count() == 1
+            && self.live().all(|other| !other.lingers && !self.votes(other))
+            && !self.candidates.iter().any(|candidate| candidate.is_running)
+            && !self.can_elect()
+            && !self.would_override(running)
+    }
+
+    /// How the cluster can continue if its Raft log cannot.
+    fn plan(&self) -> Result<Plan, Remedy> {
+        let Rules { survival, is_small, is_durable, has_first_release, .. } = self.rules;
+        let (running, has_returned) = match self.role {
+            Role::Returning(_) => (None, true),
+            Role::Running(running) => {
+                (Some(running), self.candidates.iter().any(|candidate| !candidate.is_running))
+            }
+        };
+        let is_current = running.is_some_and(|running| running.is_current);
+        // A majority of members that have since ended could have admitted other members, and continued with those.
+        let ended = self.live().filter(|other| other.presence == Presence::Ended).count();
+        let are_few = is_small || ended <= self.others.iter().filter(|other| other.is_present()).count();
+        let lacks_table = is_durable
+            && running.is_some()
+            && self.candidates.iter().any(|candidate| candidate.table > Age::Same);
+        if has_returned
+            && self.is_accounted_for()
+            && (!is_durable || self.may_have_lost_voter())
+            && (are_few || is_current)
+            && !has_first_release
+            && !lacks_table
+        {
+            return Ok(Plan::Reunite);
+        }
+        let mut absent = self.live().filter(|other| other.presence != Presence::Running).peekable();
+        let are_all_gone = absent.peek().is_some() && absent.all(|other| self.is_gone(other));
+        match running {
+            Some(running) if self.would_override(running) => Err(Remedy::LaterWrites),
+            Some(_) if survival == Survival::Takeover || (are_all_gone && is_current) => Ok(Plan::Survive),
+            _ if self.live().all(Other::is_present) && self.returned_logs().any(|log| log == Log::Lost) => {
+                Err(Remedy::LostLogs)
+            }
+            _ => Err(Remedy::MissingMembers),
+        }
+    }
+}

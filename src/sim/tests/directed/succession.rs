@@ -1,0 +1,295 @@
+//! Tests when a cluster begins a new incarnation, when it calls an operator instead, and what happens when a restored
+//! directory has given the cluster two histories.
+
+use crate::disks::{audit, cluster, node_spec, write};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::loss::{AcceptLossError, Loss};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::controller::pending_voters;
+use ringdove_engine::node::Remedy;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, whole};
+
+fn start(cluster: &mut Cluster, machines: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
+    machines.into_iter().map(|machine| cluster.start_on(node_spec(machine))).collect()
+}
+
+fn recovers(cluster: &mut Cluster, seed: u64) {
+    let is_complete = |cluster: &Cluster| {
+        whole(cluster) && cluster.agreed().is_some_and(|table| pending_voters(table).is_none())
+    };
+    assert!(cluster.run_until(60 * SECOND_US, is_complete), "seed {seed}: {:?}", cluster.agreed());
+}
+
+/// A cluster with data directories, some keys and all its voters.
+fn formed(
+    seed: u64,
+    count: u16,
+    survival: Survival,
+    level: Level,
+    mutation: Mutation,
+) -> (Cluster, Vec<NodeId>) {
+    let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival };
+    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+    (cluster.proves_deaths, cluster.sync_us, cluster.level_max) = (true, Some(SECOND_US), level);
+    let nodes = start(&mut cluster, 0..count);
+    recovers(&mut cluster, seed);
+    write(&mut cluster, nodes[0], 0);
+    cluster.run(2 * SECOND_US);
+    (cluster, nodes)
+}
+
+/// Runs `ringdove accept-loss --of-members`, which gives up the members and then the offline partitions.
+fn run_named_command(cluster: &mut Cluster, mut asked: NodeId) {
+    for loss in [Loss::Members, Loss::Partitions] {
+        let is_accepted = (0..80).any(|_| {
+            match cluster.input(asked, |engine, now| Some(engine.accept_loss(now, loss))) {
+                Some(Ok(_)) => return true,
+                Some(Err(AcceptLossError::TooEarly)) => cluster.run(SECOND_US / 4),
+                Some(Err(AcceptLossError::Another { quic, .. })) => {
+                    let is_named = |node: &NodeId| cluster.engine(*node).member().quic == quic;
+                    asked = cluster.live().into_iter().find(is_named).expect("the named node runs");
+                }
+                refusal => panic!("{loss:?}: {refusal:?}"),
+            }
+            false
+        });
+        assert!(is_accepted, "{loss:?}");
+    }
+}
+
+/// One node is paused while the others write. They are killed, and the paused node resumes. Returns that node.
+fn resumes_alone(seed: u64, count: u16, survival: Survival, mutation: Mutation) -> (Cluster, NodeId) {
+    let (mut cluster, nodes) = formed(seed, count, survival, Level::NEWEST, mutation);
+    // The only voter of a pair needs no new incarnation to continue.
+    let may_pause = |node: &NodeId| count > 2 || !cluster.engine(*node).is_leading();
+    let paused = nodes.iter().copied().filter(may_pause).cycle().nth(seed as usize).expect("a node");
+    let others: Vec<NodeId> = nodes.into_iter().filter(|&node| node != paused).collect();
+    cluster.pause(paused, 20 * SECOND_US);
+    cluster.run(12 * SECOND_US);
+    write(&mut cluster, others[0], 1);
+    assert!(!cluster.runs(paused));
+    others.iter().for_each(|&node| cluster.crash(node));
+    cluster.run(45 * SECOND_US);
+    (cluster, paused)
+}
+
+#[test]
+fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
+    for (count, survival) in [(2, Survival::Auto), (3, Survival::Takeover), (5, Survival::Takeover)] {
+        for seed in 0..3 {
+            let (mut cluster, paused) = resumes_alone(seed, count, survival, Mutation::default());
+            assert_eq!(
+                cluster.engine(paused).remedy(),
+                Some(Remedy::LaterWrites),
+                "{count} nodes, seed {seed}"
+            );
+            let own = cluster.nodes[&paused].disk;
+            start(&mut cluster, (0..count).filter(|&machine| Some(machine) != own));
+            recovers(&mut cluster, seed);
+            assert_eq!(cluster.engine(paused).remedy(), None);
+            audit(&mut cluster, paused, 1);
+        }
+        let (cluster, _) = resumes_alone(0, count, survival, Mutation::of(Mutant::TakeOverAfterPause));
+        assert_eq!(cluster.committed.takeovers, 1, "the mutant overrides {count} nodes");
+    }
+}
+
+#[test]
+fn a_node_that_was_paused_continues_on_the_command_that_it_names() {
+    for (count, survival) in [(2, Survival::Auto), (3, Survival::Takeover)] {
+        let (mut cluster, paused) = resumes_alone(1, count, survival, Mutation::default());
+        run_named_command(&mut cluster, paused);
+        cluster.run(10 * SECOND_US);
+        write(&mut cluster, paused, 2);
+    }
+}
+
+#[test]
+fn a_pause_that_ended_while_the_leader_lived_prevents_no_takeover() {
+    let (mut cluster, nodes) = formed(1, 2, Survival::Auto, Level::NEWEST, Mutation::default());
+    let leader = usize::from(cluster.engine(nodes[1]).is_leading());
+    cluster.pause(nodes[1 - leader], 6 * SECOND_US);
+    cluster.run(8 * SECOND_US);
+    recovers(&mut cluster, 1);
+    cluster.crash(nodes[leader]);
+    cluster.run(10 * SECOND_US);
+    write(&mut cluster, nodes[1 - leader], 1);
+}
+
+#[test]
+fn voters_that_have_lost_their_raft_logs_name_a_command_that_keeps_all_data() {
+    // The nodes, those that restart, and those of the latter that lose their logs.
+    for (seed, (count, restarted, lost)) in (0..).zip([(3, 3, 3), (3, 3, 2), (3, 2, 2), (5, 5, 3), (5, 3, 3)])
+    {
+        let (mut cluster, nodes) = cluster(seed, count);
+        recovers(&mut cluster, seed);
+        nodes[..usize::from(restarted)].iter().for_each(|&node| cluster.crash(node));
+        (0..lost).for_each(|machine| cluster.disks.get_mut(&machine).expect("a disk").voter_state = None);
+        let returned = start(&mut cluster, 0..restarted);
+        let all_name_it = |cluster: &Cluster| {
+            cluster.live().into_iter().all(|node| cluster.engine(node).remedy() == Some(Remedy::LostLogs))
+        };
+        assert!(cluster.run_until(15 * SECOND_US, all_name_it), "seed {seed}");
+        run_named_command(&mut cluster, returned[0]);
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, returned[0], 0);
+    }
+}
+
+/// Regression: the running node could not take over, and no rule let it continue with the voter that had returned.
+#[test]
+fn a_pair_whose_voter_returns_without_its_raft_log_needs_no_operator() {
+    for seed in 0..3 {
+        let (mut cluster, nodes) = formed(seed, 2, Survival::Majority, Level::NEWEST, Mutation::default());
+        let voter = u16::from(cluster.engine(nodes[1]).is_leading());
+        cluster.crash(nodes[usize::from(voter)]);
+        cluster.disks.get_mut(&voter).expect("a disk").voter_state = None;
+        let returned = cluster.start_on(node_spec(voter));
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, returned, 0);
+    }
+}
+
+/// Regression: below level 4, the survivor took empty directories at two addresses as proof that the originals were gone.
+#[test]
+fn empty_directories_at_the_addresses_of_a_majority_give_nothing_up() {
+    for level in [Level(3), Level::NEWEST] {
+        let (mut cluster, nodes) = formed(1, 3, Survival::Auto, level, Mutation::default());
+        nodes[1..].iter().for_each(|&node| cluster.crash(node));
+        let late = [1, 2].map(|machine| cluster.disks.remove(&machine).expect("a disk"));
+        start(&mut cluster, 1..3);
+        cluster.run(60 * SECOND_US);
+        assert_eq!(cluster.engine(nodes[0]).remedy(), Some(Remedy::MissingMembers), "level {level}");
+        cluster.disks.extend((3..).zip(late));
+        start(&mut cluster, 3..5);
+        recovers(&mut cluster, 1);
+        audit(&mut cluster, nodes[0], 0);
+    }
+}
+
+/// How the only peer that knows of the lost writes meets the restored directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Meeting {
+    Returns,
+    /// It returns after compaction has removed the restored node's earlier runs from the journal.
+    ReturnsAfterCompaction,
+    ReturnsWithAll,
+    /// It returns while the restored node is down, and meets only the third node.
+    ReturnsInItsAbsence,
+    ResumesFromPause,
+}
+
+/// Machine 0 is restored while machine 1, the only one that knows better, is away. It continues with machine 2, and
+/// restarts. Returns how often machine 1 sets its data aside afterwards, and whether it has kept its voter id.
+fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutation: Mutation) -> (u64, bool) {
+    let level = if holds_level_4 { Level::DURABLE } else { Level::NEWEST };
+    let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, level, mutation);
+    (cluster.level_max, cluster.holds_level) = (Level::NEWEST, holds_level_4);
+    let serves = |cluster: &mut Cluster, node: NodeId| {
+        let is_served = |cluster: &Cluster| {
+            let table = cluster.engine(node).table();
+            table.is_live(node) && table.partitions.iter().all(|held| cluster.runs(held.primary))
+        };
+        assert!(cluster.run_until(60 * SECOND_US, is_served), "seed {seed}");
+        cluster.run(2 * SECOND_US);
+    };
+    nodes.iter().for_each(|&node| cluster.crash(node));
+    let backup = cluster.disks[&0].clone();
+    let [first, peer] = start(&mut cluster, 0..2)[..] else { unreachable!() };
+    serves(&mut cluster, first);
+    write(&mut cluster, first, 1);
+    cluster.run(SECOND_US);
+    cluster.crash(first);
+    match meeting {
+        Meeting::ResumesFromPause => cluster.pause(peer, 100 * SECOND_US),
+        _ => cluster.crash(peer),
+    }
+    cluster.disks.insert(0, backup);
+    let [mut restored, third] = start(&mut cluster, [0, 2])[..] else { unreachable!() };
+    serves(&mut cluster, restored);
+    for _ in 0..restarts {
+        cluster.crash(restored);
+        restored = cluster.start_on(node_spec(0));
+        serves(&mut cluster, restored);
+    }
+    write(&mut cluster, restored, 2);
+    let mut discards = 0;
+    match meeting {
+        Meeting::Returns => {}
+        Meeting::ReturnsAfterCompaction => {
+            let end = cluster.disks[&0].end() as u64;
+            for number in 0..100 {
+                call(&mut cluster, restored, 7_000_000 + number, &[b"SET", b"large", &[b'v'; 2_000]]);
+                call(
+                    &mut cluster,
+                    restored,
+                    8_000_000 + number,
+                    &[b"SET", &number.to_le_bytes(), &[b'v'; 500]],
+                );
+                cluster.run(SECOND_US / 10);
+            }
+            assert!(cluster.engine(restored).needed_from().0 > end + 20_000, "seed {seed}: no compaction");
+            cluster.crash(restored);
+            restored = cluster.start_on(node_spec(0));
+            serves(&mut cluster, restored);
+        }
+        Meeting::ReturnsWithAll => {
+            [restored, third].into_iter().for_each(|node| cluster.crash(node));
+            restored = start(&mut cluster, [0, 2])[0];
+        }
+        Meeting::ReturnsInItsAbsence => {
+            cluster.run(2 * SECOND_US);
+            cluster.crash(restored);
+            cluster.run(5 * SECOND_US);
+        }
+        Meeting::ResumesFromPause => {
+            assert!(cluster.run_until(110 * SECOND_US, |cluster| !cluster.lives(peer)), "seed {seed}");
+            discards = cluster.nodes[&peer].data_discards;
+        }
+    }
+    let returned = cluster.start_on(node_spec(1));
+    if meeting == Meeting::ReturnsInItsAbsence {
+        cluster.run(15 * SECOND_US);
+        assert!(cluster.engine(returned).is_loading(), "seed {seed}: two histories have elected a leader");
+        restored = cluster.start_on(node_spec(0));
+    }
+    if mutation == Mutation::default() {
+        recovers(&mut cluster, seed);
+        assert_eq!(cluster.level(), level);
+        audit(&mut cluster, restored, 2);
+    } else {
+        cluster.run(20 * SECOND_US);
+    }
+    (
+        discards + cluster.nodes[&returned].data_discards,
+        cluster.engine(returned).voter() == nodes[1].as_voter(),
+    )
+}
+
+#[test]
+fn a_peer_sets_its_data_aside_however_often_a_restored_node_has_restarted() {
+    let meetings = [
+        Meeting::Returns,
+        Meeting::ReturnsAfterCompaction,
+        Meeting::ReturnsWithAll,
+        Meeting::ReturnsInItsAbsence,
+        Meeting::ResumesFromPause,
+    ];
+    for (seed, meeting) in (0..15).zip(meetings.into_iter().cycle()) {
+        let (discards, keeps_voter) = fork(seed, seed / 5, meeting, false, Mutation::default());
+        assert!(discards > 0 && !keeps_voter, "seed {seed}, {meeting:?}: {discards} {keeps_voter}");
+    }
+}
+
+#[test]
+fn a_fork_is_found_at_level_4_and_not_by_counting_runs() {
+    let (discards, keeps_voter) = fork(1, 2, Meeting::Returns, true, Mutation::default());
+    assert!(discards > 0 && !keeps_voter);
+    let (_, keeps_voter) = fork(1, 2, Meeting::Returns, false, Mutation::of(Mutant::CompareRunCounters));
+    assert!(keeps_voter, "the mutant lets the peer vote with the Raft log of the other history");
+}
