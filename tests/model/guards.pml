@@ -1,11 +1,11 @@
 /* The conditions under which each step is possible. */
 
 mtype = {
-	Resume, Elect, StepDown, Replicate, Commit, Install, TakeOver, Reunite, Exit,
+	Resume, Elect, StepDown, Replicate, Commit, Install, TakeOver, Reunite, Exit, Disown, GiveWay,
 	/* Entries that a leader appends. */
 	Admit, MarkDown, AddReplica, DropReplica, BeginChange, EndChange, Release, Shrunk, RaiseLevel,
 	/* Events outside the protocol. */
-	Write, Start, Kill, PowerCut, Sync, AskLeave, AskStop, AskMove, Cut, Heal
+	Write, Start, Kill, PowerCut, Sync, AskLeave, AskStop, AskMove, Cut, Heal, Empty, BackUp, Restore
 };
 
 /* The possible steps. The list is empty in every state that the verifier stores. */
@@ -214,7 +214,34 @@ inline list_reunion() {
 	END
 }
 
+/* At level 4, the newest table of a pair begins a later incarnation if the only voter has lost its log. */
+inline list_lost_voter() {
+	other = 0;
+	EACH(j) {
+		other = other || HAS(LINKED(i), j) && (NEWER_TABLE(j, i) || HAS(leaders, j) || LOG(j).voters == BIT(j) && !LOG(j).joint)
+	};
+	OFFER(has_lost && incarnation[i] && size[NEWEST(i).members] <= 2 && !other
+		&& WITHIN(NEWEST(i).live, LINKED(i)), Reunite, i, 0)
+}
+
+/*
+ * A peer compares a restored directory with its notes as soon as the two are linked. A witness passes on
+ * the ancestry of that directory while its node is down.
+ */
+inline list_checks() {
+	set = highest[informed_peers & running];
+	OFFER(set && restored == Stale && HAS(running, 0), Disown, 0, 0);
+	EACH(j) {
+		OFFER(HAS(set, j) && running & (witnesses | 1)
+			&& (restored == Forked || restored == Restarted && BROKEN != COUNT_RUNS), GiveWay, j, 0)
+	};
+	skip
+}
+
 inline list_protocol_steps() {
+#if RESTORED
+	list_checks();
+#endif
 	EACH(i) {
 		WHEN(HAS(running, i))
 			group = in_raft & peers[i];
@@ -224,6 +251,9 @@ inline list_protocol_steps() {
 			list_takeover();
 #if LEVEL < 4
 			list_reunion();
+#endif
+#if (EMPTIED || RESTORED) && NODES == 2
+			list_lost_voter();
 #endif
 			EACH(j) {
 				OFFER(MAY_INSTALL(j, i), Install, j, i);
@@ -235,15 +265,43 @@ inline list_protocol_steps() {
 	skip
 }
 
+/* Whether every table and log that is not outdated lists another in-sync replica than `node`, with the write. */
+inline check_redundancy(node) {
+	other = incarnation[node] && !has_lost && !HAS(running, node);
+	k = 0;
+	EACH(j) { WHEN(NEWER_TABLE(j, k)) k = j END };
+	other = other && size[TABLE(k).in_sync & holders] >= 2;
+	EACH(j) {
+		other = other && HAS(~holders | TABLE(j).in_sync, j);
+		WHEN(incarnation[j] == incarnation[k] && LOG(j).version >= TABLE(k).version)
+			other = other && size[LOG(j).in_sync] >= 2 && !LOG(j).joint
+		END
+	};
+	skip
+}
+
+/* The two histories of a restored directory never meet without its node or a witness. */
+#define MAY_START(node) (restored != Forked && restored != Restarted || !HAS(informed_peers, node) \
+	|| running & (witnesses | 1))
+
 inline list_events() {
 	listed = 0;
 	EACH(i) { listed = listed | LOG(i).members };
+#if RESTORED
+	OFFER(!backup_incarnation && !has_lost && kills < KILLS, BackUp, 0, 0);
+	check_redundancy(0);
+	OFFER(other && informed_peers, Restore, 0, 0);
+#endif
 	EACH(i) {
 #if MAY_SPLIT
-		OFFER(HAS(writing, i) && (holders != TABLE(i).in_sync || is_set_aside), Write, i, 0);
+		OFFER(HAS(writing, i) && (holders != TABLE(i).in_sync || is_set_aside) && !restored, Write, i, 0);
+#endif
+#if EMPTIED
+		check_redundancy(i);
+		OFFER(other, Empty, i, 0);
 #endif
 		/* New nodes are interchangeable, so they start in order. */
-		OFFER(!HAS(running | departed, i) && (HAS(used, i) || WITHIN(BIT(i) - 1, listed | departed)),
+		OFFER(!HAS(running | departed, i) && MAY_START(i) && (HAS(used, i) || WITHIN(BIT(i) - 1, listed | departed)),
 			Start, i, 0);
 		WHEN(HAS(running, i))
 			set = kills < KILLS && HAS(listed, i);

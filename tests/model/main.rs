@@ -195,6 +195,16 @@ fn stale_directories_do_not_override_the_cluster_at_level_4() {
 }
 
 #[test]
+fn a_pair_survives_an_emptied_directory() {
+    check("NODES=2 KILLS=3 EMPTIED=1 LATE=3", &[("EMPTIED_STAYS_IN_SYNC", SERVES_EVERY_WRITE)]);
+}
+
+#[test]
+fn three_voters_survive_an_emptied_or_restored_directory() {
+    check("NODES=3 KILLS=4 EMPTIED=1 RESTORED=1 AT_REST=1", &[("COUNT_RUNS", KEEPS_LOST_WRITE)]);
+}
+
+#[test]
 fn distributed_transactions_survive_failovers_and_lost_messages() {
     let Some(toolchain) = Toolchain::find() else { return };
     let _permit = busy_permits();

@@ -3,8 +3,9 @@
 hidden byte serves_every_write, keeps_lost_write, continues_with_all, continues_with_majority;
 
 /*
- * A serving node has every acknowledged write. The exception is a pair whose link was cut: there the
- * write must be set aside, or still be in a directory of another incarnation.
+ * A serving node has every acknowledged write. The exceptions are a pair whose link was cut, and a
+ * restored directory that no peer has detected in time. There the write must be set aside, or still be
+ * in a directory of another incarnation or history.
  */
 inline check_safety() {
 #if !MAY_SPLIT
@@ -13,11 +14,12 @@ inline check_safety() {
 #endif
 	EACH(i) {
 		WHEN(HAS(serving, i) && !WITHIN(TABLE(i).in_sync, holders))
-			serves_every_write = MAY_SPLIT && cuts > 0;
+			serves_every_write = MAY_SPLIT && cuts > 0 || restored;
 			assert(serves_every_write);
 			keeps_lost_write = is_set_aside;
 			EACH(j) {
-				keeps_lost_write = keeps_lost_write || HAS(holders, j) && incarnation[j] != incarnation[i]
+				keeps_lost_write = keeps_lost_write || (HAS(holders, j)
+					&& (incarnation[j] != incarnation[i] || HAS(informed_peers & ~admitted, j)))
 			};
 			assert(keeps_lost_write)
 		END

@@ -31,6 +31,14 @@
 #ifndef POWER_CUTS
 #define POWER_CUTS 0
 #endif
+/* Whether the directory of one killed node may be emptied, while another replica has every write. */
+#ifndef EMPTIED
+#define EMPTIED 0
+#endif
+/* Whether the directory of node 0 may be backed up, and later be restored in the same way. Needs AT_REST. */
+#ifndef RESTORED
+#define RESTORED 0
+#endif
 /* The set of nodes whose tables and logs may be late by any number of entries, and not only by one. */
 #ifndef LATE
 #define LATE 0
@@ -71,6 +79,10 @@
 #define ALL_WAIT 12
 /* Below level 4, a node acts on a table before it has synced it. */
 #define TABLE_NOT_SYNCED 13
+/* The node with an emptied directory counts as the in-sync replica that the directory was. */
+#define EMPTIED_STAYS_IN_SYNC 14
+/* A peer compares run counters, so a restored directory looks current once it has restarted in the cluster. */
+#define COUNT_RUNS 15
 
 #ifndef BROKEN
 #define BROKEN 0

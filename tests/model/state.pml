@@ -12,7 +12,8 @@
 
 /*
  * In a set of voters, bit n is the id that directory n has now, and bit n + 4 is an id that it has
- * dropped. A dropped id counts towards the size of the set, but never answers.
+ * dropped. A dropped id counts towards the size of the set, but never answers. In a set of in-sync
+ * replicas, bit n + 4 is a replica that directory n has lost.
  */
 #define DROPPED(set) ((set) << 4)
 
@@ -35,12 +36,14 @@ typedef Table {
 	bit level4
 };
 
-#define TABLES ((POWER_CUTS -> 4 : 2) * NODES)
 #if POWER_CUTS
-Table tables[4 * NODES];
+#define TABLES (4 * NODES)
+#elif RESTORED
+#define TABLES (2 * NODES + 2)
 #else
-Table tables[2 * NODES];
+#define TABLES (2 * NODES)
 #endif
+Table tables[TABLES];
 /* The table that a node has installed and journaled. */
 #define TABLE(node) tables[node]
 /* The result of all entries in the Raft log of a node, committed or not. */
@@ -48,12 +51,23 @@ Table tables[2 * NODES];
 /* What a power cut leaves of the table, and of a log that is not synced. */
 #define SYNCED_TABLE(node) tables[2 * NODES + (node)]
 #define SYNCED_LOG(node) tables[3 * NODES + (node)]
+/* The backup of node 0. A configuration has either power cuts or a backup. */
+#define BACKUP_TABLE tables[2 * NODES]
+#define BACKUP_LOG tables[2 * NODES + 1]
 
 /* Directories. An incarnation is 4 * generation + founder, or 0 in an empty directory. */
 byte incarnation[NODES];
 byte vote[NODES];    /* the highest term that the node has accepted */
 byte used;           /* the directories that a process has used, without those that have left */
 byte departed;       /* the directories that have left for good */
+
+/* The one directory that is emptied or restored. */
+bit has_lost;
+byte backup_incarnation;
+byte informed_peers;    /* the peers that have noted progress of node 0 which its backup lacks */
+byte witnesses;         /* the processes that have been members together with the restored node */
+mtype = { Stale, Forked, Restarted };
+mtype restored;         /* what has happened since the restore, until a peer detects it */
 
 /* Processes. */
 byte running;
@@ -73,10 +87,11 @@ byte cut;
 byte kills, requests, cuts;
 
 /*
- * The directories that have every acknowledged write. Both sides of a split pair may write, so there
- * the model follows a single write instead. Any write may become that one.
+ * The directories that have every acknowledged write. Both sides of a split pair may write, and so may
+ * the two histories of a restored directory. There the model follows a single write instead. Any write
+ * may become that one.
  */
-#define MAY_SPLIT (CUTS && FORMED < 3)
+#define MAY_SPLIT (CUTS && FORMED < 3 || RESTORED)
 byte holders;
 bit is_set_aside;
 
@@ -153,11 +168,12 @@ inline normalize() {
 	EACH(k) { vote[k] = RANK(vote[k], terms); LOG(k).term = RANK(LOG(k).term, terms) };
 #endif
 	/* Once all directories are in one incarnation, its number no longer matters. */
-	set = 0;
-	other = 0;
+	set = (backup_incarnation > 0);
+	other = backup_incarnation;
 	EACH(k) {
 		WHEN(incarnation[k] && incarnation[k] != other) other = incarnation[k]; set++ END
 	};
 	EACH(k) { WHEN(set == 1 && incarnation[k]) incarnation[k] = 4 END };
+	WHEN(set == 1 && backup_incarnation) backup_incarnation = 4 END;
 	skip
 }

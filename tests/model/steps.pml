@@ -49,6 +49,20 @@ inline drop_voter_id() {
 	skip
 }
 
+/* Directory i no longer counts as a voter or as a replica, and its node joins as a new member. */
+inline disown() {
+	incarnation[i] = 0;
+	erase(TABLE(i));
+	drop_voter_id();
+	holders = holders & ~BIT(i);
+	for (k : 0 .. TABLES - 1) {
+		WHEN(BROKEN != EMPTIED_STAYS_IN_SYNC)
+			tables[k].in_sync = tables[k].in_sync & ~BIT(i) | DROPPED(tables[k].in_sync & BIT(i))
+		END
+	};
+	skip
+}
+
 /* Node i continues from its table as the only voter and the only live member. */
 inline begin_incarnation() {
 	assert(incarnation[i] < 252);
@@ -200,8 +214,44 @@ inline take_step() {
 		requests++
 	:: step == Cut -> cut = BIT(i) | BIT(j); cuts++
 	:: step == Heal -> cut = 0
+#if EMPTIED
+	:: step == Empty -> has_lost = 1; disown()
+#endif
+#if RESTORED
+	:: step == BackUp -> backup_incarnation = incarnation[0]; copy(BACKUP_TABLE, TABLE(0)); copy(BACKUP_LOG, LOG(0))
+	:: step == Restore ->
+		has_lost = 1;
+		restored = Stale;
+		holders = holders & ~1;
+		incarnation[0] = backup_incarnation; copy(TABLE(0), BACKUP_TABLE); copy(LOG(0), BACKUP_LOG);
+		backup_incarnation = 0; erase(BACKUP_TABLE); erase(BACKUP_LOG)
+	:: step == Disown -> restored = 0; informed_peers = 0; halt(1); halted = halted & ~1; disown()
+	:: step == GiveWay ->
+		informed_peers = informed_peers & ~BIT(i);
+		halt(BIT(i)); halted = halted & ~BIT(i);
+		give_way();
+		disown()
+#endif
 	:: else -> propose()
 	fi;
+#if RESTORED
+	/* Members exchange their progress. A restored directory that is admitted has forked the history. */
+	WHEN(HAS(TABLE(0).current, 0))
+		EACH(k) {
+			WHEN(k > 0 && backup_incarnation && HAS(TABLE(k).current & TABLE(0).current, k))
+				informed_peers = informed_peers | BIT(k)
+			END
+		};
+		EACH(k) {
+			WHEN(k > 0 && restored && HAS(TABLE(k).current, k) && HAS(TABLE(k).current, 0))
+				witnesses = witnesses | BIT(k)
+			END
+		};
+		WHEN(restored == Stale && witnesses) restored = Forked END
+	END;
+	witnesses = witnesses & running;
+	WHEN(step == Kill && i == 0 && restored == Forked) restored = Restarted END;
+#endif
 #if POWER_CUTS
 	/* After the last kill, it no longer matters what is synced. */
 	EACH(k) { WHEN(kills == KILLS) erase(SYNCED_TABLE(k)); erase(SYNCED_LOG(k)) END };
