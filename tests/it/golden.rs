@@ -108,11 +108,16 @@ fn recode(name: &str, bytes: &[u8]) -> Recoded {
 fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const REPORT: u8 = 19;
     const TABLE: u8 = 14;
+    const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
-    let messages: [Vec<_>; 3] =
-        [variants(&[], 23..56), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, level]]];
+    let messages: [Vec<_>; 4] = [
+        variants(&[], 23..56),
+        variants(&[STORE], 4..8),
+        variants(&[REPORT, 1], 0..24),
+        vec![vec![TABLE, 0, level]],
+    ];
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
