@@ -139,7 +139,7 @@ fn refused_configurations_name_the_file_the_line_and_the_reason() {
 #[test]
 fn a_development_cluster_starts_and_stops() {
     let _permit = permit();
-    let mut child = Child::start(ringdove().args(["dev", "--nodes", "2"]));
+    let mut child = Child::start(ringdove().args(["dev", "--nodes", "3"]));
     let lines = child.lines.clone();
     let deadline = Duration::from_secs(60);
     eventually("its addresses are printed", deadline, || {
@@ -155,6 +155,11 @@ fn a_development_cluster_starts_and_stops() {
     let mut resp = ringdove_testkit::resp::Resp::connect(resp).unwrap();
     resp.words("SET a 1").unwrap();
     assert!(resp.words("GET a").unwrap().error().is_none());
+    // A dead member must not make the other nodes wait for it when they stop.
+    let pid =
+        address("dev-3", 3).expect("a third node").parse().ok().and_then(rustix::process::Pid::from_raw);
+    rustix::process::kill_process(pid.expect("a process id"), Signal::KILL).expect("the node runs");
+    lines.wait_for("dev-3 is gone");
     child.signal(Signal::INT);
     let status = child.wait(deadline);
     assert!(status.success(), "{status}: {}", lines.all().join("\n"));

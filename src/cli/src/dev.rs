@@ -4,7 +4,6 @@ use crate::ready::{Listening, Ready};
 use crate::signals::Signals;
 use crate::{Failure, Outcome, block_on, console};
 use ringdove_server::output;
-use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
@@ -13,12 +12,17 @@ use tokio::process::{Child, ChildStdin, Command};
 
 /// How long a child may take to print its `ringdove ready` line.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// The flag and the default port of each of a node's addresses.
+const LISTENERS: [(&str, u16); 3] = [("--resp", 6379), ("--quic", 7379), ("--admin", 9379)];
 
 #[derive(clap::Args)]
 pub struct DevArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=32))]
     nodes: u8,
+    /// Use consecutive ports instead of free ones. The first node gets the default ports 6379, 7379 and 9379
+    #[arg(long)]
+    fixed_ports: bool,
     /// Flags for every node, such as: -- --replicas 3 --max-memory 100mb
     #[arg(last = true, value_name = "NODE FLAGS")]
     flags: Vec<OsString>,
@@ -63,9 +67,8 @@ async fn cluster(args: DevArgs) -> Outcome {
 /// A running child. Dropping it kills the process.
 struct DevNode {
     child: Child,
-    /// The child's standard input. It is kept open because the child exits when the pipe closes, which happens when
-    /// this process ends.
-    _stdin: ChildStdin,
+    /// The child's standard input. The child exits when this pipe closes, which also happens when this process ends.
+    stdin: Option<ChildStdin>,
     at: Listening,
 }
 
@@ -75,8 +78,9 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
     let spawn = |number: u8, seed: Option<&str>| {
         let mut command = Command::new(&program);
         command.args(["node", "--exit-with-stdin", "--name", &format!("dev-{number}")]);
-        for listener in ["--resp", "--quic", "--admin"] {
-            command.args([listener, "127.0.0.1:0"]);
+        for (listener, first_port) in LISTENERS {
+            let port = if args.fixed_ports { first_port + u16::from(number - 1) } else { 0 };
+            command.args([listener, &format!("127.0.0.1:{port}")]);
         }
         command.args(seed.iter().flat_map(|seed| ["--seed", seed]));
         if !args.flags.iter().any(|flag| flag.to_string_lossy().starts_with("--log")) {
@@ -124,7 +128,7 @@ async fn ready(mut child: Child) -> Result<DevNode, Failure> {
                     output::stdout().line(line);
                 }
             });
-            Ok(DevNode { child, _stdin: stdin, at })
+            Ok(DevNode { child, stdin: Some(stdin), at })
         }
         Ok(Ok(None)) => {
             let status = child.wait().await?;
@@ -151,13 +155,8 @@ async fn next_exit(nodes: &mut [DevNode]) -> (usize, ExitStatus) {
 
 /// Asks every node to stop and waits for them. Returns whether all ended with success.
 async fn stop(nodes: &mut Vec<DevNode>) -> bool {
-    for node in nodes.iter() {
-        let pid = node.child.id().and_then(|id| Pid::from_raw(id as i32));
-        if let Some(pid) = pid {
-            // The process may have exited already.
-            let _gone = kill_process(pid, Signal::TERM).is_err();
-        }
-    }
+    // After SIGTERM, the nodes would wait for another node to take over their data, and no such node is left.
+    nodes.iter_mut().for_each(|node| node.stdin = None);
     let mut clean = true;
     while !nodes.is_empty() {
         let (index, status) = next_exit(nodes).await;
@@ -168,12 +167,14 @@ async fn stop(nodes: &mut Vec<DevNode>) -> bool {
     clean
 }
 
-/// The table of addresses.
+/// The table of addresses and process ids.
 fn addresses(nodes: &[DevNode]) -> String {
-    let mut text = format!("{:<8} {:<22} {:<22} {}\n", "NODE", "REDIS CLIENTS", "QUIC", "ADMIN PAGE");
-    for DevNode { at, .. } in nodes {
+    let mut text =
+        format!("{:<8} {:<22} {:<22} {:<24} {}\n", "NODE", "REDIS CLIENTS", "QUIC", "ADMIN PAGE", "PID");
+    for DevNode { at, child, .. } in nodes {
         let (resp, quic) = (at.resp.to_string(), at.quic.to_string());
-        text += &format!("{:<8} {resp:<22} {quic:<22} http://{}/\n", at.name, at.admin);
+        let (page, pid) = (format!("http://{}/", at.admin), child.id().unwrap_or_default());
+        text += &format!("{:<8} {resp:<22} {quic:<22} {page:<24} {pid}\n", at.name);
     }
     let first = &nodes[0].at;
     text += &format!(
