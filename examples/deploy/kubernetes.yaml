@@ -1,13 +1,95 @@
-# Runs three nodes, on separate machines if possible:
+# Runs three nodes, on separate machines if possible. docs/kubernetes.md explains this file.
 #
 #   kubectl create secret generic ringdove --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 #   kubectl apply -f kubernetes.yaml
 #
 # Redis clients connect to ringdove:6379. Change the image name to point to your own registry.
 #
-# Remove nodes one at a time. Scale down by one, and run "ringdove status" in another pod until it reports
-# that all partitions are fully replicated. Rebuilding starts after a minute (--rebuild-after). You can then
-# delete the volume of the removed pod.
+# This file is generated from the Helm chart in the directory "chart", with its default values.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: ringdove
+  labels: { app: ringdove }
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: ringdove }
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: ringdove
+  labels: { app: ringdove }
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ringdove
+  labels: { app: ringdove }
+data:
+  # The number of nodes is not part of the pods' template, because a change would then restart all pods.
+  nodes: "3"
+  start: |
+    # Starts the node with the addresses of its pod.
+    set -eu
+    case $POD_IP in
+    *:*) own="[$POD_IP]" any="[::]" ;;
+    *) own=$POD_IP any=0.0.0.0 ;;
+    esac
+    export RINGDOVE_ADVERTISE="$own:7379"
+    export RINGDOVE_RESP="$any:6379" RINGDOVE_QUIC="$any:7379" RINGDOVE_ADMIN="$any:9379"
+
+    # The name of a machine may have 253 characters, but that of a zone only 64. The hash keeps shortened names distinct.
+    zone=${RINGDOVE_ZONE:-}
+    if [ "${#zone}" -gt 64 ]; then
+      RINGDOVE_ZONE=$(printf '%.47s-%.16s' "$zone" "$(printf %s "$zone" | sha256sum)")
+    fi
+    exec ringdove node
+  stop: |
+    # Runs before Kubernetes sends SIGTERM to the node. Only the StatefulSet's number of replicas tells whether the pod
+    # is being removed or restarted. If that number is unknown, the node stops as a member and keeps its data.
+    set -eu
+    account=/var/run/secrets/kubernetes.io/serviceaccount
+    api=https://kubernetes.default.svc/apis/apps/v1/namespaces/$(cat $account/namespace)
+    scale=$(printf 'Authorization: Bearer %s' "$(cat $account/token)" |
+      curl --fail --silent --show-error --max-time 3 --retry 2 --cacert $account/ca.crt --header @- \
+        "$api/statefulsets/${POD_NAME%-*}/scale")
+    wanted=$(printf %s "$scale" | tr -d ' \n' | sed -n 's/.*"spec":{"replicas":\([0-9]*\).*/\1/p')
+
+    # With no replicas, the whole cluster is being stopped, and no node could take over the data.
+    if [ "${wanted:-0}" -eq 0 ]; then exit 0; fi
+    if [ "${POD_NAME##*-}" -ge "$wanted" ]; then exec ringdove leave; fi
+
+    # A cluster of fewer than three nodes never has a node to spare.
+    if [ "$wanted" -lt 3 ]; then exit 0; fi
+    deadline=$(($(date +%s) + WAIT_SECONDS))
+    until curl --fail --silent --max-time 3 'http://127.0.0.1:9379/readyz?safe-to-stop=1'; do
+      if [ "$(date +%s)" -ge "$deadline" ]; then exit 0; fi
+      sleep 1
+    done
+---
+# A stopping pod reads the size of its own StatefulSet, and needs no other access.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ringdove
+  labels: { app: ringdove }
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: [ringdove]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: ringdove
+  labels: { app: ringdove }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: ringdove }
+subjects:
+  - { kind: ServiceAccount, name: ringdove }
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,19 +115,11 @@ spec:
     - { name: quic, port: 7379, protocol: UDP }
     - { name: admin, port: 9379 }
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: ringdove
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app: ringdove }
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: ringdove
+  labels: { app: ringdove }
 spec:
   serviceName: ringdove-nodes
   replicas: 3
@@ -59,9 +133,10 @@ spec:
       labels: { app: ringdove }
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9379" }
     spec:
-      # A node with a volume stops quickly. A node without a volume first hands its partitions over, which can
-      # take up to --drain-timeout.
-      terminationGracePeriodSeconds: 70
+      serviceAccountName: ringdove
+      # The variables for a service whose name begins with "ringdove" would look like misspelt settings.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 300
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -73,54 +148,70 @@ spec:
       securityContext: { runAsNonRoot: true, runAsUser: 7379, runAsGroup: 7379, fsGroup: 7379, fsGroupChangePolicy: OnRootMismatch }
       containers:
         - name: ringdove
-          image: ringdove:latest
+          image: "ringdove:latest"
+          command: [sh, /etc/ringdove/scripts/start]
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
-            - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: WAIT_SECONDS, value: "60" }
+            - { name: RINGDOVE_NAME, value: $(POD_NAME) }
             # Treat each machine as a zone, so that the replicas of a partition go to different machines.
             - name: RINGDOVE_ZONE
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
-            - { name: RINGDOVE_SEED, value: "ringdove-nodes:7379" }
             # DNS lists only the pods that have started so far, so tell the nodes how many to expect.
-            - { name: RINGDOVE_EXPECT_NODES, value: "3" }
-            - { name: RINGDOVE_SECRET_FILE, value: /etc/ringdove/secret }
-            - { name: RINGDOVE_MAX_MEMORY, value: 1gb }
-            # Use a subdirectory, because the root of the volume may contain "lost+found".
-            - { name: RINGDOVE_DATA, value: /var/lib/ringdove/node }
+            - name: RINGDOVE_EXPECT_NODES
+              valueFrom: { configMapKeyRef: { name: ringdove, key: nodes } }
+            - { name: RINGDOVE_DATA, value: "/var/lib/ringdove/node" }
+            - { name: RINGDOVE_DRAIN_TIMEOUT, value: "220s" }
+            - { name: RINGDOVE_MAX_MEMORY, value: "1gb" }
+            - { name: RINGDOVE_REPLICAS, value: "2" }
+            - { name: RINGDOVE_SECRET_FILE, value: "/etc/ringdove/cluster/secret" }
+            - { name: RINGDOVE_SEED, value: "ringdove-nodes:7379" }
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: quic, containerPort: 7379, protocol: UDP }
             - { name: admin, containerPort: 9379 }
-          # This probe makes a rolling update wait until all partitions are fully replicated.
+          # This probe makes a rolling update wait until the restarted node has its replicas.
           startupProbe:
-            httpGet: { path: "/readyz?cluster=1", port: admin }
+            httpGet: { path: "/readyz?caught-up=1", port: admin }
             periodSeconds: 2
+            timeoutSeconds: 3
             failureThreshold: 1800
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 2
+            timeoutSeconds: 3
           livenessProbe:
             httpGet: { path: /healthz, port: admin }
+            timeoutSeconds: 3
+            # A node that hangs does not react to SIGTERM either.
+            terminationGracePeriodSeconds: 10
+          lifecycle:
+            preStop:
+              exec: { command: [sh, /etc/ringdove/scripts/stop] }
           resources:
-            # Allow for RINGDOVE_MAX_MEMORY, plus the buffers for connections and replication.
-            requests: { cpu: "1", memory: 1536Mi }
-            limits: { memory: 1536Mi }
+            limits:
+              memory: 1536Mi
+            requests:
+              cpu: "1"
+              memory: 1536Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
-            - { name: secret, mountPath: /etc/ringdove, readOnly: true }
+            - { name: scripts, mountPath: /etc/ringdove/scripts, readOnly: true }
+            - { name: cluster, mountPath: /etc/ringdove/cluster, readOnly: true }
             - { name: data, mountPath: /var/lib/ringdove }
       volumes:
-        - name: secret
-          secret: { secretName: ringdove }
+        - { name: scripts, configMap: { name: ringdove } }
+        - { name: cluster, secret: { secretName: "ringdove" } }
   # The volumes survive the deletion of pods, so the nodes restart with their data.
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          # Allow for twice RINGDOVE_MAX_MEMORY, plus 2 GB.
           requests: { storage: 4Gi }

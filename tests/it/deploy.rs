@@ -1,5 +1,7 @@
 //! Checks that the files in `examples/deploy` are valid, and refer only to settings and metrics that exist.
 
+mod chart;
+
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::{http, tools};
@@ -17,10 +19,12 @@ fn words(text: &str, prefix: &str, belongs: impl Fn(char) -> bool) -> BTreeSet<S
     behind.map(|text| text.chars().take_while(|&letter| belongs(letter)).collect()).collect()
 }
 
-fn run(program: &Path, args: &[&str]) {
+/// Runs a program in the directory of the examples, and returns its output.
+fn run(program: &Path, args: &[&str]) -> String {
     let output = Command::new(program).args(args).current_dir(directory()).output().expect("it runs");
     let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{args:?}: {}{}", said(&output.stdout), said(&output.stderr));
+    said(&output.stdout)
 }
 
 #[test]

@@ -1,0 +1,125 @@
+{{- $name := .Release.Name }}
+{{- $secrets := include "ringdove.secrets" . | fromYaml }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: { app: {{ $name }} }
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.nodes }}
+  # Start all pods together, because the first node cannot become ready alone. Updates still replace one pod
+  # at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { app: {{ $name }} }
+  template:
+    metadata:
+      labels: { app: {{ $name }} }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9379" }
+    spec:
+      serviceAccountName: {{ $name }}
+      # The variables for a service whose name begins with "ringdove" would look like misspelt settings.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.stopping.gracePeriodSeconds }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app: {{ $name }} }
+      {{- if eq .Values.zones "topology" }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: { app: {{ $name }} }
+      {{- end }}
+      {{- range $field, $value := dict "imagePullSecrets" .Values.image.pullSecrets "nodeSelector" .Values.nodeSelector "tolerations" .Values.tolerations }}
+      {{- if $value }}
+      {{ $field }}:
+        {{- toYaml $value | nindent 8 }}
+      {{- end }}
+      {{- end }}
+      securityContext: { runAsNonRoot: true, runAsUser: 7379, runAsGroup: 7379, fsGroup: 7379, fsGroupChangePolicy: OnRootMismatch }
+      containers:
+        - name: ringdove
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+          command: [sh, /etc/ringdove/scripts/start]
+          env:
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: WAIT_SECONDS, value: {{ .Values.stopping.waitSeconds | quote }} }
+            - { name: RINGDOVE_NAME, value: $(POD_NAME) }
+            {{- if eq .Values.zones "machine" }}
+            # Treat each machine as a zone, so that the replicas of a partition go to different machines.
+            - name: RINGDOVE_ZONE
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            {{- else if eq .Values.zones "topology" }}
+            - name: RINGDOVE_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- end }}
+            # DNS lists only the pods that have started so far, so tell the nodes how many to expect.
+            - name: RINGDOVE_EXPECT_NODES
+              valueFrom: { configMapKeyRef: { name: {{ $name }}, key: nodes } }
+            {{- range $flag, $value := include "ringdove.settings" . | fromYaml }}
+            - { name: RINGDOVE_{{ $flag | upper | replace "-" "_" }}, value: {{ $value | quote }} }
+            {{- end }}
+          ports:
+            - { name: redis, containerPort: 6379 }
+            - { name: quic, containerPort: 7379, protocol: UDP }
+            - { name: admin, containerPort: 9379 }
+          # This probe makes a rolling update wait until the restarted node has its replicas.
+          startupProbe:
+            httpGet: { path: "/readyz?caught-up=1", port: admin }
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 1800
+          readinessProbe:
+            httpGet: { path: /readyz, port: admin }
+            periodSeconds: 2
+            timeoutSeconds: 3
+          livenessProbe:
+            httpGet: { path: /healthz, port: admin }
+            timeoutSeconds: 3
+            # A node that hangs does not react to SIGTERM either.
+            terminationGracePeriodSeconds: 10
+          lifecycle:
+            preStop:
+              exec: { command: [sh, /etc/ringdove/scripts/stop] }
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: scripts, mountPath: /etc/ringdove/scripts, readOnly: true }
+            {{- range $purpose, $_ := $secrets }}
+            - { name: {{ $purpose }}, mountPath: /etc/ringdove/{{ $purpose }}, readOnly: true }
+            {{- end }}
+            {{- if .Values.persistence.enabled }}
+            - { name: data, mountPath: /var/lib/ringdove }
+            {{- end }}
+      volumes:
+        - { name: scripts, configMap: { name: {{ $name }} } }
+        {{- range $purpose, $secret := $secrets }}
+        - { name: {{ $purpose }}, secret: { secretName: {{ $secret | quote }} } }
+        {{- end }}
+  {{- if .Values.persistence.enabled }}
+  # The volumes survive the deletion of pods, so the nodes restart with their data.
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.persistence.size }} }
+  {{- end }}

@@ -1,0 +1,123 @@
+"""Scenarios for the chart, with real nodes. The arguments are the name of a scenario and an empty directory."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import redis
+
+from kubelet import Release, eventually, run
+
+HERE = Path(__file__).parent
+KEYS = {f"key{number}": str(number) for number in range(500)}
+SECRET = {"ringdove": {"secret": "the secret of this test's cluster"}}
+LEFT, STAYED = "left the cluster permanently", "all data is saved in the data directory"
+
+
+def client(pod, **options):
+    return redis.Redis(pod.ip, decode_responses=True, **options)
+
+
+def settle(release, members, **options):
+    """Waits until the cluster has that many members, all of them up, and can lose one. Then checks the keys."""
+    pod = release.pods[0]
+    has_members = lambda: [member["status"] for member in pod.status()["members"]] == ["up"] * members
+    eventually(f"{members} members", lambda: has_members() and pod.get("/readyz?safe-to-stop=1"))
+    assert client(pod, **options).mget(KEYS) == list(KEYS.values())
+
+
+def scaling(directory):
+    """With the default values, IPv6 and long machine names, only scaling down makes nodes leave."""
+    release = Release("ringdove", directory, True, SECRET, [])
+    release.scale(5)
+    client(release.pods[4]).mset(KEYS)
+    settle(release, 5)
+    assert len({member["zone"] for member in release.pods[0].status()["members"]} - {None}) == 5
+
+    assert STAYED in release.restart(4).log
+    settle(release, 5)
+
+    assert [LEFT in pod.log for pod in release.scale(3)] == [True, True]
+    settle(release, 3)
+    assert len(release.pods[0].status()["voters"]) == 3
+
+    # The fourth pod gets the volume of the node that has left.
+    release.scale(4)
+    settle(release, 4)
+
+    assert [STAYED in pod.log for pod in release.scale(0)] == [True] * 4
+    release.scale(4)
+    settle(release, 4)
+
+    # A pod that cannot ask the API stays a member.
+    release.api_answers = False
+    (stayed,) = release.scale(3)
+    assert stayed.hook_status != 0 and STAYED in stayed.log
+    release.api_answers = True
+
+    # The cluster cannot spare a node now, so a pod that is to restart waits until the manual's remedy has been applied.
+    eventually("the loss is noticed", lambda: not release.pods[2].get("/readyz?safe-to-stop=1"))
+    hook = release.pods[2].begin_stop()
+    try:
+        sys.exit(f"the hook ended with {hook.wait(2)} instead of waiting")
+    except subprocess.TimeoutExpired:
+        pass
+    eventually("the member is forgotten", lambda: release.pods[0].spawn(["ringdove", "forget", stayed.name]).wait() == 0)
+    assert hook.wait() == 0
+    settle(release, 3)
+
+
+def all_options(directory):
+    """Certificates, users, zones, standalone mode and further settings reach the nodes."""
+    certs = directory / "certs"
+    for arguments in [["init"], ["issue", "node"], ["issue", "--client", "client"]]:
+        run("ringdove", "certs", *arguments, "--dir", certs)
+    secrets = {
+        "certificates": {file.name: file.read_text() for file in certs.glob("*/*")},
+        "password": {"password": "of-default"},
+        "users": {"users.acl": "user shop on >of-shop ~key* +@all\n"},
+    }
+    release = Release("sessions", directory, False, secrets, ["--values", HERE / "all-options.yaml"])
+    release.scale(4)
+    login = {"username": "shop", "password": "of-shop"}
+    shop = client(release.pods[3], **login)
+    shop.mset(KEYS)
+    assert shop.info()["redis_mode"] == "standalone"
+    assert shop.config_get("maxmemory-policy") == {"maxmemory-policy": "allkeys-lru"}
+    assert client(release.pods[1], password="of-default").ping()
+    try:
+        client(release.pods[1]).get("key1")
+        sys.exit("a client without a password was served")
+    except redis.AuthenticationError:
+        pass
+    settle(release, 4, **login)
+    status = release.pods[0].status()
+    assert status["settings"]["replicas"] == 3
+    assert {member["zone"] for member in status["members"]} == {"zone-0", "zone-1", "zone-2"}
+
+    (endpoint,) = release.objects["ServiceMonitor", "sessions"]["spec"]["endpoints"]
+    ports = {port["name"]: port["port"] for port in release.objects["Service", "sessions-nodes"]["spec"]["ports"]}
+    assert b"ringdove_safe_to_stop" in release.pods[0].get(endpoint["path"], ports[endpoint["port"]])
+
+    assert [LEFT in pod.log for pod in release.scale(3)] == [True]
+    settle(release, 3, **login)
+
+
+def no_options(directory):
+    """Without volumes, the data survives a rolling update."""
+    release = Release("cache", directory, False, SECRET, ["--values", HERE / "no-options.yaml"])
+    release.scale(3)
+    client(release.pods[0]).mset(KEYS)
+    for ordinal in [2, 1, 0]:
+        release.restart(ordinal)
+    settle(release, 3)
+
+
+if __name__ == "__main__":
+    scenario, work = sys.argv[1], Path(sys.argv[2])
+    try:
+        {each.__name__: each for each in [scaling, all_options, no_options]}[scenario](work)
+    except BaseException:
+        for log in sorted(work.glob("*.log")):
+            print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
+        raise
