@@ -104,3 +104,32 @@ tests:
         eval_time: 7m
         exp_samples:
           - { labels: '{alertname="RingdoveAllNodesDown",severity="page"}', value: 1 }
+  - name: an alert fires when no node could be spared for a while
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_safe_to_stop{instance="a"}', values: "0x20" }
+      - { series: 'ringdove_members{instance="a",status="up"}', values: "3x20" }
+      - { series: 'ringdove_members{instance="a",status="down"}', values: "2x20" }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: RingdoveNoNodeToSpare }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingdoveNoNodeToSpare",alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - { labels: "{}", value: 1 }
+  - name: a cluster that can spare a node again is quiet
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_safe_to_stop{instance="a"}', values: "0x5 1x15" }
+      - { series: 'ringdove_members{instance="a",status="up"}', values: "3x20" }
+      - { series: 'ringdove_members{instance="a",status="down"}', values: "0x20" }
+    alert_rule_test:
+      - { eval_time: 18m, alertname: RingdoveNoNodeToSpare }
+  - name: a cluster of two nodes is not expected to spare one
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_safe_to_stop{instance="a"}', values: "0x20" }
+      - { series: 'ringdove_members{instance="a",status="up"}', values: "2x20" }
+      - { series: 'ringdove_members{instance="a",status="down"}', values: "0x20" }
+    alert_rule_test:
+      - { eval_time: 18m, alertname: RingdoveNoNodeToSpare }

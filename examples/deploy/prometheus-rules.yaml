@@ -31,7 +31,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} partitions have had no live primary for 30 s"
-          action: A failover takes 3 s. `ringdove status` says what it waits for.
+          action: A failover takes a few seconds. `ringdove status` says what it waits for.
       # A node reports incarnation 0 while it reads its data directory or waits for a cluster.
       - alert: RingdoveTwoClusters
         expr: count(count by (incarnation) (ringdove_cluster_info{incarnation!~"0+"})) > 1
@@ -48,7 +48,15 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} members are down"
-          action: Restart them, or start others in their place. Their partitions have new replicas unless an alert says otherwise.
+          action: Restart them. If one is gone for good, remove it with `ringdove forget NAME`, because it still counts towards the majority.
+      # Smaller clusters may never have a node to spare. Neither has one with --replicas 1, so remove this alert there.
+      - alert: RingdoveNoNodeToSpare
+        expr: max(ringdove_safe_to_stop) == 0 and max(sum by (instance) (ringdove_members)) >= 3
+        for: 15m
+        labels: { severity: page }
+        annotations:
+          summary: One more failure could cost the cluster data or its majority
+          action: Stop no node. `/readyz?safe-to-stop=1` gives the reason. Restart the members that are down, or replace them.
       - alert: RingdoveCopiesMissing
         expr: max(ringdove_under_replicated_partitions) > 0
         for: 15m
