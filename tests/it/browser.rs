@@ -7,11 +7,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+/// The names under which a suitable browser may be installed.
+pub const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// Time limit for the browser, on a busy machine.
 const BROWSER_DEADLINE: Duration = Duration::from_secs(90);
 
 /// Opens `url` without a window, and returns the document when the page has settled.
-fn dump(program: &Path, url: &str, more: &[&str]) -> String {
+pub fn dump(program: &Path, url: &str, more: &[&str]) -> String {
     let profile = tempfile::tempdir().unwrap();
     let mut browser = Command::new(program)
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"])
@@ -47,7 +49,7 @@ fn dump(program: &Path, url: &str, more: &[&str]) -> String {
 
 #[test]
 fn the_admin_page_draws_three_members_and_the_ring() {
-    let Some(program) = tools::find(&["chromium", "chromium-browser", "google-chrome"]) else { return };
+    let Some(program) = tools::find(&BROWSERS) else { return };
     let cluster = Cluster::start(3);
     ringdove_testkit::load::touch_everything("page", cluster.nodes[0].resp);
     let url = format!("http://{}/", cluster.nodes[0].admin);

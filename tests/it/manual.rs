@@ -1,10 +1,14 @@
-//! The manual: its commands run, its links lead somewhere, and its tables are complete.
+//! The manual: its commands run, its links lead somewhere, and its reference pages are current.
 
-use clap::Args;
-use ringdove::config::{Change, Settings, change_of};
+mod commands;
+mod generated;
+mod http;
+mod metrics;
+mod settings;
+mod site;
+
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::{program, tools};
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,9 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Programs in the commands that `manual/programs.sh` stands in for.
-const PROGRAMS: [&str; 6] = ["ringdove", "redis-cli", "curl", "cargo", "docker", "kubectl"];
-/// If this environment variable is set, the test regenerates the table of settings.
-const RECORD: &str = "RINGDOVE_RECORD";
+const PROGRAMS: [&str; 7] = ["ringdove", "redis-cli", "curl", "cargo", "docker", "kubectl", "helm"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -26,9 +28,20 @@ fn read(page: &Path) -> String {
 
 /// The paths of all pages of the manual.
 pub fn pages() -> Vec<PathBuf> {
-    let directories =
-        ["", "docs", "certs", "examples/deploy", ".fuzz"].map(|directory| root().join(directory));
-    let files = directories.iter().flat_map(|directory| fs::read_dir(directory).expect("a directory"));
+    let directories = [
+        "",
+        "docs",
+        "benches",
+        "certs",
+        "examples/deploy",
+        "examples/queue_failover",
+        "tests",
+        "tests/clients",
+        "tests/model",
+        ".fuzz",
+    ];
+    let files =
+        directories.iter().flat_map(|directory| fs::read_dir(root().join(directory)).expect("a directory"));
     let mut pages: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
     pages.retain(|page| page.extension().is_some_and(|extension| extension == "md"));
     pages.sort();
@@ -41,8 +54,12 @@ fn blocks(text: &str) -> Vec<&str> {
     text.split("\n```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("sh\n")).collect()
 }
 
-/// If a command ends with a comment in quotes, adds a check that the command prints that text.
+/// If a command ends with a comment in quotes, adds a check that the command prints that text. If the comment ends with
+/// the name of a node of `ringdove dev`, replaces `PID` by the id of that node's process.
 fn checked(line: &str) -> String {
+    if let Some((_, number)) = line.rsplit_once(" dev-").filter(|_| line.contains(" PID ")) {
+        return line.replace("PID", &format!("$(awk '$1 == \"dev-{number}\" {{ print $NF }}' \"$NODES\"/*)"));
+    }
     let expected =
         line.rsplit_once("# \"").and_then(|(command, rest)| Some((command, rest.strip_suffix('"')?)));
     match expected {
@@ -68,13 +85,13 @@ fn run(page: &str, cluster: bool) {
     }
     if cluster && page != "README.md" {
         let readme = read(&root().join("README.md"));
-        let start = self::blocks(&readme).into_iter().find(|block| block.contains("RINGDOVE_SEED"));
+        let start = readme.lines().find(|line| line.contains(" dev --nodes "));
         script += start.expect("the README starts a cluster");
         script += "\n";
     }
     for block in blocks {
-        // This test runs in CI, so it must not start CI again.
-        for line in block.lines().filter(|line| !line.contains(".ci/")) {
+        // This test runs in CI, so it must not start CI again. Another test builds the site.
+        for line in block.lines().filter(|line| !line.contains(".ci/") && !line.contains("docs/site/")) {
             script += &checked(line);
             script += "\n";
         }
@@ -123,7 +140,7 @@ fn run(page: &str, cluster: bool) {
 
 #[test]
 fn commands_run() {
-    let needed = ["unshare", "ip", "redis-cli", "redis-server", "curl", "openssl", "pkill"];
+    let needed = ["unshare", "ip", "redis-cli", "redis-server", "curl", "openssl", "awk"];
     if needed.iter().any(|program| tools::find(&[program]).is_none()) {
         return;
     }
@@ -135,6 +152,7 @@ fn commands_run() {
     let _permit = permit();
     let on_a_cluster = [
         "README.md",
+        "docs/start.md",
         "docs/redis.md",
         "docs/scripts.md",
         "docs/transactions.md",
@@ -143,7 +161,9 @@ fn commands_run() {
     ];
     for page in pages() {
         let page = page.strip_prefix(root()).expect("below it").to_str().expect("a text");
-        if !blocks(&read(&root().join(page))).is_empty() {
+        // The commands of these pages need other people's programs.
+        let is_skipped = page.starts_with("examples/queue_failover/") || page.starts_with("tests/");
+        if !is_skipped && !blocks(&read(&root().join(page))).is_empty() {
             run(page, on_a_cluster.contains(&page));
         }
     }
@@ -156,13 +176,17 @@ fn anchor(heading: &str) -> String {
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
+/// The targets of the links of a page, except for those to other sites.
+fn links(text: &str) -> impl Iterator<Item = &str> {
+    text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).filter(|link| !link.contains("://"))
+}
+
 #[test]
 fn links_lead_somewhere() {
     let mut broken = Vec::new();
     for page in pages() {
         let text = read(&page);
-        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.contains("://")) {
+        for link in links(&text) {
             let (file, heading) =
                 link.split_once('#').map_or((link, None), |(file, heading)| (file, Some(heading)));
             let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
@@ -180,69 +204,4 @@ fn links_lead_somewhere() {
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
-}
-
-/// The table of all settings, by the headings of `ringdove node --help`.
-fn settings() -> String {
-    let command = Settings::augment_args(clap::Command::new("node"));
-    let mut text = String::new();
-    let mut last = String::new();
-    for argument in command.get_arguments() {
-        let heading = argument.get_help_heading().unwrap_or_default();
-        if last != heading {
-            last = heading.to_owned();
-            let _infallible = write!(
-                text,
-                "\n**{heading}**\n\n| setting | default | meaning | changed by |\n|---|---|---|---|\n"
-            );
-        }
-        let flag = argument.get_long().expect("a flag");
-        let help = argument.get_help().expect("a text").to_string().replace('|', "\\|");
-        let (help, default) = match help.rsplit_once(" [default: ") {
-            Some((help, default)) => (help.to_owned(), default.trim_end_matches(']').to_owned()),
-            None => (help, String::new()),
-        };
-        let change = match change_of(&flag.replace('-', "_")) {
-            Change::Restart => "a restart".to_owned(),
-            Change::AtNode(name) => format!("`{name}`, at each node"),
-            Change::AtCluster(name) => format!("`{name}`, at any node"),
-            Change::File => "file".to_owned(),
-            Change::Never => "nothing".to_owned(),
-        };
-        let _infallible = writeln!(text, "| `{flag}` | {default} | {help} | {change} |");
-    }
-    text
-}
-
-#[test]
-fn settings_are_listed() {
-    let (begin, end) = ("<!-- settings:begin -->\n", "\n<!-- settings:end -->");
-    let page = root().join("docs/configuration.md");
-    let text = read(&page);
-    let (before, rest) = text.split_once(begin).expect("a mark");
-    let (listed, after) =
-        rest.split_once(end).or_else(|| Some(("", rest.strip_prefix(end.trim_start())?))).expect("a mark");
-    let settings = settings();
-    if std::env::var_os(RECORD).is_some() {
-        return fs::write(&page, format!("{before}{begin}{settings}{end}{after}"))
-            .expect("the page can be written");
-    }
-    assert!(
-        listed == settings,
-        "docs/configuration.md is old: {RECORD}=1 cargo test --test it settings_are_listed writes it"
-    );
-}
-
-#[test]
-fn messages_are_listed() {
-    let source = read(&root().join("src/engine/src/message.rs"));
-    let (_, body) = source.split_once("pub enum Message<'a> {").expect("the messages");
-    let (body, _) = body.split_once("\n}").expect("their end");
-    let variants = body.lines().filter_map(|line| line.strip_prefix("    "));
-    let variants = variants.filter(|line| line.starts_with(|c: char| c.is_ascii_uppercase()));
-    let variants: BTreeSet<&str> = variants.filter_map(|line| line.split([' ', '(', ',']).next()).collect();
-    assert!(variants.len() > 20, "{variants:?}");
-    let page = read(&root().join("docs/replication.md"));
-    let missing: Vec<_> = variants.iter().filter(|name| !page.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "docs/replication.md lacks {missing:?}");
 }

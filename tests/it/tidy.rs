@@ -41,7 +41,7 @@ fn root() -> &'static Path {
 }
 
 /// All Rust files below `directory`, relative to the project.
-fn rust_files(directory: &str) -> Vec<PathBuf> {
+pub fn rust_files(directory: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut directories = vec![root().join(directory)];
     while let Some(directory) = directories.pop() {
