@@ -149,7 +149,7 @@ fn a_power_cut_takes_at_most_two_seconds_from_a_cluster() {
     Outages { nodes: 3, rounds: 1, ..POWER_CUT }.run();
 }
 
-/// Prints the table in `docs/faults.md`.
+/// Prints how many writes each setting of `--sync` loses.
 #[test]
 #[ignore = "it takes half an hour"]
 fn fifty_outages_with_each_setting() {
