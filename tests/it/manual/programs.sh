@@ -33,18 +33,27 @@ start() {
   await "$node" 'ringdove listening' || fail "the node does not listen: $(cat "$NODES/$node")"
 }
 
+# Starts `ringdove dev`, and waits until the cluster can lose a node.
+start_cluster() {
+  output=$(mktemp -p "$(dirname "$NODES")")
+  "$PROGRAM" "$@" >>"$output" 2>&1 &
+  ln "$output" "$NODES/$!"
+  await $! 'Ctrl-C stops' || fail "the cluster does not start: $(cat "$output")"
+  curl --fail 'http://127.0.0.1:9379/readyz?safe-to-stop=1'
+}
+
 all_ready() {
   for output in "$NODES"/*; do
     node=$(basename "$output")
     if kill -0 "$node" 2>/dev/null; then
-      await "$node" 'ringdove ready' || fail "a node is not ready: $(cat "$output")"
+      await "$node" 'ringdove ready\|Ctrl-C stops' || fail "a node is not ready: $(cat "$output")"
     fi
   done
 }
 
 files_exist() {
   while [ $# -gt 0 ]; do
-    if [ "$1" = -f ]; then [ -f "$2" ] || fail "there is no $2"; fi
+    case "$1" in examples/*) [ -e "$1" ] || fail "there is no $1" ;; esac
     shift
   done
 }
@@ -69,13 +78,8 @@ cargo)
         [ -e "$PROJECT/src/sim/$folder/$target/main.rs" ] || fail "there is no $kind $target"
     done
   done
-  if [ "$*" = 'run --profile quick' ] || [ "$*" = 'run --release' ]; then
-    start node
-    await "$node" 'ringdove ready' || fail "the node is not ready"
-    kill "$node"
-    while kill -0 "$node" 2>/dev/null; do sleep 0.1; done
-  fi
+  if [ "${*:1:5}" = 'run --profile quick -- dev' ]; then start_cluster "${@:5}"; fi
   ;;
-docker | kubectl) files_exist "$@" ;;
+docker | kubectl | helm) files_exist "$@" ;;
 *) fail "is not known here" ;;
 esac
