@@ -18,6 +18,15 @@
 //!
 //! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
 //! generators. It receives time and entropy as arguments, and returns its results as values.
+//!
+//! # Performance
+//!
+//! - Each shard has a single digest. With many digests, every write caused a cache miss, and a replica that differs is
+//!   rebuilt as a whole anyway.
+//! - Only entries are stored in huge pages, which makes reads in deep pipelines cheaper. Using huge pages for all
+//!   allocations took a fifth more memory.
+//! - Each leaf of a large collection records whether all its elements have the same length, as ids usually do. A pop
+//!   can then find the last element without scanning the leaf.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 

@@ -9,6 +9,24 @@
 //! then. Call [`Controller::tick`] at the time that [`Controller::next_wake`] returns.
 //!
 //! Start reading at `LeaderState::decide` in `leader.rs`, which lists the steps of a decision.
+//!
+//! # Rules for voters
+//!
+//! **A new set of voters must have a reachable majority.** A member counts as reachable if it has answered the Raft
+//! leader within the duration of a lease. The leader only adds reachable members, and never proposes a set in which
+//! most voters are unreachable.
+//!
+//! **The voter of a pair stays the only voter until every member knows of a third node.** Suppose that A is the voter,
+//! B is the other member, and C joins. B, still unaware of C, could take over while A and C are down. After restarting,
+//! A and C would be a majority of three voters, and would continue without B's writes. A sole voter, in contrast, waits
+//! after a restart for every member that its table lists as live, and so learns of the takeover. A node that has asked
+//! to stop never takes over, because the other node may then write alone.
+//!
+//! # Returning members
+//!
+//! A returning node is a new process. The leader admits it only once the earlier processes of its data directory are
+//! marked as down. The node answers no seal for the duration of a lease, because other nodes may still serve reads
+//! under leases from its earlier process.
 
 mod catalog;
 mod draft;

@@ -14,6 +14,10 @@
 //!
 //! Announcing a table early is safe, because other nodes only conclude from it that no read of an old epoch will
 //! *start* here. The job's own operation took effect when the lane was lent.
+//!
+//! If a replica's lane is busy with other work for 4 s, its primary reports the replica as lagging, and the controller
+//! replaces it. The primary waits without limit only while that lane applies a large result of the same partition. Once
+//! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Parked, Work, are_records_long};

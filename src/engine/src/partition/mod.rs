@@ -14,6 +14,40 @@
 //! - [`divergence`]: writes that a primary accepted after the cluster had continued without it.
 //!
 //! The protocol is primary/backup replication as in PacificA (Lin et al., 2008), with leases for reads.
+//!
+//! # Rules that are easy to break
+//!
+//! **The ack set contains the in-sync set of the partition table.** The controller adds a learner to the in-sync set
+//! only when the primary reports that learner as complete (`Report::Completed`). From that report on, only a new table
+//! removes the replica from the ack set, even if its link breaks (`Follower::is_bound`).
+//!
+//! **A write needs enough replicas when it is acknowledged,** and not only when it begins. While fewer than
+//! `min_copies` replicas take part, the primary commits nothing until the next learner has attached.
+//!
+//! **A seal also waits for leases.** A replica answers `Seal` only after its lease to the deposed primary has expired.
+//! The replica grants that node no new lease until the node has shown that it has a table with the new epoch
+//! (`Peers::seal`). Leases are granted per node, not per partition, so an `Ack` for another partition would otherwise
+//! let the deposed primary go on serving reads of the sealed one.
+//!
+//! **Earlier primaries may still hold leases.** A new primary commits only when one of three conditions holds for each
+//! earlier primary (`Partition::note_earlier_leases`): that node has shown a table in which its epoch is over, it has
+//! to acknowledge the write anyway, or its lease must have expired. No learner becomes complete meanwhile. A complete
+//! learner could be the next primary, and would commit writes without waiting for leases that it does not know of.
+//!
+//! **A cancelled handover raises the epoch.** Otherwise a late `HandoverReady` report could take effect after the
+//! cancellation.
+//!
+//! **An operation is applied completely or not at all.** If its records do not fit into one message, they travel in
+//! several groups. No group is applied or committed before the last one has arrived (`Group::goes_on`).
+//!
+//! **A node keeps a replica until it has been replaced.** A node that is removed from a partition keeps the data until
+//! another replica is confirmed as complete, or until the table lists enough complete replicas. The data becomes
+//! invalid only if it predates `Assignment::origin`, the epoch at which the partition last began empty.
+//!
+//! # Performance
+//!
+//! The fields that an operation reads share a few cache lines. When they were scattered, prefetching took a quarter of
+//! the CPU time of deep pipelines.
 
 pub(crate) mod attachment;
 pub mod divergence;
