@@ -22,7 +22,7 @@
 //! removes the replica from the ack set, even if its link breaks (`Follower::is_bound`).
 //!
 //! **A write needs enough replicas when it is acknowledged,** and not only when it begins. While fewer than
-//! `min_copies` replicas take part, the primary commits nothing until the next learner has attached.
+//! `min_copies` replicas take part, the primary commits nothing, also after a restart (`primary/stall.rs`).
 //!
 //! **A seal also waits for leases.** A replica answers `Seal` only after its lease to the deposed primary has expired.
 //! The replica grants that node no new lease until the node has shown that it has a table with the new epoch

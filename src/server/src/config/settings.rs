@@ -291,7 +291,8 @@ settings! {
         #[arg(long, value_name = "WHEN", help_heading = "Disk")]
         sync: SyncPolicy,
         /// How long the cluster waits for a failed member that has a data directory before rebuilding its replicas on
-        /// other nodes. New writes are fully replicated in the meantime. Use the same value on all nodes [default: 60s]
+        /// other nodes. New writes are fully replicated in the meantime. Partitions whose primary has failed are rebuilt at
+        /// once. Use the same value on all nodes [default: 60s]
         #[arg(long, value_name = "TIME", help_heading = "Disk")]
         rebuild_after: Millis,
 
