@@ -61,8 +61,8 @@ data:
     if [ "${wanted:-0}" -eq 0 ]; then exit 0; fi
     if [ "${POD_NAME##*-}" -ge "$wanted" ]; then exec ringdove leave; fi
 
-    # A cluster of fewer than three nodes never has a node to spare.
-    if [ "$wanted" -lt 3 ]; then exit 0; fi
+    # A single node would wait in vain.
+    if [ "$wanted" -eq 1 ]; then exit 0; fi
     deadline=$(($(date +%s) + WAIT_SECONDS))
     until curl --fail --silent --max-time 3 'http://127.0.0.1:9379/readyz?safe-to-stop=1'; do
       if [ "$(date +%s)" -ge "$deadline" ]; then exit 0; fi
