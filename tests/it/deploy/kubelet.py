@@ -32,6 +32,11 @@ def run(*command):
     return done.stdout
 
 
+def instruction(name):
+    """The arguments of an instruction in the Dockerfile."""
+    return re.search(f"^{name} (.*)", (PROJECT / "examples/deploy/Dockerfile").read_text(), re.M)[1]
+
+
 def eventually(what, look):
     """Waits until `look` returns a true value."""
     deadline = time.monotonic() + DEADLINE_S
@@ -212,8 +217,7 @@ class Pod:
             "spec.nodeName": f"{'a-very-long-name.' * 14}{self.ordinal}",
             "metadata.labels['topology.kubernetes.io/zone']": f"zone-{self.ordinal % 3}",
         }
-        image = re.search("^ENV (.*)", (PROJECT / "examples/deploy/Dockerfile").read_text(), re.M)[1]
-        environment = dict(pair.split("=") for pair in image.split())
+        environment = dict(pair.split("=") for pair in instruction("ENV").split())
         for variable in self.container["env"]:
             source = variable.get("valueFrom", {})
             if "fieldRef" in source:
@@ -232,7 +236,7 @@ class Pod:
             return subprocess.Popen(self.enter + [self.local(word) for word in command], env=self.environment, stdout=log, stderr=log)
 
     def start(self):
-        self.process = self.spawn(self.container["command"])
+        self.process = self.spawn(json.loads(instruction("ENTRYPOINT")) + json.loads(instruction("CMD")))
 
     def begin_stop(self):
         return self.spawn(self.container["lifecycle"]["preStop"]["exec"]["command"])

@@ -48,7 +48,6 @@ spec:
       containers:
         - name: ringdove
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
-          command: [sh, /etc/ringdove/scripts/start]
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
@@ -56,6 +55,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: WAIT_SECONDS, value: {{ .Values.stopping.waitSeconds | quote }} }
             - { name: RINGDOVE_NAME, value: $(POD_NAME) }
+            - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
             {{- if eq .Values.zones "machine" }}
             # Treat each machine as a zone, so that the replicas of a partition go to different machines.
             - name: RINGDOVE_ZONE
