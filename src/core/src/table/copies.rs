@@ -10,6 +10,7 @@
 use super::{Assignment, EligibleReplica, HOLDERS_MAX, Stores, Table, TableChange};
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What the recovery of a partition must know about the time since the partition last had enough in-sync replicas.
@@ -119,11 +120,17 @@ impl Table {
 
     /// Forgets the copies of each partition whose primary may commit without a learner. This runs once per Raft entry,
     /// because primaries only see the result of whole entries.
+    ///
+    /// A primary that is down commits nothing. Its partition keeps its copies even if so few members are up that one
+    /// replica would be enough, as at the beginning of a restart of all nodes.
     pub(super) fn forget_replaced_copies(&mut self) {
         let (needed, may_stall) = (self.replicas_needed(), self.level >= Level::RETAINED_COPIES);
+        let live: BTreeSet<NodeId> = self.live_members().map(|member| member.node).collect();
         for assignment in &mut self.partitions {
-            let is_replaced: bool =
-                assignment.isr.len() >= needed || (!may_stall && assignment.learners.is_empty());
+            let is_replaced: bool = match may_stall {
+                true => assignment.isr.len() >= needed && live.contains(&assignment.primary),
+                false => assignment.isr.len() >= needed || assignment.learners.is_empty(),
+            };
             if is_replaced && !assignment.eligible.is_empty() {
                 Arc::make_mut(assignment).forget_copies();
             }
@@ -297,6 +304,22 @@ mod tests {
         let assign = TableChange::Assign { partition: P, primary: NODES[0], backups: vec![NODES[1]] };
         table.apply(&[TableChange::RaiseLevel(Level::RETAINED_COPIES), assign]);
         table
+    }
+
+    #[test]
+    fn an_offline_partition_keeps_its_copies_while_one_member_is_up() {
+        let mut table = table();
+        table.settings.survival = Survival::Takeover;
+        let epoch = table.partitions[0].epoch;
+        table.apply(&[TableChange::RemoveReplica { partition: P, epoch, node: NODES[1] }]);
+        table.apply(&[0, 1, 2].map(|at| TableChange::SetStatus(NODES[at], MemberStatus::Down)));
+        assert_eq!(table.replicas_needed(), 1);
+        assert!(table.partitions[0].copies().any(|node| node == NODES[1]));
+        table.apply(&[
+            TableChange::SetStatus(NODES[0], MemberStatus::Up),
+            TableChange::SetStatus(NODES[3], MemberStatus::Down),
+        ]);
+        assert!(table.partitions[0].eligible.is_empty(), "the primary may commit alone");
     }
 
     /// Every change that a controller could propose for the partition without an operator.
