@@ -7,7 +7,7 @@ use super::Lane;
 use crate::config::EngineConfig;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_store::EvictionPolicy;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The send windows, the state of the rate limit, and the queues of snapshots that wait for a turn.
 #[derive(Debug, Default)]
@@ -15,6 +15,10 @@ pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
     /// The time at which all chunks sent so far would have finished if they were sent at exactly the rate limit.
     paid_us: u64,
+    /// Like `paid_us`, but only for deltas. A delta does not wait for the time that earlier snapshots have used.
+    deltas_paid_us: u64,
+    /// The entries of `waiting` that are deltas.
+    deltas: BTreeSet<(NodeId, PartitionId)>,
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
     /// done, so that snapshots finish one after another instead of all at the end.
     waiting: BTreeMap<NodeId, VecDeque<PartitionId>>,
@@ -24,6 +28,8 @@ pub struct SnapshotPace {
     last: Option<NodeId>,
     /// True if a turn has begun and its chunk is not sent yet.
     is_turn: bool,
+    /// True if the last turn was that of a delta.
+    is_delta: bool,
 }
 
 impl Lane {
@@ -56,7 +62,9 @@ impl SnapshotPace {
     fn has_capacity(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
         // The next check may not come before the next tick, so allow sending that far ahead of the rate limit.
         const AHEAD_US: u64 = 20_000;
-        let is_affordable = self.paid_us <= now_us + AHEAD_US;
+        let next: Option<&PartitionId> = self.waiting.get(&node).and_then(VecDeque::front);
+        let is_delta: bool = next.is_some_and(|&partition| self.deltas.contains(&(node, partition)));
+        let is_affordable = if is_delta { self.deltas_paid_us } else { self.paid_us } <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
         is_affordable && in_flight < config.snapshot_window_bytes / self.sending_lanes.max(1)
     }
@@ -71,6 +79,7 @@ impl SnapshotPace {
         let node = self.next_due(now_us, config)?;
         let partition = self.waiting.get_mut(&node)?.pop_front()?;
         (self.last, self.is_turn) = (Some(node), true);
+        self.is_delta = self.deltas.remove(&(node, partition));
         Some((node, partition))
     }
 
@@ -100,6 +109,7 @@ impl SnapshotPace {
             let queue = self.waiting.entry(node).or_default();
             queue.retain(|&other| other != partition);
             queue.push_front(partition);
+            self.deltas.insert((node, partition));
         }
         self.is_turn
     }
@@ -107,6 +117,7 @@ impl SnapshotPace {
     /// Clears the queues. Call it before the partitions are replaced.
     pub(super) fn forget_partitions(&mut self) {
         self.waiting.clear();
+        self.deltas.clear();
     }
 
     /// Accounts for a chunk of `sent` bytes to `node`, and ends the turn. The chunk takes `bytes` in the window.
@@ -116,6 +127,9 @@ impl SnapshotPace {
         let bytes_per_s = rate_limit(config).div_ceil(self.sending_lanes.max(1) as u64);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
+            if self.is_delta {
+                self.deltas_paid_us = self.deltas_paid_us.max(now_us) + cost_us;
+            }
         }
     }
 
@@ -171,6 +185,21 @@ mod tests {
         }
         assert!(!pace.has_capacity(now_us, &config, NodeId(2)), "the window is full");
         assert!(pace.has_capacity(now_us, &config, NodeId(3)));
+    }
+
+    #[test]
+    fn a_delta_does_not_wait_for_the_time_that_a_snapshot_has_used() {
+        let config = EngineConfig { snapshot_bytes_per_s: 1_000, ..EngineConfig::default() };
+        let (mut pace, node) = (SnapshotPace::default(), NodeId(2));
+        pace.sent(0, &config, node, 0, 60_000);
+        assert!(!pace.may_send(node, PartitionId(1)));
+        assert_eq!(pace.begin_turn(0, &config), None);
+        assert!(!pace.may_send_delta(node, PartitionId(2)));
+        assert_eq!(pace.begin_turn(0, &config), Some((node, PartitionId(2))));
+        pace.sent(0, &config, node, 0, 1_000);
+        assert!(!pace.may_send_delta(node, PartitionId(2)));
+        assert!(!pace.has_capacity(0, &config, node), "deltas keep to the rate limit");
+        assert!(pace.has_capacity(1_000_000, &config, node));
     }
 
     #[test]
