@@ -30,22 +30,6 @@ metadata:
 data:
   # The number of nodes is not part of the pods' template, because a change would then restart all pods.
   nodes: "3"
-  start: |
-    # Starts the node with the addresses of its pod.
-    set -eu
-    case $POD_IP in
-    *:*) own="[$POD_IP]" any="[::]" ;;
-    *) own=$POD_IP any=0.0.0.0 ;;
-    esac
-    export RINGDOVE_ADVERTISE="$own:7379"
-    export RINGDOVE_RESP="$any:6379" RINGDOVE_QUIC="$any:7379" RINGDOVE_ADMIN="$any:9379"
-
-    # The name of a machine may have 253 characters, but that of a zone only 64. The hash keeps shortened names distinct.
-    zone=${RINGDOVE_ZONE:-}
-    if [ "${#zone}" -gt 64 ]; then
-      RINGDOVE_ZONE=$(printf '%.47s-%.16s' "$zone" "$(printf %s "$zone" | sha256sum)")
-    fi
-    exec ringdove node
   stop: |
     # Runs before Kubernetes sends SIGTERM to the node. Only the StatefulSet's number of replicas tells whether the pod
     # is being removed or restarted. If that number is unknown, the node stops as a member and keeps its data.
@@ -149,7 +133,6 @@ spec:
       containers:
         - name: ringdove
           image: "ringdove:latest"
-          command: [sh, /etc/ringdove/scripts/start]
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
@@ -157,6 +140,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: WAIT_SECONDS, value: "60" }
             - { name: RINGDOVE_NAME, value: $(POD_NAME) }
+            - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
             # Treat each machine as a zone, so that the replicas of a partition go to different machines.
             - name: RINGDOVE_ZONE
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }

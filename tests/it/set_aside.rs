@@ -41,8 +41,10 @@ fn has_said(node: &Process, parts: &[&str]) {
     });
 }
 
-/// Creates a split brain in a pair. Each node takes over while its peer is paused, and writes the key `side`
-/// and many other keys. Returns the nodes, the index of the node that lost the conflict, and the status of
+/// Creates a split brain in a pair. Each node continues while its peer is paused, and writes the key `side`. The second
+/// node needs an operator for that, because it was paused itself.
+///
+/// Returns the nodes, the index of the node that lost the conflict, and the status of
 /// the data that this node set aside.
 fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, AsideView) {
     let first = serve(&directories[0], &[]);
@@ -57,6 +59,18 @@ fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, As
         nodes[1 - side].signal(Signal::STOP);
         nodes[side].signal(Signal::CONT);
         let mut client = connect(&nodes[side]);
+        if side == 1 {
+            let quic = nodes[1].quic.to_string();
+            eventually("the node accepts the loss of its peer", DEADLINE, || {
+                let args = ["accept-loss", "--of-members", "--yes", "--quic", &quic];
+                let output = ringdove().args(args).output().expect("it runs");
+                output
+                    .status
+                    .success()
+                    .then_some(())
+                    .ok_or(String::from_utf8_lossy(&output.stderr).into_owned())
+            });
+        }
         eventually("it continues alone", DEADLINE, || run(&mut client, &["SET", "side", &side.to_string()]));
     }
     nodes[0].signal(Signal::CONT);

@@ -55,6 +55,9 @@ pub struct Disk {
     /// If true, compaction pauses, so replicas from other nodes are not written.
     #[serde(skip)]
     pub is_behind: bool,
+    /// If true, no segment is deleted, as in a journal that is still too small for compaction.
+    #[serde(skip)]
+    pub keeps_segments: bool,
     /// Whether syncs fail.
     #[serde(skip)]
     pub fails: bool,
@@ -100,7 +103,7 @@ impl Disk {
         }
         self.synced_us = now.mono_us;
         self.sync(engine, self.end());
-        if self.has_failed {
+        if self.has_failed || self.keeps_segments {
             return;
         }
         let needed_from = engine.needed_from().0 as usize;

@@ -371,6 +371,7 @@ fn a_shortened_log_is_extended_with_the_records_of_a_stand_in() {
         stage.cluster.sync_us = Some(SECOND_US);
         stage.start([1]);
         stage.cluster.run(15 * SECOND_US);
+        stage.settle();
         audit(&mut stage.cluster, stage.nodes[2], 1);
     }
 }

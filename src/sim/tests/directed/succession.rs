@@ -199,7 +199,9 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
         cluster.run(2 * SECOND_US);
     };
     nodes.iter().for_each(|&node| cluster.crash(node));
-    let backup = cluster.disks[&0].clone();
+    let mut backup = cluster.disks[&0].clone();
+    // At level 4, the ancestry only reaches back to the oldest segment.
+    backup.keeps_segments = holds_level_4;
     let [first, peer] = start(&mut cluster, 0..2)[..] else { unreachable!() };
     serves(&mut cluster, first);
     write(&mut cluster, first, 1);
