@@ -111,7 +111,7 @@ impl Partition {
     }
 
     /// Starts sending the delta (the changes received as a learner) to `to`, which has promised the same epoch. If the
-    /// controller repeats its order, the delta restarts only after `REPEAT_US` without progress.
+    /// controller repeats its order, the delta restarts only if the receiver has left it unanswered for `REPEAT_US`.
     pub fn send_delta(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
         if epoch != self.promised || epoch <= self.epoch {
             return;
@@ -121,12 +121,13 @@ impl Partition {
             return lane.outbox.report(Report::Merged { partition: self.id, epoch, learner: to });
         }
         let now_us = lane.view.now.mono_us;
-        let in_flight = self.delta_sender.as_ref().is_some_and(|delta_sender| {
+        let continues = self.delta_sender.as_ref().is_some_and(|delta_sender| {
+            let awaits_turn: bool = !delta_sender.ended && delta_sender.unacked.is_empty();
             (delta_sender.epoch, delta_sender.to) == (epoch, to)
-                && now_us < delta_sender.progress_us + REPEAT_US
+                && (awaits_turn || now_us < delta_sender.progress_us + REPEAT_US)
         });
-        if in_flight {
-            return;
+        if continues {
+            return self.pump_delta(lane, to);
         }
         let changes = staging.delta_changes(&lane.memory.arena, lane.view.config.chunk_bytes);
         self.drop_delta_sender(lane);
@@ -184,6 +185,9 @@ impl Partition {
                 continue;
             }
             let bytes = records.len() + end.map_or(0, |end| end.dedup.len());
+            if delta_sender.unacked.is_empty() {
+                delta_sender.progress_us = lane.view.now.mono_us;
+            }
             delta_sender.unacked.insert(number, bytes);
             lane.snapshot_sent(node, bytes, bytes);
             lane.mark_for_tick(partition);

@@ -376,6 +376,29 @@ fn a_shortened_log_is_extended_with_the_records_of_a_stand_in() {
     }
 }
 
+/// The rate limit delays each part of a delta for longer than the controller waits before it repeats its order.
+#[test]
+fn a_slow_delta_is_completed() {
+    let mut stage = Stage::new(0, Mutation::default(), &[100; 3]);
+    stage.cluster.monitor = None;
+    stage.cluster.set_snapshot_rate(12_000);
+    stage.cluster.stop(stage.nodes[0]);
+    stage.cluster.run(12 * SECOND_US);
+    let value = "v".repeat(17_000);
+    for name in ["a", "b", "c"] {
+        stage.expect(1, &format!("SET {{#}}{name} {value}"), "+OK");
+    }
+    stage.kill([1]);
+    stage.start([0]);
+    stage.cluster.run(10 * SECOND_US);
+    let is_online = |cluster: &Cluster| {
+        cluster.agreed().is_some_and(|table| table.partition_ids().all(|id| !table.is_dead(id)))
+    };
+    assert!(!is_online(&stage.cluster), "the deltas are slow");
+    assert!(stage.cluster.run_until(900 * SECOND_US, is_online), "{:?}", stage.cluster.agreed());
+    stage.expect(2, "STRLEN {#}c", ":17000");
+}
+
 /// A returning node has received a new replica, but its disk is slow. The primary dies, and then the returning node.
 #[test]
 fn a_replica_that_is_not_on_disk_does_not_become_the_primary() {
