@@ -94,6 +94,7 @@ impl Engine {
             );
             return false;
         };
+        let keeps_ancestry: bool = table.level >= Level::ANCESTRY;
         let log =
             log.filter(|log| condition != Condition::Copied && is_intact(log, replay, &table, is_moved));
         if log.is_none()
@@ -126,6 +127,10 @@ impl Engine {
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
         if is_copy && let Some(journal) = self.journal() {
             journal.push(&Item::Copied);
+        }
+        // The driver has begun a segment for this process, and that segment may become the oldest one.
+        if keeps_ancestry {
+            self.with_marks(Marks::write_ancestry);
         }
         self.journal_processes(originals.into_iter().filter(|_| !is_copy).chain([node]));
         let table = Arc::new(table);

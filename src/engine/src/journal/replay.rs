@@ -286,7 +286,10 @@ impl Replay {
                 self.partition(partition)?.learning.supersede(&mut lanes.lane_of(partition).state);
             }
             Item::Reverted { partition } => {
-                self.partition(partition)?.revert(&mut lanes.lane_of(partition).state);
+                // This item precedes the first table of its segment, which may have become the oldest segment.
+                if let Ok(restored) = self.partition(partition) {
+                    restored.revert(&mut lanes.lane_of(partition).state);
+                }
             }
             Item::Begins { partition } => {
                 let assignment = self.table.as_ref().and_then(|table| table.assignment(partition));
