@@ -182,6 +182,10 @@ impl Disk {
         self.bytes.truncate(complete.1);
         self.synced = self.end();
         self.segments.retain(|&begin| begin < self.base + complete.1);
+        // Like the server, each process continues the journal in a new segment.
+        if !self.segments.is_empty() {
+            self.segments.push(self.end());
+        }
         for (at, items) in &frames[..complete.0] {
             engine.replay(now, *at, items).expect("the journal is sound");
         }
