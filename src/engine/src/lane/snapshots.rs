@@ -15,7 +15,8 @@ pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
     /// The time at which all chunks sent so far would have finished if they were sent at exactly the rate limit.
     paid_us: u64,
-    /// Like `paid_us`, but only for deltas. A delta does not wait for the time that earlier snapshots have used.
+    /// Like `paid_us`, but only for deltas. Their partitions are offline, so they don't wait for the time that snapshots
+    /// have used, and don't share the rate with other lanes.
     deltas_paid_us: u64,
     /// The entries of `waiting` that are deltas.
     deltas: BTreeSet<(NodeId, PartitionId)>,
@@ -124,11 +125,12 @@ impl SnapshotPace {
     pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
         self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
-        let bytes_per_s = rate_limit(config).div_ceil(self.sending_lanes.max(1) as u64);
+        let lanes = self.sending_lanes.max(1) as u64;
+        let bytes_per_s = rate_limit(config).div_ceil(lanes);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
             if self.is_delta {
-                self.deltas_paid_us = self.deltas_paid_us.max(now_us) + cost_us;
+                self.deltas_paid_us = self.deltas_paid_us.max(now_us) + cost_us / lanes;
             }
         }
     }
