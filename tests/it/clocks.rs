@@ -16,9 +16,8 @@ fn check(cluster: &Cluster, stored: Instant) {
     for index in 0..cluster.nodes.len() {
         let mut resp = cluster.connect(index);
         for key in 0..KEYS {
-            let Reply::Integer(ttl_s) = resp.words(&format!("TTL k{key}")).unwrap() else {
-                panic!("a number")
-            };
+            let reply = resp.words(&format!("TTL k{key}")).unwrap();
+            let Reply::Integer(ttl_s) = reply else { panic!("k{key} at {index}: {reply:?}") };
             let least_s = (TTL_S - 2).saturating_sub(stored.elapsed().as_secs()).cast_signed();
             assert!((least_s..=TTL_S.cast_signed() + 1).contains(&ttl_s), "k{key} at {index}: {ttl_s} s");
         }

@@ -1,5 +1,6 @@
-//! Planned joins and leaves under load: no client gets an error.
+//! Planned joins and leaves: no client gets an error.
 
+use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::load::Load;
 
@@ -49,5 +50,22 @@ fn a_rolling_restart_costs_no_client_an_error_and_no_key() {
         for node in &cluster.nodes {
             written.check_untroubled(node.resp);
         }
+    }
+}
+
+/// The leaving node is removed before it has acknowledged anything to the primary that takes over from it.
+#[test]
+fn the_last_member_serves_reads_after_the_other_has_left() {
+    let mut cluster = Cluster::start(3);
+    let mut client = cluster.connect(0);
+    for key in 0..300 {
+        assert!(client.words(&format!("SET k{key} v")).unwrap().error().is_none());
+    }
+    cluster.nodes.remove(1).kill();
+    cluster.settle();
+    cluster.nodes.remove(0).stop(HEAL_DEADLINE);
+    let mut client = cluster.connect(0);
+    for key in 0..300 {
+        assert_eq!(client.words(&format!("GET k{key}")).unwrap(), Reply::Bulk(b"v".to_vec()), "k{key}");
     }
 }

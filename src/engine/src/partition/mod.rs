@@ -388,6 +388,10 @@ impl Partition {
         let is_new_origin = self.epoch < assignment.origin;
         let has_restarted = assignment.isr.contains(&lane.view.me)
             && self.replica.as_ref().is_some_and(|replica| replica.is_back);
+        // Every other change of the primary begins with a seal of the replica that takes over.
+        let follows_handover: bool = assignment.epoch == self.epoch.next()
+            && self.promised == self.epoch
+            && matches!(self.role, Role::Follower { in_sync: true, .. });
         self.absences.update(assignment, lane.view.now.mono_us, has_restarted);
         self.follow_attachment(lane, assignment);
         if new_epoch {
@@ -396,7 +400,7 @@ impl Partition {
         self.keep_or_void_replica(lane, assignment, is_new_origin);
         self.delta_receiver = None;
         self.early_parts.clear();
-        self.take_role(lane, assignment, new_epoch);
+        self.take_role(lane, assignment, new_epoch, follows_handover);
         self.drop_surplus(lane, assignment);
         self.journal_commit(lane);
     }
@@ -444,7 +448,13 @@ impl Partition {
     }
 
     /// Becomes primary, follower or neither, as the table says.
-    fn take_role(&mut self, lane: &mut LaneState, assignment: &Assignment, new_epoch: bool) {
+    fn take_role(
+        &mut self,
+        lane: &mut LaneState,
+        assignment: &Assignment,
+        new_epoch: bool,
+        follows_handover: bool,
+    ) {
         self.primary = assignment.primary;
         let in_sync = assignment.isr.contains(&lane.view.me);
         if in_sync {
@@ -470,7 +480,7 @@ impl Partition {
             } else if self.is_primary() {
                 self.renew(lane, assignment);
             } else {
-                self.promote(lane, assignment);
+                self.promote(lane, assignment, follows_handover);
             }
         } else {
             self.step_down(lane);

@@ -115,6 +115,8 @@ pub struct Primary {
     coordinator: Option<Box<transactions::Coordinator>>,
     /// The last record that another primary is known to have had too.
     inherited: Sequence,
+    /// The last record at the handover to this primary. The previous primary had committed it, but may not have said so.
+    handed_over: Sequence,
     /// True if a learner was attached beyond the commit position while there were eligible replicas.
     pub(super) has_gap: bool,
     /// See [`Primary::began_with`].

@@ -12,7 +12,12 @@ use ringdove_core::table::Assignment;
 
 impl Partition {
     /// Makes this node the primary, with the data of its replica.
-    pub(in crate::partition) fn promote(&mut self, lane: &mut LaneState, assignment: &Assignment) {
+    pub(in crate::partition) fn promote(
+        &mut self,
+        lane: &mut LaneState,
+        assignment: &Assignment,
+        follows_handover: bool,
+    ) {
         let Some(replica) = &mut self.replica else { return };
         replica.lead_from_here();
         replica.shard.begin_serving_reads(lane.view.now);
@@ -25,6 +30,9 @@ impl Partition {
         }
         // Below level 5, the table forgets the eligible replicas of a stalled primary, so no recovery contradicts a commit.
         primary.inherited = replica.last;
+        if follows_handover {
+            primary.handed_over = replica.last;
+        }
         if assignment.isr.len() == 1 {
             // Inherited records that this replica can't send to a learner have as many copies as they will get.
             replica.committed(replica.kept_after().min(assignment.committable_alone()));
@@ -69,7 +77,7 @@ impl Partition {
         primary.has_gap &= primary.replaceable;
         primary.absent_since_us = absent_since_us;
         if cx.lane.view.table.level >= Level::RETAINED_COPIES {
-            primary.inherited = assignment.committable_alone();
+            primary.inherited = assignment.committable_alone().max(primary.handed_over);
         }
         // Send the executed effects before the set of followers changes: all records of a group go to the same
         // replicas.
