@@ -38,10 +38,6 @@ impl Primary {
             spans: lane.view.table.level >= Level(3),
         };
         let mut first = self.sent_last(replica).next();
-        // A primary without followers keeps no records, so an uncommitted tail from before that time has no successor.
-        if replica.tail.last().is_some_and(|last| last.next() != first) {
-            replica.tail.trim(Sequence::MAX);
-        }
         for group in take_groups(&mut self.log, first, limits) {
             let last = group.last();
             lane.outbox.encode_records(&group.message(*id, *epoch, replica.commit));
