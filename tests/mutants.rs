@@ -16,12 +16,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
 const KNOWN_SEEDS: [(Mutant, u64); 10] = [
     (Mutant::ForgetDecisionEarly, 11),
-    (Mutant::CountStaleAcks, 172),
+    (Mutant::CountStaleAcks, 190),
     (Mutant::RaiseUnasked, 174),
     (Mutant::TakeSilenceForDeath, 7),
     (Mutant::CountMembersForVoters, 7),
-    (Mutant::DeliverUncommitted, 24),
-    (Mutant::ScriptOnOldTable, 17),
+    (Mutant::DeliverUncommitted, 6),
+    (Mutant::ScriptOnOldTable, 13),
     (Mutant::ReplyUnsynced, 44),
     (Mutant::KeepEmptyCluster, 21),
     (Mutant::GiveWayWithData, 13),
