@@ -12,7 +12,7 @@
 //!
 //! 1. Each member that knows of a rival tells the others whether it is [willing](Stance::Willing) to leave.
 //! 2. A member that hears this from all others stops running operations, and tells them that it is [ready](Stance::Ready).
-//! 3. A member that hears that all others are ready leaves. The others follow when they see that it has left.
+//! 3. A member that hears that all others are ready leaves. The other members follow on seeing that departure.
 //!
 //! A write that runs before its primary is ready makes that member [stay](Stance::Staying), and the others then serve
 //! again. A member of a cluster with data never reaches the second step.

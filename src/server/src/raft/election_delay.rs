@@ -4,8 +4,8 @@
 //! result before it sends its first heartbeat. openraft's election timeout is fixed, and includes the voter's own syncs.
 //! With slow disks, each voter would therefore start another election as soon as it had taken part in one.
 //!
-//! A voter therefore waits in proportion to its own sync time. It cannot measure the disks of the others, so it also waits
-//! longer after each election that has failed. Neither rule delays the first election on fast disks.
+//! A voter therefore waits in proportion to its own sync time. The voter cannot measure the disks of other voters, and
+//! so also waits longer after each failed election. Neither rule delays the first election on fast disks.
 
 use super::command::{Raft, Vote};
 use std::time::Duration;
