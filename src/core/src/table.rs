@@ -555,14 +555,36 @@ impl Table {
     /// `Down` members count only if the cluster needs a majority to continue, so that the survivor of a small cluster
     /// can accept writes alone. `Leaving` members never count.
     pub fn replicas_needed(&self) -> usize {
+        self.min_copies().min(self.staying_count().max(1))
+    }
+
+    /// The number of replicas that a write of `primary` needs now, including its own. From level 5 on, that is more than
+    /// [`Table::replicas_needed`] if the primary's own status has lowered that number:
+    ///
+    /// - A primary that is `Down` needs all `min_copies`, because the table keeps the other copies of its partitions.
+    /// - A primary that is `Leaving` counts itself, because its copy is no substitute for that of a member which stays.
+    pub fn replicas_needed_by(&self, primary: NodeId) -> usize {
+        let status = self.members.get(&primary).map(|member| member.status);
+        match status.filter(|_| self.level >= Level::RETAINED_COPIES) {
+            Some(MemberStatus::Down) => self.min_copies(),
+            Some(MemberStatus::Leaving) => self.min_copies().min(self.staying_count() + 1),
+            Some(MemberStatus::Up) | None => self.replicas_needed(),
+        }
+    }
+
+    /// The number of members that count for [`Table::replicas_needed`].
+    fn staying_count(&self) -> usize {
         let by_majority = self.requires_majority();
         let counts = |member: &&Member| match member.status {
             MemberStatus::Up => true,
             MemberStatus::Leaving => false,
             MemberStatus::Down => by_majority,
         };
-        let members = self.members.values().filter(|member| member.weight > 0).filter(counts).count();
-        usize::from(self.settings.min_copies.min(self.settings.replicas)).min(members.max(1))
+        self.members.values().filter(|member| member.weight > 0).filter(counts).count()
+    }
+
+    fn min_copies(&self) -> usize {
+        usize::from(self.settings.min_copies.min(self.settings.replicas))
     }
 
     /// Whether any partition was ever assigned.

@@ -248,7 +248,7 @@ impl Table {
                 take(&mut assignment.isr, node);
                 take_learner(assignment, node);
             }
-        } else if self.names(node) {
+        } else if self.names(node) || self.identifies_copy(node) {
             return false;
         }
         self.retire(node);

@@ -10,7 +10,7 @@
 use super::{Assignment, EligibleReplica, HOLDERS_MAX, Stores, Table, TableChange};
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What the recovery of a partition must know about the time since the partition last had enough in-sync replicas.
@@ -125,10 +125,14 @@ impl Table {
     /// replica would be enough, as at the beginning of a restart of all nodes.
     pub(super) fn forget_replaced_copies(&mut self) {
         let (needed, may_stall) = (self.replicas_needed(), self.level >= Level::RETAINED_COPIES);
-        let live: BTreeSet<NodeId> = self.live_members().map(|member| member.node).collect();
+        let live = self.live_members().map(|member| member.node);
+        let needed_by: BTreeMap<NodeId, usize> =
+            live.map(|node| (node, self.replicas_needed_by(node))).collect();
         for assignment in &mut self.partitions {
             let is_replaced: bool = match may_stall {
-                true => assignment.isr.len() >= needed && live.contains(&assignment.primary),
+                true => {
+                    needed_by.get(&assignment.primary).is_some_and(|&needed| assignment.isr.len() >= needed)
+                }
                 false => assignment.isr.len() >= needed || assignment.learners.is_empty(),
             };
             if is_replaced && !assignment.eligible.is_empty() {
@@ -141,6 +145,14 @@ impl Table {
                 Arc::make_mut(assignment).past.forks.clear();
             }
         }
+    }
+
+    /// Whether `node` has to stay a member, because a partition lists a copy under this earlier process of a live member.
+    /// A node announces only those of its earlier processes that are members.
+    pub(super) fn identifies_copy(&self, node: NodeId) -> bool {
+        self.level >= Level::RETAINED_COPIES
+            && self.has_successor(node)
+            && self.partitions.iter().any(|held| held.copies().any(|other| other == node))
     }
 
     /// Describes the time before level 5 by the little that is known about it.
@@ -320,6 +332,19 @@ mod tests {
             TableChange::SetStatus(NODES[3], MemberStatus::Down),
         ]);
         assert!(table.partitions[0].eligible.is_empty(), "the primary may commit alone");
+    }
+
+    #[test]
+    fn the_earlier_process_of_an_eligible_replica_stays_a_member() {
+        let (mut table, former) = (table(), NODES[1]);
+        let epoch = table.partitions[0].epoch;
+        let restarted = Member::up(NodeId(5), "n".into(), ([127, 0, 0, 1], 1).into());
+        table.apply(&[
+            TableChange::SetStatus(former, MemberStatus::Down),
+            TableChange::RemoveReplica { partition: P, epoch, node: former },
+            TableChange::Enter(restarted, former.as_voter()),
+        ]);
+        assert!(table.has_successor(former) && !table.apply_change(&TableChange::RemoveMember(former)));
     }
 
     /// Every change that a controller could propose for the partition without an operator.

@@ -154,6 +154,22 @@ fn a_leaver_is_not_counted_on() {
 }
 
 #[test]
+fn a_primary_that_is_down_may_not_commit_alone() {
+    let mut table = table(2);
+    table.level = Level::RETAINED_COPIES;
+    assert!(one(&mut table, down(1)));
+    assert_eq!([1, 2].map(|number| table.replicas_needed_by(node(number))), [2, 1]);
+}
+
+#[test]
+fn a_leaving_primary_does_not_replace_a_member_that_stays() {
+    let mut table = table(2);
+    table.level = Level::RETAINED_COPIES;
+    assert!(one(&mut table, TableChange::SetStatus(node(1), MemberStatus::Leaving)));
+    assert_eq!([1, 2].map(|number| table.replicas_needed_by(node(number))), [2, 1]);
+}
+
+#[test]
 fn a_member_in_an_assignment_is_not_removed() {
     let mut table = table(3);
     assert!(one(&mut table, down(2)));

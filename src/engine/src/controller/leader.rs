@@ -463,7 +463,7 @@ impl LeaderState {
             (is_overdue && !self.table.has_store(node))
                 || ((has_returned || is_replaced || is_overdue) && !holds_copy())
         };
-        retire(expired, observed.expects_successors, observed.voters(), draft);
+        retire(expired, observed, draft);
     }
 
     fn next_alarm_us(&self, now: Now, config: &ControllerConfig, observed: &Observed) -> Option<u64> {

@@ -93,6 +93,11 @@ impl Observed {
         self.with_directory.insert(node);
     }
 
+    /// Whether `node` has announced a data directory.
+    pub(super) fn has_directory(&self, node: NodeId) -> bool {
+        self.with_directory.contains(&node)
+    }
+
     /// Adds a member to `displaced`. Returns whether it was not there yet.
     pub(super) fn displace(&mut self, node: NodeId) -> bool {
         self.displaced.insert(node)

@@ -5,6 +5,7 @@
 use super::ControllerConfig;
 use super::draft::Draft;
 use super::goal::Goal;
+use super::observed::Observed;
 use super::requests::{Pauses, is_served};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
@@ -177,21 +178,23 @@ fn is_reached(owners: &[NodeId], assignment: &Assignment) -> bool {
 
 /// Removes members that no partition names any more: leaving ones, and down ones that `expired` selects. A
 /// leaving voter stays until another member votes in its place. If no member can take over and none is
-/// expected to join, leaving members are removed at once.
-pub(super) fn retire(
-    expired: impl Fn(NodeId) -> bool,
-    expects_successors: bool,
-    voters: &[NodeId],
-    draft: &mut Draft,
-) {
-    let has_no_successors = !expects_successors && draft.table.successors().next().is_none();
+/// expected to join, leaving members without a data directory are removed at once. A member with a directory then
+/// stays listed, so that it can return with its data and its vote.
+pub(super) fn retire(expired: impl Fn(NodeId) -> bool, observed: &Observed, draft: &mut Draft) {
+    let has_no_successors = !observed.expects_successors && draft.table.successors().next().is_none();
+    let is_given_up = |node: NodeId| has_no_successors && !observed.has_directory(node);
+    let holds_copy = |node: NodeId| {
+        observed.has_directory(node)
+            && draft.table.partitions.iter().any(|held| held.copies().any(|it| it == node))
+    };
     let candidates: Vec<NodeId> = draft
         .table
         .members
         .values()
         .filter(|member| match member.status {
             MemberStatus::Up => false,
-            MemberStatus::Leaving => has_no_successors || !voters.contains(&member.node),
+            MemberStatus::Leaving if is_given_up(member.node) => true,
+            MemberStatus::Leaving => !observed.voters().contains(&member.node) && !holds_copy(member.node),
             MemberStatus::Down => expired(member.node),
         })
         .map(|member| member.node)
@@ -207,7 +210,7 @@ pub(super) fn retire(
         .flat_map(|assignment| assignment.ack_set().chain([assignment.primary]))
         .collect();
     for node in candidates {
-        if has_no_successors || !named.contains(&node) {
+        if is_given_up(node) || !named.contains(&node) {
             draft.push(TableChange::RemoveMember(node));
         }
     }

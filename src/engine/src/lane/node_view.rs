@@ -7,7 +7,7 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{Incarnation, Level, MapId, NodeId, PartitionId, TableVersion};
+use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
@@ -105,12 +105,7 @@ impl NodeView {
     pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
         let before = std::mem::replace(&mut self.table, table);
         self.pause = Pause::of(&self.table.catalog);
-        // The table keeps the other copies of a partition whose primary is down, so such a primary must not commit alone.
-        let is_down: bool = self.table.members.contains_key(&self.me) && !self.table.is_live(self.me);
-        self.replicas_min = match is_down && self.table.level >= Level::RETAINED_COPIES {
-            true => usize::from(self.table.settings.min_copies.min(self.table.settings.replicas)),
-            false => self.table.replicas_needed(),
-        };
+        self.replicas_min = self.table.replicas_needed_by(self.me);
         let owners = self.table.owners().count();
         let takes_over = owners > usize::from(self.table.settings.replicas);
         self.reserved_part = if takes_over { owners as u64 } else { u64::MAX };

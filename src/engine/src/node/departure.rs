@@ -214,7 +214,7 @@ impl Departure {
                 false => tracing::warn!(
                     partitions,
                     keys,
-                    "leaving as the last node: the keys that it holds are lost"
+                    "leaving as the last node: the keys that it holds are lost, unless it has a data directory"
                 ),
             }
         }

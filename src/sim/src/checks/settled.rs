@@ -61,8 +61,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
                 })
                 .collect();
             let keeps = table.partition_ids().zip(&table.partitions);
-            let keeps = keeps.filter(|(id, assignment)| excused.contains(id) && assignment.holds(node));
-            // A leaving node waits as long as it has a replica of an offline partition.
+            let keeps = keeps
+                .filter(|(id, assignment)| excused.contains(id) && assignment.copies().any(|it| it == node));
+            // A leaving node waits as long as it has a copy of an offline partition.
             let waits = status == Some(MemberStatus::Leaving) && held.is_empty() && keeps.count() > 0;
             if !waits {
                 return Some(format!("{node} lives and is {status:?}, holding {held:?}"));
