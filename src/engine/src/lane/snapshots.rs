@@ -2,6 +2,9 @@
 //!
 //! Each receiving node has a window of unacknowledged bytes, and all receivers share a limit on the bytes per second.
 //! Snapshots take turns, and send one chunk per turn.
+//!
+//! A delta waits only for the window, never for the rate limit, because its partition is offline until the delta is
+//! complete. Its bytes still count towards the limit, so they delay the snapshots.
 
 use super::Lane;
 use crate::config::EngineConfig;
@@ -15,9 +18,6 @@ pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
     /// The time at which all chunks sent so far would have finished if they were sent at exactly the rate limit.
     paid_us: u64,
-    /// Like `paid_us`, but only for deltas. Their partitions are offline, so they don't wait for the time that snapshots
-    /// have used, and don't share the rate with other lanes.
-    deltas_paid_us: u64,
     /// The entries of `waiting` that are deltas.
     deltas: BTreeSet<(NodeId, PartitionId)>,
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
@@ -29,8 +29,6 @@ pub struct SnapshotPace {
     last: Option<NodeId>,
     /// True if a turn has begun and its chunk is not sent yet.
     is_turn: bool,
-    /// True if the last turn was that of a delta.
-    is_delta: bool,
 }
 
 impl Lane {
@@ -65,7 +63,7 @@ impl SnapshotPace {
         const AHEAD_US: u64 = 20_000;
         let next: Option<&PartitionId> = self.waiting.get(&node).and_then(VecDeque::front);
         let is_delta: bool = next.is_some_and(|&partition| self.deltas.contains(&(node, partition)));
-        let is_affordable = if is_delta { self.deltas_paid_us } else { self.paid_us } <= now_us + AHEAD_US;
+        let is_affordable = is_delta || self.paid_us <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
         is_affordable && in_flight < config.snapshot_window_bytes / self.sending_lanes.max(1)
     }
@@ -80,7 +78,7 @@ impl SnapshotPace {
         let node = self.next_due(now_us, config)?;
         let partition = self.waiting.get_mut(&node)?.pop_front()?;
         (self.last, self.is_turn) = (Some(node), true);
-        self.is_delta = self.deltas.remove(&(node, partition));
+        self.deltas.remove(&(node, partition));
         Some((node, partition))
     }
 
@@ -129,9 +127,6 @@ impl SnapshotPace {
         let bytes_per_s = rate_limit(config).div_ceil(lanes);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
-            if self.is_delta {
-                self.deltas_paid_us = self.deltas_paid_us.max(now_us) + cost_us / lanes;
-            }
         }
     }
 
@@ -190,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_does_not_wait_for_the_time_that_a_snapshot_has_used() {
+    fn a_delta_waits_only_for_the_window() {
         let config = EngineConfig { snapshot_bytes_per_s: 1_000, ..EngineConfig::default() };
         let (mut pace, node) = (SnapshotPace::default(), NodeId(2));
         pace.sent(0, &config, node, 0, 60_000);
@@ -198,10 +193,11 @@ mod tests {
         assert_eq!(pace.begin_turn(0, &config), None);
         assert!(!pace.may_send_delta(node, PartitionId(2)));
         assert_eq!(pace.begin_turn(0, &config), Some((node, PartitionId(2))));
-        pace.sent(0, &config, node, 0, 1_000);
+        pace.sent(0, &config, node, config.snapshot_window_bytes, 1_000);
         assert!(!pace.may_send_delta(node, PartitionId(2)));
-        assert!(!pace.has_capacity(0, &config, node), "deltas keep to the rate limit");
-        assert!(pace.has_capacity(1_000_000, &config, node));
+        assert!(!pace.has_capacity(0, &config, node));
+        pace.release_window(node, 1);
+        assert!(pace.has_capacity(0, &config, node));
     }
 
     #[test]

@@ -855,7 +855,11 @@ impl Primary {
             }
         }
         if is_alone {
+            // These records are not kept, and a tail must reach the end of the log.
             lane.lone_log.clear();
+            if !replica.tail.is_empty() {
+                replica.tail.trim(Sequence::MAX);
+            }
         } else {
             lane.dirty(id);
         }

@@ -86,10 +86,7 @@ impl Partition {
         } else {
             primary.log.clear();
         }
-        // A primary without followers keeps no records, so a tail from before that time may not reach the end of the log.
-        if cx.replica.tail.last().is_some_and(|last| last != cx.replica.last) {
-            cx.replica.tail.trim(Sequence::MAX);
-        }
+        debug_assert!(cx.replica.tail.last().is_none_or(|last| last == cx.replica.last));
         // An earlier primary that is in sync stops serving reads by the time it acknowledges a write in this epoch.
         earlier_leases.retain(|old_lease| old_lease.may_read(cx.lane));
         for old_lease in &mut earlier_leases {
