@@ -29,6 +29,7 @@ pub use feeds::{FeedHeader, Interest};
 pub(crate) use queries::Purpose;
 
 use super::queues::WorkQueues;
+use super::quorum::{learns_of_changes, may_be_left_behind};
 use super::{Node, Output};
 use crate::lane::Activity;
 use crate::message::Message;
@@ -227,7 +228,8 @@ impl Node {
 
     fn update_coverage(&mut self) {
         let view = &self.view;
-        let learns_of_failovers: bool = super::quorum::learns_of_changes(view, &self.peers);
+        let learns_of_failovers: bool =
+            learns_of_changes(view, &self.peers) && !may_be_left_behind(view, &self.peers);
         let Clients { tracking, subscriptions, .. } = &mut self.clients;
         tracking.update_coverage(view, |primary| {
             learns_of_failovers && (primary == view.me || subscriptions.hears(view, primary))

@@ -146,6 +146,13 @@ pub(crate) fn learns_of_changes(view: &NodeView, peers: &Peers) -> bool {
     view.table.is_live(view.me) && view.sees_majority() && !is_cut_off_from_voters(view, peers)
 }
 
+/// Whether the silent members may have continued without this node, in a cluster that needs no majority for that.
+pub(crate) fn may_be_left_behind(view: &NodeView, peers: &Peers) -> bool {
+    let live = || view.table.live_members();
+    !view.table.requires_majority()
+        && 2 * live().filter(|member| answers(view, peers, member.node)).count() <= live().count()
+}
+
 impl Node {
     /// Whether a request can be committed now: there is a working Raft leader, and a majority of the members answers.
     pub(crate) fn can_commit(&self) -> bool {

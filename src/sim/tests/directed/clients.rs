@@ -254,6 +254,21 @@ fn a_dead_primary_invalidates_its_keys_and_no_others() {
     assert_eq!(stage.received(reader, 50), [invalidation(&lost)]);
 }
 
+/// The peer takes over, changes a key of the paused node, and is killed before that node resumes.
+#[test]
+fn a_paused_node_of_a_pair_invalidates_its_own_keys() {
+    for paused in 0..2 {
+        let mut stage = Stage::new(SETTINGS, 2);
+        let key = stage.key_at(paused, "k");
+        let reader = stage.client(paused, &["CLIENT TRACKING ON", &format!("GET {key}")]);
+        stage.cluster.pause(stage.nodes[paused], 12 * SECOND_US);
+        stage.pass(10_000);
+        stage.client(1 - paused, &[&format!("SET {key} v")]);
+        stage.cluster.crash(stage.nodes[1 - paused]);
+        assert_eq!(stage.received(reader, 2_200), [invalidation(&key)], "node {paused}");
+    }
+}
+
 #[test]
 fn reads_through_a_relay_are_not_cached() {
     let mut stage = Stage::new(ClusterSettings { replicas: 1, ..SETTINGS }, 3);
