@@ -21,7 +21,11 @@ pub(super) async fn respond(raft: &Raft, request: Request) -> Option<Bytes> {
             encode_response(&Installed::from(response))
         }
         Request::TransferLeader(transfer) => {
-            encode_response(&Transferred::from(raft.handle_transfer_leader(transfer.into()).await.ok()?))
+            let response = raft.handle_transfer_leader(transfer.into()).await.ok()?;
+            if let Err(reason) = &response {
+                tracing::info!(%reason, "this node cannot succeed the Raft leader, so the voters elect one after a timeout");
+            }
+            encode_response(&Transferred::from(response))
         }
     }
 }
