@@ -224,7 +224,11 @@ impl Node {
         let is_rival = cluster.0 != 0
             && !cluster.same_lineage(table.incarnation)
             && self.view.now.mono_us >= since_us + after_us;
-        let address = peer.quic.filter(|_| is_rival)?;
+        // A link outlives its process, at whose address a member of this cluster may answer by now.
+        let is_replaced = |address: SocketAddr| {
+            table.live_members().any(|it| it.quic == address && it.node != node && self.answers(it.node))
+        };
+        let address = peer.quic.filter(|&address| is_rival && !is_replaced(address))?;
         let is_seed = self.rivals.seed_nodes.contains(&node) && !is_related(table, cluster);
         Some(Rival { is_seed, is_running, address })
     }
