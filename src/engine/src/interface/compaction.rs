@@ -28,10 +28,10 @@ impl Engine {
         self.journal_state.turn_to_oldest(&self.lanes)
     }
 
-    /// The estimated number of bytes that remain of a rewrite that the previous process did not finish. `None` if there is
-    /// no such rewrite, or if the node has rejoined its cluster.
+    /// The bytes of entries that remain of a rewrite that the previous process did not finish. `None` if there is no such
+    /// rewrite, or if the node has rejoined its cluster. The time of a call grows with the result.
     pub fn interrupted_rewrite_bytes(&self) -> Option<u64> {
-        self.journal_state.replay()?.interrupted_rewrite_bytes()
+        self.journal_state.replay()?.interrupted_rewrite_bytes(&self.lanes)
     }
 
     /// Appends about `bytes_max` bytes of the interrupted rewrite. `at` is the current end of the journal. Returns false if

@@ -110,12 +110,20 @@ impl Engine {
             // Other threads may have added records since the last write, and a segment must begin with the table.
             self.journal_table_ahead(&table, since);
         }
+        self.journal_identity(now);
+    }
+
+    /// Appends everything that the journal knows about this directory and its peers.
+    ///
+    /// **Invariant:** any segment may become the oldest one, so every segment has these items. That includes the segment
+    /// that a start begins, which gets its partition table when the node has rejoined its cluster.
+    pub(super) fn journal_identity(&mut self, now: Now) {
         // A node that has not rejoined its cluster yet has no table, and any of its processes may still be listed.
         let table: &Table = self.table();
         let may_be_listed =
             |process: &&NodeId| table.incarnation.0 == 0 || table.members.contains_key(process);
         let earlier = self.node.directories.processes().iter().filter(may_be_listed);
-        for node in earlier.copied().collect::<Vec<_>>() {
+        for node in earlier.copied().chain([self.me()]).collect::<Vec<_>>() {
             if let Some(journal) = self.journal() {
                 journal.push(&Item::Process { node });
             }

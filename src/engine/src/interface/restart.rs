@@ -38,7 +38,8 @@ fn is_intact(log: &StoredLog, replay: &Replay, table: &Table, is_moved: bool) ->
     };
     // A node that was killed while it started a later incarnation (a continuation of the cluster with a new Raft group)
     // has left the old Raft group, but has no table of the new group. Such a log is unusable.
-    is_own && (log.incarnation <= table.incarnation || log.table.is_some())
+    // So is a log that has voters but lacks the group's first table, because no entry can be applied to it.
+    is_own && (log.table.is_some() || (log.incarnation <= table.incarnation && log.voters.all().is_empty()))
 }
 
 impl Engine {
@@ -50,8 +51,7 @@ impl Engine {
         let Some(replay) = self.journal_state.replay_mut() else { return false };
         replay.is_read = true;
         let node = self.node.view.me;
-        let originals = replay.originals.clone();
-        let processes = [&originals[..], &replay.processes].concat();
+        let processes = [&replay.originals[..], &replay.processes].concat();
         let is_whole = condition == Condition::Whole || replay.is_stopped;
         let mark = replay.own.map_or(Mark::default(), |own| Mark::at(own.run, end));
         let standing = match replay.own.and_then(|own| own.waits_with) {
@@ -75,26 +75,32 @@ impl Engine {
             own,
             std::mem::take(&mut replay.ancestry),
             std::mem::take(&mut replay.peers),
+            std::mem::take(&mut replay.lineages),
             is_moved,
             replay.own.is_some(),
         );
         // A node that has left its cluster looks for a new one.
         let lists_own = |table: &Table| processes.iter().any(|node| table.members.contains_key(node));
-        if replay.table.as_ref().is_some_and(|table| !lists_own(table)) {
+        let left = replay.table.as_ref().filter(|table| !lists_own(table)).map(|table| table.incarnation);
+        if left.is_some() {
             self.node.joining.record_departure();
         }
         let Some(mut table) = replay.table.take().filter(lists_own) else {
+            let keys = replay.keys() as u64;
+            if let Some(former) = left.filter(|_| keys > 0) {
+                let reason = "this node has left its cluster without handing over all its data";
+                self.journal_state.record_discarded(DiscardedData { former, next: former, keys, reason });
+            }
             self.journal_state.discard_replay();
             // Keep the node ids of the processes that used this directory before, because a cluster may have admitted
             // one of them without that process learning of it.
-            self.journal_processes([node]);
             self.node.start_without_cluster(
                 if condition == Condition::Copied { Vec::new() } else { processes },
                 standing,
             );
+            self.journal_identity(now);
             return false;
         };
-        let keeps_ancestry: bool = table.level >= Level::ANCESTRY;
         let log =
             log.filter(|log| condition != Condition::Copied && is_intact(log, replay, &table, is_moved));
         if log.is_none()
@@ -128,11 +134,6 @@ impl Engine {
         if is_copy && let Some(journal) = self.journal() {
             journal.push(&Item::Copied);
         }
-        // The driver has begun a segment for this process, and that segment may become the oldest one.
-        if keeps_ancestry {
-            self.with_marks(Marks::write_ancestry);
-        }
-        self.journal_processes(originals.into_iter().filter(|_| !is_copy).chain([node]));
         let table = Arc::new(table);
         let met = BTreeSet::new();
         let stored = StoredCluster {
@@ -148,15 +149,8 @@ impl Engine {
             met,
         };
         self.node.start_recovery(stored, processes);
+        self.journal_identity(now);
         true
-    }
-
-    /// Journals that these processes have used the directory. The last of them is the current process.
-    fn journal_processes(&mut self, processes: impl IntoIterator<Item = NodeId>) {
-        self.with_marks(|marks, journal| {
-            processes.into_iter().for_each(|node| journal.push(&Item::Process { node }));
-            marks.write_own(journal);
-        });
     }
 
     /// Moves the replayed replicas into the newly created partitions, before the partitions are given their roles.
@@ -211,7 +205,7 @@ impl Engine {
                     self.record_data_loss(incarnation, incarnation, SUPERSEDED);
                 }
             }
-            DirectoryMessage::Witnessed(ancestry) => self.node.check_witnessed(from, &ancestry),
+            DirectoryMessage::Witnessed(lineage) => self.node.check_witnessed(from, &lineage),
             DirectoryMessage::Descends(ancestry) => {
                 self.node.directories.record_ancestry(&self.node.view, from, *ancestry);
             }
@@ -236,7 +230,7 @@ impl Engine {
                 // Journal the peer's progress now only if other items are waiting to be written. Otherwise it waits for
                 // the next tick, because a separate write would delay replies.
                 let is_member = !self.node.recovery.is_returning();
-                if self.node.directories.record_progress(from, progress, is_member)
+                if self.node.directories.record_progress(self.node.view.now, from, progress, is_member)
                     && self.unwritten_bytes() > 0
                 {
                     self.journal_notes();
@@ -266,6 +260,9 @@ impl Engine {
     /// Journals the progress that peers have reported since the last call.
     pub(super) fn journal_notes(&mut self) {
         self.with_marks(Marks::write_notes);
+        if self.table().level >= Level::ANCESTRY {
+            self.with_marks(Marks::write_lineages);
+        }
     }
 
     pub(super) fn with_marks(&mut self, write: impl FnOnce(&mut Marks, &mut Buffer)) {

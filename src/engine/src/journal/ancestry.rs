@@ -7,6 +7,9 @@
 //! The ancestry is derived from the [`OwnNote`]s in the journal, so it exists from level 4 on, and reaches back to the
 //! oldest segment. From [`Level::ANCESTRY`](ringdove_core::ids::Level::ANCESTRY) on, each segment repeats the ancestry,
 //! which therefore survives compaction.
+//!
+//! A node also journals the ancestry of each peer's directory as a [`Lineage`]. Two histories of one directory are thus
+//! told apart wherever they meet, whichever of them has more runs, and even if the directory itself is absent.
 
 use super::marks::{Mark, OwnNote, PeerNote, Standing};
 use ringdove_core::ids::{NodeId, VoterId};
@@ -30,6 +33,16 @@ pub struct Ancestry {
     runs: Vec<Run>,
 }
 
+/// The ancestry of a peer's directory, up to and including the latest run that a node has met.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The runs. The last one has no end.
+    pub ancestry: Ancestry,
+    /// The cluster's time at which the node met the last run, in milliseconds. Of two histories, the later one has
+    /// replaced the other in the directory.
+    pub met_ms: u64,
+}
+
 /// How a directory relates to the progress that a peer has noted for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Descent {
@@ -43,6 +56,20 @@ pub enum Descent {
 }
 
 impl Ancestry {
+    /// The voter id of the directory.
+    pub fn voter(&self) -> VoterId {
+        self.voter
+    }
+
+    /// Whether both ancestries are of one directory, and disagree on a run within the range that both cover.
+    pub fn diverges_from(&self, other: &Ancestry) -> bool {
+        let range = |of: &Ancestry| Some(of.runs.first()?.end.mark.run..=of.runs.last()?.end.mark.run);
+        let (Some(own), Some(others)) = (range(self), range(other)) else { return false };
+        let id = |run: &Run| (run.end.mark.run, run.process);
+        let mine = self.runs.iter().map(id).filter(|(run, _)| others.contains(run));
+        self.voter == other.voter && mine.ne(other.runs.iter().map(id).filter(|(run, _)| own.contains(run)))
+    }
+
     /// Takes account of the next note that the journal has about its own directory. `writer` is the process that wrote
     /// the latest partition table.
     pub fn record(&mut self, note: &OwnNote, writer: NodeId) {
@@ -174,6 +201,27 @@ mod tests {
         later.progress.written.run = 3;
         assert!(!passed_on.contradicts(&later));
         assert_eq!(first.continued_by(&note(20, None)), None);
+    }
+
+    #[test]
+    fn histories_diverge_whichever_has_more_runs() {
+        let of = |processes: &[u64]| replayed(&Vec::from_iter(processes.iter().map(|&id| (id, 9, true)))).0;
+        let long = of(&[10, 20, 30, 40]);
+        for (other, diverges) in
+            [(&[10, 20][..], false), (&[10, 21], true), (&[10, 20, 30, 41, 51], true), (&[], false)]
+        {
+            assert_eq!(
+                [long.diverges_from(&of(other)), of(other).diverges_from(&long)],
+                [diverges; 2],
+                "{other:?}"
+            );
+        }
+        let mut compacted = long.clone();
+        compacted.runs.drain(..2);
+        assert!(!compacted.diverges_from(&long) && !compacted.diverges_from(&of(&[10, 21])));
+        let mut without_third = long.clone();
+        without_third.runs.remove(2);
+        assert!(without_third.diverges_from(&of(&[10, 20, 30])));
     }
 
     #[test]

@@ -20,13 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The sample contains the records of at least this size, and the last record of each item.
 const SAMPLED_BYTES_MIN: usize = 4 << 10;
+/// The size of the steps in which the rest of a rewrite is measured.
+const MEASURED_STEP_BYTES: usize = 64 << 10;
 
 /// The progress of a rewrite whose end the replay has not read.
 #[derive(Debug)]
 pub(super) struct OpenRewrite {
     pub partition: PartitionId,
-    /// The bytes of entries that are written.
-    pub done_bytes: u64,
     /// The entries before this scan cursor are written, except for those in `shared`.
     cursor: u64,
     /// The cursors of the latest sampled entries. Earlier processes don't count, because each process scans anew.
@@ -105,12 +105,14 @@ impl OpenRewrite {
             Item::Begins { .. }
             | Item::Replies { .. }
             | Item::Commit { .. }
+            | Item::Epoch { .. }
             | Item::Uncommitted { .. }
             | Item::Table { .. }
             | Item::Time { .. }
             | Item::Stopped
             | Item::Own(_)
             | Item::Ancestry { .. }
+            | Item::Lineage { .. }
             | Item::Peer(_)
             | Item::Promised { .. }
             | Item::Removed { .. }
@@ -122,7 +124,6 @@ impl OpenRewrite {
     fn new(partition: PartitionId) -> OpenRewrite {
         OpenRewrite {
             partition,
-            done_bytes: 0,
             cursor: 0,
             recent: BTreeSet::new(),
             scanned: BTreeMap::new(),
@@ -143,7 +144,6 @@ impl OpenRewrite {
     }
 
     fn note_entries(&mut self, mut records: &[u8]) {
-        self.done_bytes += records.len() as u64;
         let mut left_bytes = records.len();
         while let Ok(effect) = record::decode(&mut records) {
             let is_large = left_bytes - records.len() >= SAMPLED_BYTES_MIN;
@@ -177,10 +177,38 @@ impl OpenRewrite {
         }
     }
 
+    /// The bytes of entries that [`OpenRewrite::read`] appends from its first call to its last. This encodes them all,
+    /// because the size of the shard says nothing about how much of it is written: entries may have changed since.
+    pub fn rest_bytes(&self, shard: &Shard, arena: &Arena) -> u64 {
+        let (mut reader, mut out, mut bytes) = (None, Vec::new(), 0);
+        loop {
+            let is_at_end: bool = self.read_with(&mut reader, shard, arena, MEASURED_STEP_BYTES, &mut out);
+            bytes += out.len() as u64;
+            out.clear();
+            if is_at_end {
+                return bytes;
+            }
+        }
+    }
+
     /// Appends about `bytes_max` bytes of the entries that may not be written yet. `shard` must not change between calls.
     /// Returns true if no entries remain.
     pub fn read(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        let OpenRewrite { cursor, scanned, shared, reader, .. } = self;
+        let mut reader: Option<Reader> = self.reader.take();
+        let is_at_end: bool = self.read_with(&mut reader, shard, arena, bytes_max, out);
+        self.reader = reader;
+        is_at_end
+    }
+
+    fn read_with(
+        &self,
+        reader: &mut Option<Reader>,
+        shard: &Shard,
+        arena: &Arena,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let OpenRewrite { cursor, scanned, shared, .. } = self;
         let reader = reader.get_or_insert_with(|| {
             let mut reader = Reader::starting_at(*cursor);
             let known = scanned.iter().map(|((_, key), progress)| (key, progress)).chain(shared.iter());

@@ -27,10 +27,12 @@
 //! | 21 own note | an [`OwnNote`] in postcard's encoding; from level 4 on |
 //! | 22 peer note | a [`PeerNote`] in postcard's encoding; from level 4 on |
 //! | 23 ancestry | an [`Ancestry`](super::ancestry::Ancestry) in postcard's encoding; from level 5 on |
+//! | 24 lineage | a [`Lineage`](super::ancestry::Lineage) in postcard's encoding; from level 5 on |
 //! | 32 commit | `partition u16, commit u64`, `first u64, last u64` of each range of housekeeping; from level 5 on |
 //! | 33 uncommitted | `partition u16, first u64, count u32`, records; from level 5 on |
 //! | 34 completed | `partition u16`; from level 5 on |
 //! | 35 reverted | `partition u16`; from level 5 on |
+//! | 36 epoch | `partition u16, epoch u64`; from level 5 on |
 
 use super::Position;
 use super::marks::{OwnNote, PeerNote};
@@ -60,10 +62,12 @@ const PROMISED: u8 = 20;
 const OWN_NOTE: u8 = 21;
 const PEER_NOTE: u8 = 22;
 const ANCESTRY: u8 = 23;
+const LINEAGE: u8 = 24;
 const COMMIT: u8 = 32;
 const UNCOMMITTED: u8 = 33;
 const COMPLETED: u8 = 34;
 const REVERTED: u8 = 35;
+const EPOCH: u8 = 36;
 
 /// Bytes before the fields of an item.
 const HEAD_BYTES: usize = 5;
@@ -238,6 +242,13 @@ pub enum Item<'a> {
         /// The partition.
         partition: PartitionId,
     },
+    /// The epoch of a replica that has just been rewritten. The items that gave it that epoch may be removed.
+    Epoch {
+        /// The partition.
+        partition: PartitionId,
+        /// The epoch.
+        epoch: Epoch,
+    },
     /// The identity of this directory, and the process that writes to it.
     Own(OwnNote),
     /// How far another node's journal reaches.
@@ -246,6 +257,11 @@ pub enum Item<'a> {
     Ancestry {
         /// The [`Ancestry`](super::ancestry::Ancestry), encoded.
         ancestry: &'a [u8],
+    },
+    /// The runs of another node's directory.
+    Lineage {
+        /// The [`Lineage`](super::ancestry::Lineage), encoded.
+        lineage: &'a [u8],
     },
     /// The local node has agreed that another node may start a new incarnation (generation) of the cluster. From now
     /// on, the local node starts or agrees to only higher incarnations.
@@ -301,10 +317,12 @@ impl<'a> Item<'a> {
             Item::Uncommitted { .. } => UNCOMMITTED,
             Item::Completed { .. } => COMPLETED,
             Item::Reverted { .. } => REVERTED,
+            Item::Epoch { .. } => EPOCH,
             Item::Promised { .. } => PROMISED,
             Item::Own(_) => OWN_NOTE,
             Item::Peer(_) => PEER_NOTE,
             Item::Ancestry { .. } => ANCESTRY,
+            Item::Lineage { .. } => LINEAGE,
         };
         out.extend_from_slice(&[kind, 0, 0, 0, 0]);
         match *self {
@@ -340,6 +358,10 @@ impl<'a> Item<'a> {
             Item::Learns { partition, after } => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
                 out.extend_from_slice(&after.0.to_le_bytes());
+            }
+            Item::Epoch { partition, epoch } => {
+                out.extend_from_slice(&partition.0.to_le_bytes());
+                out.extend_from_slice(&epoch.0.to_le_bytes());
             }
             Item::Commit { partition, commit, housekeeping } => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
@@ -377,7 +399,9 @@ impl<'a> Item<'a> {
             Item::Time { ahead_ms } => out.extend_from_slice(&ahead_ms.to_le_bytes()),
             Item::Own(note) => append(&note, out),
             Item::Peer(note) => append(&note, out),
-            Item::Ancestry { ancestry } => out.extend_from_slice(ancestry),
+            Item::Ancestry { ancestry: runs } | Item::Lineage { lineage: runs } => {
+                out.extend_from_slice(runs)
+            }
             Item::Stopped | Item::Copied => {}
         }
         let len = u32::try_from(out.len() - start - HEAD_BYTES).expect("records are split far below 4 GiB");
@@ -416,6 +440,7 @@ impl<'a> Item<'a> {
             }
             COMPLETED => Item::Completed { partition: partition()? },
             REVERTED => Item::Reverted { partition: partition()? },
+            EPOCH => Item::Epoch { partition: partition()?, epoch: Epoch(number(rest)?) },
             UNLEARNED => Item::Unlearned { partition: partition()? },
             PROMISED => Item::Promised { incarnation: Incarnation(number(rest)?) },
             BEGINS => Item::Begins { partition: partition()? },
@@ -434,6 +459,7 @@ impl<'a> Item<'a> {
             OWN_NOTE => Item::Own(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             PEER_NOTE => Item::Peer(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             ANCESTRY => Item::Ancestry { ancestry: rest },
+            LINEAGE => Item::Lineage { lineage: rest },
             STOPPED => Item::Stopped,
             COPIED => Item::Copied,
             REPLACED => Item::Replaced { partition: partition()? },

@@ -1,7 +1,7 @@
 //! Rebuilds the partitions at startup by applying the journal's items in order.
 
 use super::Position;
-use super::ancestry::Ancestry;
+use super::ancestry::{Ancestry, Lineage};
 use super::compaction::{KEPT_BYTES, end_rewrite};
 use super::interrupted::OpenRewrite;
 use super::item::{Item, ItemError};
@@ -45,6 +45,8 @@ pub struct Replay {
     writer: NodeId,
     /// The last note about how far each peer's journal reaches.
     pub peers: BTreeMap<VoterId, PeerNote>,
+    /// The latest lineage of each peer's directory.
+    pub lineages: BTreeMap<VoterId, Lineage>,
     /// The position before which segments may have been removed, if the journal says so.
     pub removed_before: Option<Position>,
     /// True if the last process shut down cleanly, after writing everything.
@@ -252,6 +254,10 @@ impl Replay {
             Item::Ancestry { ancestry } => {
                 self.ancestry.inherit(postcard::from_bytes(ancestry).map_err(|_| ItemError::Truncated)?);
             }
+            Item::Lineage { lineage } => {
+                let lineage: Lineage = postcard::from_bytes(lineage).map_err(|_| ItemError::Truncated)?;
+                self.lineages.insert(lineage.ancestry.voter(), lineage);
+            }
             Item::Peer(note) => drop(self.peers.insert(note.voter, note)),
             Item::Promised { incarnation } => self.promised = self.promised.max(incarnation),
             Item::Removed { before } => self.removed_before = Some(before),
@@ -281,6 +287,10 @@ impl Replay {
             }
             Item::Uncommitted { partition, first, count, records } => {
                 self.partition(partition)?.tail.take(first, count, records);
+            }
+            Item::Epoch { partition, epoch } => {
+                let replica: &mut Replica = &mut self.partition(partition)?.replica;
+                replica.epoch = replica.epoch.max(epoch);
             }
             Item::Completed { partition } => {
                 self.partition(partition)?.learning.supersede(&mut lanes.lane_of(partition).state);
@@ -361,7 +371,7 @@ impl Replay {
                     // If the reused entries were in removed segments, the whole partition follows again later.
                     (*is_whole, *is_known) = (is_equal, is_equal);
                     replica.is_inconsistent = false;
-                    // The items don't record the replica's epoch. Unless the node is in sync, we only know that the
+                    // Below level 5, no `Item::Epoch` follows. Unless the node is in sync, we then only know that the
                     // replica is not older than the epoch in which the partition last started empty.
                     replica.epoch = replica.epoch.max(*origin);
                     if is_equal {
@@ -559,13 +569,19 @@ impl Replay {
     }
 
     /// See [`Engine::interrupted_rewrite_bytes`](crate::node::Engine::interrupted_rewrite_bytes).
-    pub(crate) fn interrupted_rewrite_bytes(&self) -> Option<u64> {
+    pub(crate) fn interrupted_rewrite_bytes(&self, lanes: &Lanes) -> Option<u64> {
+        let (rewrite, replica) = self.continuable_rewrite()?;
+        Some(rewrite.rest_bytes(&replica.shard, lanes.arena_of(rewrite.partition)))
+    }
+
+    /// The interrupted rewrite and its replica, if the journal has restored all of that replica.
+    fn continuable_rewrite(&self) -> Option<(&OpenRewrite, &Replica)> {
         let rewrite = self.open_rewrite.as_ref().filter(|_| !self.accepts_gaps)?;
         let Restored { replica, replaced, learning, is_whole, .. } =
             self.partitions.get(rewrite.partition.index())?;
         let is_complete =
             *is_whole && replaced.is_none() && !replica.is_inconsistent && !learning.has_records();
-        is_complete.then(|| replica.shard.bytes().saturating_sub(rewrite.done_bytes))
+        is_complete.then_some((rewrite, replica))
     }
 
     /// See [`Engine::continue_interrupted_rewrite`](crate::node::Engine::continue_interrupted_rewrite).
@@ -576,7 +592,7 @@ impl Replay {
         at: Position,
         bytes_max: usize,
     ) -> bool {
-        let may_continue = self.interrupted_rewrite_bytes().is_some();
+        let may_continue = self.continuable_rewrite().is_some();
         let Some(rewrite) = self.open_rewrite.as_mut().filter(|_| may_continue) else { return false };
         let (partition, mut records) = (rewrite.partition, Vec::new());
         let Restored { replica, tail, .. } = &mut self.partitions[partition.index()];
@@ -589,6 +605,9 @@ impl Replay {
             return true;
         }
         let ends = end_rewrite(partition, replica, buffer);
+        if self.table.as_ref().is_some_and(|table| table.level >= Level::JOURNALED_COMMITS) {
+            buffer.push(&Item::Epoch { partition, epoch: replica.epoch });
+        }
         tail.write(partition, buffer);
         self.take(lanes, now, at, ends).is_ok()
     }

@@ -387,6 +387,41 @@ fn an_interrupted_rewrite_is_continued() {
     }
 }
 
+/// Other nodes recognise a directory by the processes that have used it, so compaction must not forget them.
+#[test]
+fn the_segment_of_a_start_lists_the_earlier_processes() {
+    let mut lone = SingleNode::new(1);
+    let (earlier, begun) = (lone.engine.me(), lone.end());
+    lone.start();
+    lone.write();
+    let mut processes = Vec::new();
+    for (_, items) in lone.operations().0.into_iter().filter(|(at, _)| at.0 >= begun as u64) {
+        let mut rest = &items[..];
+        while let Ok(item) = Item::decode(&mut rest) {
+            processes.extend(if let Item::Process { node } = item { Some(node) } else { None });
+        }
+    }
+    assert_eq!(processes, [earlier, lone.engine.me()]);
+}
+
+/// The driver finishes a rewrite only if the rest fits on the disk.
+#[test]
+fn the_rest_of_a_rewrite_is_known_after_keys_were_deleted() {
+    let mut lone = SingleNode::new(1);
+    fill_one_partition(&mut lone);
+    while lone.engine.compacted_of_partition() < 1_000_000 {
+        lone.engine.rewrite(Position(lone.end() as u64), 9_000);
+        lone.write();
+    }
+    (0..250).for_each(|number| _ = lone.run(&format!("DEL {{t}}string{number}")));
+    (0..5).for_each(|number| _ = lone.run(&format!("DEL {{t}}large{number}")));
+    lone.start();
+    let (rest, begun) = (lone.engine.interrupted_rewrite_bytes().expect("a rewrite") as usize, lone.end());
+    lone.continue_rewrite(usize::MAX);
+    let written = lone.end() - begun;
+    assert!(written > 100_000 && rest.abs_diff(written) < written / 20, "{rest} and {written} bytes");
+}
+
 #[test]
 fn items_are_encoded_and_decoded() {
     let table = Item::Table { node: NodeId(7), table: b"table" };
@@ -402,8 +437,10 @@ fn items_are_encoded_and_decoded() {
         Item::Learns { partition, after: Sequence::MAX },
         Item::Learned { partition, epoch, first, count, records },
         Item::Unlearned { partition },
+        Item::Epoch { partition, epoch },
         Item::Promised { incarnation: Incarnation(7) },
         Item::Ancestry { ancestry: b"runs" },
+        Item::Lineage { lineage: b"runs" },
     ];
     let mut bytes = Vec::new();
     items.iter().for_each(|item| item.encode(&mut bytes));

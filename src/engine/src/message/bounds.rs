@@ -60,9 +60,8 @@ impl Message<'_> {
                 partitions.len() <= usize::from(PARTITION_COUNT_MAX) && partitions.is_sorted()
             }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
-            Message::Store(DirectoryMessage::Descends(ancestry) | DirectoryMessage::Witnessed(ancestry)) => {
-                ancestry.is_bounded()
-            }
+            Message::Store(DirectoryMessage::Descends(ancestry)) => ancestry.is_bounded(),
+            Message::Store(DirectoryMessage::Witnessed(lineage)) => lineage.ancestry.is_bounded(),
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
                 all_in_range(&[*asked_us])

@@ -13,7 +13,7 @@ use super::succession::Log;
 use super::view::SharedView;
 use super::{Marks, Node, Output, send_build};
 use crate::controller::Controller;
-use crate::journal::ancestry::{Ancestry, Descent};
+use crate::journal::ancestry::{Ancestry, Descent, Lineage};
 use crate::journal::marks::{Progress, Standing};
 use crate::lane::{NodeView, Returns};
 use crate::message::Message;
@@ -23,7 +23,7 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// How often the directory is announced again while this node is rejoining its cluster after a restart, or while a
@@ -31,7 +31,7 @@ use std::net::SocketAddr;
 const ANNOUNCE_AGAIN_US: u64 = 2_000_000;
 /// How often an announcement is repeated until it is answered.
 const ASK_AGAIN_US: u64 = 300_000;
-/// The maximum number of absent members whose ancestry is passed on to a returning node.
+/// The maximum number of absent members whose lineage is passed on to a returning node.
 const WITNESSED_MAX: usize = 16;
 /// The maximum number of node ids that are remembered for the processes that used a data directory before.
 pub const PROCESSES_MAX: usize = 256;
@@ -115,9 +115,9 @@ pub enum DirectoryMessage {
     IsSeed,
     /// The earlier runs of the sender's directory. It precedes [`DirectoryMessage::Opened`], from level 5 on.
     Descends(Box<Ancestry>),
-    /// The ancestry of an absent member's directory, as the sender last saw it. A member sends this to a returning node
+    /// The lineage of an absent member's directory, as the sender last saw it. A node sends this to a returning node
     /// before [`DirectoryMessage::Checked`], from level 5 on.
-    Witnessed(Box<Ancestry>),
+    Witnessed(Box<Lineage>),
 }
 
 /// The data directories of this node and of its peers.
@@ -151,6 +151,8 @@ pub(super) struct PeerDirectory {
     pub is_accepted_fork: bool,
     /// The earlier runs of the directory. Empty for builds below level 5.
     pub ancestry: Ancestry,
+    /// Whether the run of this process is part of the directory's [`Lineage`].
+    is_met: bool,
     /// Whether the peer's disk falls behind with its journal.
     is_late: bool,
 }
@@ -411,10 +413,18 @@ impl Directories {
     /// Records the journal progress that a peer reports. Returns true if the report was accepted, and has to be written
     /// to the local journal. A node that is not a member keeps its note about a fork, so that it finds the fork again if
     /// it restarts.
-    pub(crate) fn record_progress(&mut self, from: NodeId, progress: Progress, is_member: bool) -> bool {
-        let other = self.of(from).filter(|other| !other.is_stale || (other.is_accepted_fork && is_member));
-        let Some(store) = other.and_then(|other| other.store) else { return false };
+    pub(crate) fn record_progress(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        progress: Progress,
+        is_member: bool,
+    ) -> bool {
+        let counts = |other: &&mut PeerDirectory| !other.is_stale || (other.is_accepted_fork && is_member);
+        let Some(other) = self.others.get_mut(&from).filter(counts) else { return false };
+        let Some(store) = other.store else { return false };
         self.marks.note(from, store.voter, progress);
+        other.is_met = other.is_met || self.marks.meet(from, store.voter, &other.ancestry, now.wall_ms);
         true
     }
 
@@ -531,6 +541,12 @@ impl Directories {
         holders.max_by_key(|&(node, _)| peers.get(node).map(|peer| peer.linked_us))
     }
 
+    /// Whether this node or a linked one has the data directory of `process`, with everything that was written to it.
+    pub(super) fn has_returned_whole(&self, peers: &Peers, process: NodeId) -> bool {
+        let own = self.own.as_ref().map(|(own, _)| own).filter(|own| own.processes.contains(&process));
+        own.or_else(|| Some(&self.holder_of(peers, process)?.1.returned)).is_some_and(|it| it.is_whole)
+    }
+
     /// Whether a member's process is known to have ended.
     pub(crate) fn has_ended(&self, peers: &Peers, addresses: &Addresses, node: NodeId) -> bool {
         addresses.is_replaced(node) || self.holder_of(peers, node).is_some()
@@ -621,8 +637,8 @@ impl Node {
         let is_stale = other.is_refused();
         let is_new_fork = other.is_accepted_fork && !was_fork && other.returned.incarnation == own;
         let must_set_aside = is_new_fork && self.give_way_to_fork();
-        if store.entry == Entry::Waiting && self.view.table.incarnation.0 != 0 {
-            self.pass_on_ancestries(from);
+        if store.entry == Entry::Waiting {
+            self.pass_on_lineages(from);
         }
         self.controller.keeps_store(self.view.now, from, store.voter);
         // Raft may have named the leader before this node knew which process has that voter id.
@@ -637,24 +653,34 @@ impl Node {
         must_set_aside
     }
 
-    /// Sends a returning node the ancestries that the absent members cannot announce themselves.
-    fn pass_on_ancestries(&mut self, to: NodeId) {
-        let Directories { others, marks, .. } = &self.directories;
-        let absent = others.iter().filter(|&(&node, _)| node != to && !self.answers(node));
-        let witnessed =
-            absent.filter_map(|(&node, other)| marks.witnessed(node, other.store?.voter, &other.ancestry));
-        for ancestry in witnessed.take(WITNESSED_MAX).collect::<Vec<_>>() {
-            self.peers.send_control(to, &Message::Store(DirectoryMessage::Witnessed(Box::new(ancestry))));
+    /// Sends a returning node the lineages of the directories that are absent, and can't announce their ancestries. When all
+    /// nodes restart, many are absent, so a returning node sends only those of the voters. Only their Raft logs can fork.
+    fn pass_on_lineages(&mut self, to: NodeId) {
+        let (table, is_returning) = (self.recovery.former_table(&self.view), self.recovery.is_returning());
+        let is_listed = |voter: VoterId| match is_returning {
+            true => table.stores.voters.contains(&voter),
+            false => table.member_of(voter).is_some(),
+        };
+        let present = self.directories.others.iter().filter(|&(&node, _)| node == to || self.answers(node));
+        let present: BTreeSet<VoterId> = present.filter_map(|(_, other)| Some(other.store?.voter)).collect();
+        let is_absent = |lineage: &&Lineage| {
+            is_listed(lineage.ancestry.voter()) && !present.contains(&lineage.ancestry.voter())
+        };
+        for lineage in self.directories.marks.lineages().filter(is_absent).take(WITNESSED_MAX) {
+            self.peers
+                .send_control(to, &Message::Store(DirectoryMessage::Witnessed(Box::new(lineage.clone()))));
         }
     }
 
-    /// Checks the ancestry of an absent member's directory, which the member `from` has passed on.
-    pub(crate) fn check_witnessed(&mut self, from: NodeId, ancestry: &Ancestry) {
+    /// Checks the lineage of an absent member's directory, which `from` has passed on.
+    pub(crate) fn check_witnessed(&mut self, from: NodeId, lineage: &Lineage) {
         let own = self.recovery.former_incarnation(&self.view);
+        let is_member: bool = self.peers.get(from).is_some_and(|peer| peer.stated == Some(own));
+        let returns = |other: &PeerDirectory| other.returned.incarnation == own && !other.returned.is_void();
         if self.recovery.is_returning()
-            && self.peers.get(from).is_some_and(|peer| peer.stated == Some(own))
+            && (is_member || self.directories.of(from).is_some_and(returns))
             && !self.directories.refuses(from)
-            && self.directories.marks.is_contradicted_by(ancestry)
+            && self.directories.marks.is_superseded_by(lineage, is_member)
         {
             self.give_way_to_fork();
         }

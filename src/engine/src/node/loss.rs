@@ -4,7 +4,7 @@
 use super::Node;
 use crate::controller::Report;
 use crate::peers::Peer;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 
 /// The members of a cluster that has lost its quorum, by whether they answer.
@@ -39,9 +39,13 @@ impl Node {
         if self.peers.iter().any(is_returning) {
             return Err(AcceptLossError::TooEarly);
         }
-        let dead = table.partition_ids().filter(|&id| table.is_dead(id)).count();
+        let has_returned = |&process: &NodeId| self.directories.has_returned_whole(&self.peers, process);
+        let is_lost = |&id: &PartitionId| {
+            table.is_dead(id) && !table.partitions[id.index()].isr.iter().any(has_returned)
+        };
+        let lost: usize = table.partition_ids().filter(is_lost).count();
         self.queues.report(Report::AcceptLoss);
-        Ok(dead)
+        Ok(lost)
     }
 
     /// Checks that this node is a member. If it is not, the error redirects the operator to a linked member where
@@ -112,8 +116,8 @@ impl Node {
         survivors.gone.iter().any(|&node| now_us < peers.granted_until_us(node) || peers.linked(node))
     }
 
-    /// The survivors with which an operator may continue the cluster. Only the survivor with the lowest id may start a
-    /// new incarnation, so the call fails on all other nodes.
+    /// The survivors with which an operator may continue the cluster. Only one node may start a new incarnation: a
+    /// returned node if it has a newer table, and otherwise the survivor with the lowest id.
     ///
     /// # Errors
     /// It is too early, or another member must decide.
@@ -122,6 +126,11 @@ impl Node {
         if self.voting.raft_voters().have_majority(|node| self.answers(node)) {
             // A majority of the voters answers, so Raft can still elect a leader.
             return Err(AcceptLossError::TooEarly);
+        }
+        let founder = self.situation_of_member().operators_founder();
+        let returned = founder.filter(|node| !table.members.contains_key(node));
+        if let Some(quic) = returned.and_then(|node| peers.get(node)?.quic) {
+            return Err(AcceptLossError::Another { resp: None, quic });
         }
         let survivors = self.survivors();
         if let Some(&first) = survivors.reachable.iter().min()

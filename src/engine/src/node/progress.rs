@@ -3,7 +3,7 @@
 //! back to an older state, for example from a backup.
 
 use super::directories::{DirectoryMessage, Store};
-use crate::journal::ancestry::{Ancestry, Descent};
+use crate::journal::ancestry::{Ancestry, Descent, Lineage};
 use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
 use crate::journal::{Buffer, Item, Position};
 use crate::message::Message;
@@ -29,6 +29,10 @@ pub struct Marks {
     notes: BTreeMap<VoterId, PeerNote>,
     /// The notes that are not in the journal yet.
     unwritten: BTreeSet<VoterId>,
+    /// The runs of the directories in `notes`, as far as they are known.
+    lineages: BTreeMap<VoterId, Lineage>,
+    /// The lineages that are not in the journal yet.
+    unwritten_lineages: BTreeSet<VoterId>,
     /// The notes that were loaded from a directory opened with `--data-moved`. They can't prove another moved directory
     /// stale, because the directories of a restored cluster were copied at different moments.
     moved: BTreeSet<VoterId>,
@@ -55,6 +59,7 @@ impl Marks {
         own: OwnNote,
         mut ancestry: Ancestry,
         notes: BTreeMap<VoterId, PeerNote>,
+        lineages: BTreeMap<VoterId, Lineage>,
         is_moved: bool,
         is_journaled: bool,
     ) {
@@ -63,7 +68,7 @@ impl Marks {
         (self.own, self.ancestry) = (Some(own), ancestry);
         self.journaling = if is_journaled { Journaling::Waiting } else { Journaling::Off };
         self.moved = notes.keys().copied().filter(|_| is_moved).collect();
-        self.notes = notes;
+        (self.notes, self.lineages) = (notes, lineages);
     }
 
     /// Records that this node is in a cluster whose level supports notes, under the id `voter`. Returns whether the
@@ -108,10 +113,21 @@ impl Marks {
         &self.ancestry
     }
 
-    /// Appends the ancestry of this node's directory, for a new segment. It must precede the notes.
+    /// Appends the ancestries of all known directories, for a new segment. They must precede the notes.
     pub fn write_ancestry(&mut self, journal: &mut Buffer) {
         if let Ok(ancestry) = postcard::to_stdvec(&self.ancestry) {
             journal.push(&Item::Ancestry { ancestry: &ancestry });
+        }
+        self.unwritten_lineages.extend(self.lineages.keys());
+        self.write_lineages(journal);
+    }
+
+    /// Appends the lineages that have changed.
+    pub fn write_lineages(&mut self, journal: &mut Buffer) {
+        while let Some(voter) = self.unwritten_lineages.pop_first() {
+            if let Some(Ok(lineage)) = self.lineages.get(&voter).map(postcard::to_stdvec) {
+                journal.push(&Item::Lineage { lineage: &lineage });
+            }
         }
     }
 
@@ -193,17 +209,39 @@ impl Marks {
                 && note.process != node
                 && !(store.is_moved && self.moved.contains(&note.voter))
         });
-        notes.map(|note| ancestry.compare(store.standing, note)).max().unwrap_or_default()
+        let compare = |note: &PeerNote| match self.lineages.get(&note.voter) {
+            Some(known) if known.ancestry.diverges_from(ancestry) => Descent::Forked,
+            _ => ancestry.compare(store.standing, note),
+        };
+        notes.map(compare).max().unwrap_or_default()
     }
 
-    /// The ancestry of a peer's directory, up to and including the run of `process`.
-    pub(super) fn witnessed(&self, process: NodeId, voter: VoterId, ancestry: &Ancestry) -> Option<Ancestry> {
-        ancestry.continued_by(self.notes.get(&voter).filter(|note| note.process == process)?)
+    /// Records the lineage of a directory that `process` uses, given the `ancestry` that it has announced. Returns false
+    /// if that has to wait, because a power cut could still undo the run of `process`.
+    pub(super) fn meet(&mut self, process: NodeId, voter: VoterId, ancestry: &Ancestry, now_ms: u64) -> bool {
+        let note = self.notes.get(&voter).filter(|note| note.process == process);
+        let Some(ancestry) = note.and_then(|note| ancestry.continued_by(note)) else { return false };
+        self.lineages.insert(voter, Lineage { ancestry, met_ms: now_ms });
+        self.unwritten_lineages.insert(voter);
+        true
     }
 
-    /// Whether an ancestry that another node has passed on is of another history than this node's notes.
-    pub(super) fn is_contradicted_by(&self, ancestry: &Ancestry) -> bool {
-        self.notes.values().any(|note| !self.moved.contains(&note.voter) && ancestry.contradicts(note))
+    /// The lineages that say something about the present directories.
+    pub(super) fn lineages(&self) -> impl Iterator<Item = &Lineage> {
+        self.lineages.values().filter(|lineage| !self.moved.contains(&lineage.ancestry.voter()))
+    }
+
+    /// Whether a lineage that another node has passed on is of a history that has replaced the one which this node knows.
+    /// The history of a running member always counts, but that of a returning node only if it is the later one.
+    pub(super) fn is_superseded_by(&self, other: &Lineage, is_from_member: bool) -> bool {
+        let voter: VoterId = other.ancestry.voter();
+        let diverging = self.lineages.get(&voter).filter(|own| own.ancestry.diverges_from(&other.ancestry));
+        let is_contradicted = || self.notes.get(&voter).is_some_and(|note| other.ancestry.contradicts(note));
+        !self.moved.contains(&voter)
+            && match is_from_member {
+                true => diverging.is_some() || is_contradicted(),
+                false => diverging.is_some_and(|own| own.met_ms < other.met_ms),
+            }
     }
 
     /// Drops the notes about former members' directories that exceed `FORMER_NOTES_MAX`.
@@ -213,6 +251,7 @@ impl Marks {
                 self.notes.keys().copied().filter(|&voter| !is_member(voter)).collect();
             for voter in former.into_iter().skip(FORMER_NOTES_MAX) {
                 self.notes.remove(&voter);
+                self.lineages.remove(&voter);
                 self.moved.remove(&voter);
             }
         }

@@ -39,7 +39,7 @@ use super::{Node, Output};
 use crate::lane::NodeView;
 use crate::peers::Peers;
 use reunion::Reunion;
-use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use roll_call::RollCall;
@@ -301,12 +301,17 @@ impl Recovery {
 
     /// The current incarnation or, while this node is returning, the one in its directory.
     pub(crate) fn former_incarnation(&self, view: &NodeView) -> Incarnation {
-        self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table).incarnation
+        self.former_table(view).incarnation
     }
 
     /// The cluster's level or, while this node is returning, the level in its directory.
     pub(crate) fn former_level(&self, view: &NodeView) -> Level {
-        self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table).level
+        self.former_table(view).level
+    }
+
+    /// The cluster's partition table or, while this node is returning, the table in its directory.
+    pub(crate) fn former_table<'a>(&'a self, view: &'a NodeView) -> &'a Table {
+        self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table)
     }
 
     /// Records the linked processes, and restarts the wait if this process was paused. Returns the newest partition
@@ -459,6 +464,8 @@ impl Node {
                 );
                 restart.is_superseded = true;
                 self.give_up_voter(false);
+                let Node { view, peers, controller, directories, .. } = self;
+                directories.update_own(view, peers, controller, |own, _| own.version = TableVersion(0));
                 false
             }
             // A member that has stayed in touch with the leader is part of the cluster's present history.

@@ -305,7 +305,7 @@ impl Situation {
 
     /// The node that takes precedence over this one as the founder of the incarnation. A running member comes first,
     /// because it has its replicas in memory. Among returned nodes, the newer table wins. The lower id breaks a tie.
-    pub(crate) fn founder(&self) -> Option<NodeId> {
+    fn founder(&self) -> Option<NodeId> {
         let rank = |node: NodeId, is_running: bool, table: Age| {
             (is_running, if is_running { Age::Same } else { table }, Reverse(node))
         };
@@ -315,6 +315,21 @@ impl Situation {
             .iter()
             .map(|candidate| rank(candidate.node, candidate.is_running, candidate.table));
         ranks.max().filter(|&first| first > own).map(|(_, _, node)| node.0)
+    }
+
+    /// The node that takes precedence over this one when an operator gives up the absent members. The newest table wins,
+    /// because a member that kept running may have been paused while the returned nodes acknowledged writes.
+    pub(crate) fn operators_founder(&self) -> Option<NodeId> {
+        let own = match self.role {
+            Role::Returning(Returning { is_copy: true, .. })
+                if self.candidate(|it| it.is_running).is_some() =>
+            {
+                None
+            }
+            role => Some((Age::Same, matches!(role, Role::Running(_)), Reverse(self.me))),
+        };
+        let ranks = self.candidates.iter().map(|it| (it.table, it.is_running, Reverse(it.node)));
+        ranks.max().filter(|&first| Some(first) > own).map(|(_, _, node)| node.0)
     }
 
     fn candidate(&self, is_wanted: impl Fn(&Candidate) -> bool) -> Option<NodeId> {

@@ -156,7 +156,7 @@ impl Node {
         }
     }
 
-    fn situation_of_member(&self) -> Situation {
+    pub(super) fn situation_of_member(&self) -> Situation {
         let Node { view, peers, directories, .. } = self;
         let (me, table) = (view.me, &view.table);
         let own = (table.incarnation, table.version);

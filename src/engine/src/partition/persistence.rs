@@ -94,13 +94,14 @@ impl Partition {
         }
     }
 
-    /// Writes what a rewrite of the replica's entries leaves out: the commit position, the records after that position,
-    /// and whether a learner has completed the replica.
+    /// Writes what a rewrite of the replica's entries leaves out: the epoch, the commit position, the records after that
+    /// position, and whether a learner has completed the replica.
     pub(crate) fn journal_after_rewrite(&mut self, lane: &mut LaneState) {
         self.replica.iter_mut().for_each(|replica| replica.journaled_commit = None);
         self.journal_commit(lane);
         let (Some(journal), Some(replica)) = (&mut lane.journal, &self.replica) else { return };
         let (Some((commit, _)), partition) = (replica.journaled_commit, self.id) else { return };
+        journal.push(&Item::Epoch { partition, epoch: replica.epoch });
         if self.has_completed() {
             journal.push(&Item::Completed { partition });
         }

@@ -291,6 +291,10 @@ impl Journal {
         if is_due {
             self.begin_segment(engine, now, level);
         }
+        // The node has joined a cluster of a lower level, whose builds must be able to open every segment.
+        if self.appender.level() < present {
+            self.request_compaction();
+        }
     }
 
     fn begin_segment(&mut self, engine: &mut Engine, now: Now, level: Level) {
@@ -316,19 +320,25 @@ impl Journal {
     /// Finishes the rewrite that the previous process left unfinished, unless the disk has plenty of space to start it over.
     /// Must be called directly after [`Engine::resume`]. This blocks, which delays only a node that does not serve yet.
     pub fn finish_interrupted_rewrite(&mut self, engine: &mut Engine, now: Now) {
-        let Some(left_bytes) = engine.interrupted_rewrite_bytes() else { return };
         let plenty_bytes = engine.bytes_used() + PLENTY_BYTES;
         if self.appender.space_bytes().is_none_or(|space| space >= plenty_bytes) {
             return;
         }
+        let Some(left_bytes) = engine.interrupted_rewrite_bytes() else { return };
         // The measurement is exact only while the syncer is idle.
         self.appender.wait_until_idle();
-        let fits = |space: u64| space >= left_bytes + HEADROOM_BYTES_MIN.cast_unsigned() / 2;
-        if !self.appender.space_bytes().is_some_and(fits) {
+        let has_room = |appender: &Appender, bytes: u64| {
+            appender
+                .space_bytes()
+                .is_some_and(|space| space >= bytes + HEADROOM_BYTES_MIN.cast_unsigned() / 4)
+        };
+        if !has_room(&self.appender, left_bytes + HEADROOM_BYTES_MIN.cast_unsigned() / 4) {
             return;
         }
         tracing::info!(mib = left_bytes >> 20, "finishing an interrupted compaction of the journal");
+        // Another program may use the disk meanwhile, and the next segment needs space too.
         while self.write_buffers(engine)
+            && has_room(&self.appender, 0)
             && engine.continue_interrupted_rewrite(self.appender.end(), REWRITE_STEP_BYTES)
         {}
         self.appender.prepare_spare();

@@ -206,8 +206,9 @@ fn late_nodes_find_their_addresses_taken(seed: u64, mutation: Mutation) {
 
 /// Defines a test of a scenario, and a test that the scenario detects each of the mutants with the given message.
 macro_rules! scenarios {
-    ($($name:ident: $scenario:ident, [$($test:ident: $mutant:ident $message:literal),*];)*) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $scenario:ident, [$($test:ident: $mutant:ident $message:literal),*];)*) => {$(
         #[test]
+        $(#[$attribute])*
         fn $name() {
             (0..SEEDS).for_each(|seed| $scenario(seed, Mutation::default()));
         }
@@ -230,6 +231,7 @@ scenarios! {
     a_witness_cluster_continues_from_its_absent_replica: the_replica_of_a_witness_cluster_returns,
         [committing_alone_is_noticed: CommitAlone "was committed",
          forgetting_a_removed_replica_is_noticed: ForgetRemoved "stays offline"];
+    #[ignore = "CI runs it"]
     restarts_lose_no_records_of_stand_ins: stand_ins_and_their_primaries_restart,
         [dropping_the_records_of_a_removed_learner_is_noticed: FormerLearnerForgets "without the directory"];
     partitions_wait_for_late_directories: late_nodes_find_their_addresses_taken,
@@ -376,12 +378,11 @@ fn a_shortened_log_is_extended_with_the_records_of_a_stand_in() {
     }
 }
 
-/// The rate limit delays each part of a delta for longer than the controller waits before it repeats its order.
+/// The deltas share a small window on a long link, so the controller repeats its orders many times.
 #[test]
 fn a_slow_delta_is_completed() {
     let mut stage = Stage::new(0, Mutation::default(), &[100; 3]);
     stage.cluster.monitor = None;
-    stage.cluster.set_snapshot_rate(12_000);
     stage.cluster.stop(stage.nodes[0]);
     stage.cluster.run(12 * SECOND_US);
     let value = "v".repeat(17_000);
@@ -390,6 +391,10 @@ fn a_slow_delta_is_completed() {
     }
     stage.kill([1]);
     stage.start([0]);
+    stage
+        .cluster
+        .input(stage.nodes[2], |engine, _| engine.configure(|config| config.snapshot_window_bytes = 1));
+    stage.cluster.network.slow_down(stage.nodes[0], 140_000);
     stage.cluster.run(10 * SECOND_US);
     let is_online = |cluster: &Cluster| {
         cluster.agreed().is_some_and(|table| table.partition_ids().all(|id| !table.is_dead(id)))
@@ -418,4 +423,60 @@ fn a_replica_that_is_not_on_disk_does_not_become_the_primary() {
         stage.cluster.run(20 * SECOND_US);
         audit(&mut stage.cluster, stage.nodes[2], 1);
     }
+}
+
+/// After a failover, learners complete their replicas while the Raft log is unavailable. Compaction then removes the
+/// items from which a replay could infer the epoch of those replicas.
+#[test]
+fn a_compacted_replica_that_is_not_in_sync_keeps_its_epoch() {
+    let mut stage = Stage::new(0, Mutation::default(), &[100; 3]);
+    stage.cluster.monitor = None;
+    stage.kill([0]);
+    stage.cluster.run(12 * SECOND_US);
+    write(&mut stage.cluster, stage.nodes[1], 1);
+    stage.cluster.log_config.unavailable_until_us = stage.cluster.now().mono_us + 30 * SECOND_US;
+    stage.cluster.set_snapshot_rate(0);
+    for node in stage.cluster.live() {
+        stage.cluster.input(node, |engine, _| engine.configure(|config| config.rebuild_after_us = 0));
+    }
+    stage.cluster.run(29 * SECOND_US);
+    let leader = 1 + usize::from(stage.cluster.engine(stage.nodes[2]).is_leading());
+    stage.kill(1..3);
+    stage.cluster.disks.remove(&(leader as u16));
+    stage.cluster.run(2 * SECOND_US);
+    stage.start(0..3);
+    stage.settle();
+    audit(&mut stage.cluster, stage.nodes[0], 1);
+}
+
+#[test]
+fn the_last_data_nodes_keep_their_data_if_they_leave_together() {
+    for weights in [[100, 100, 0], [100; 3]] {
+        let mut stage = Stage::new(0, Mutation::default(), &weights);
+        stage.cluster.monitor = None;
+        let leavers: Vec<usize> = (0..3).filter(|&machine| weights[machine] > 0).collect();
+        leavers.iter().for_each(|&machine| stage.cluster.leave(stage.nodes[machine]));
+        stage.cluster.run(30 * SECOND_US);
+        stage.kill(leavers.clone());
+        stage.start(leavers);
+        stage.settle();
+        audit(&mut stage.cluster, stage.nodes[0], 0);
+    }
+}
+
+/// The other data node of a witness cluster is down, and returns after the leaving node has lost its directory.
+#[test]
+fn a_leaving_node_acknowledges_nothing_alone() {
+    let mut stage = Stage::new(0, Mutation::default(), &[100, 100, 0]);
+    stage.kill([1]);
+    stage.cluster.leave(stage.nodes[0]);
+    stage.cluster.run(8 * SECOND_US);
+    let reply = call(&mut stage.cluster, stage.nodes[2], 1, &[b"SET", b"alone", b"1"]);
+    assert!(reply.starts_with(b"-NOREPLICAS"), "{}", reply.escape_ascii());
+    stage.kill([0]);
+    stage.cluster.disks.remove(&0);
+    stage.start([1]);
+    stage.cluster.run(20 * SECOND_US);
+    assert_eq!(stage.offline(), []);
+    audit(&mut stage.cluster, stage.nodes[1], 0);
 }

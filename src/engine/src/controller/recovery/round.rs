@@ -171,7 +171,12 @@ impl RecoveryRound {
     }
 
     pub fn verdict(&self, offline: Offline<'_>) -> Verdict {
-        if !self.accepted && self.may_resume(offline) {
+        // Accepting a loss gives up nothing while a directory with every acknowledged write is present.
+        let may_be_whole = |node: NodeId| {
+            !offline.observed.is_shortened(node)
+                && (!self.answers.contains_key(&node) || self.replica_of(offline, node).is_some())
+        };
+        if self.may_resume(offline) && (!self.accepted || offline.returned().into_iter().any(may_be_whole)) {
             return self.resume(offline);
         }
         let has_all: bool = self.concerned(offline).iter().all(|node| self.answers.contains_key(node));
@@ -353,7 +358,7 @@ impl RecoveryRound {
         is_in_sync: bool,
     ) -> TableChange {
         let Offline { config, table, partition, assignment, observed, .. } = offline;
-        let (epoch, primary) = (self.epoch, isr[0]);
+        let (epoch, primary, is_loss) = (self.epoch, isr[0], self.accepted && !is_in_sync);
         let is_covered = |process: &NodeId| match offline.holder(*process) {
             Some(node) => isr.contains(&node),
             None => config.mutation.is(Mutant::ForgetAbsent),
@@ -361,7 +366,7 @@ impl RecoveryRound {
         if offline.retains_copies() {
             let basis: Basis =
                 match offline.holder(assignment.primary).filter(|node| is_in_sync && isr.contains(node)) {
-                    _ if self.accepted => Basis::Loss,
+                    _ if is_loss => Basis::Loss,
                     Some(node) if observed.is_shortened(node) => Basis::ShortenedPrimary,
                     Some(_) => Basis::Primary,
                     None => Basis::Replica,
@@ -370,7 +375,7 @@ impl RecoveryRound {
             // After a power cut, a copy that has not been compared may have a longer log.
             let is_shortened = |node: &NodeId| observed.is_shortened(*node);
             let has_unknown: bool = assignment.copies().any(|process| !self.has_reported(offline, process));
-            let may_lose: bool = self.accepted || (has_unknown && isr.iter().all(is_shortened));
+            let may_lose: bool = is_loss || (has_unknown && isr.iter().all(is_shortened));
             return TableChange::Continue { partition, epoch, isr, last, basis, may_lose, covered };
         }
         let is_listed: bool = assignment.copies().any(|node| node == primary);

@@ -185,7 +185,7 @@ impl Node {
         {
             return Some(Err(AcceptLossError::TooEarly));
         }
-        let founder = restart.situation(cx, now, &roll).founder();
+        let founder = restart.situation(cx, now, &roll).operators_founder();
         if let Some(quic) = founder.and_then(|node| self.peers.get(node)?.quic) {
             return Some(Err(AcceptLossError::Another { resp: None, quic }));
         }

@@ -77,7 +77,13 @@ impl Restart {
         let (me, table, stored) = (cx.view.me, &self.latest, &self.stored);
         let mut candidates = Vec::new();
         for (node, stated) in cx.directories.linked_members(cx.peers).filter(|&(_, it)| stored.is_in(it)) {
-            let table = if stated == stored.table.incarnation { Age::Same } else { Age::LaterIncarnation };
+            let version = cx.peers.get(node).map(|peer| peer.table_version).unwrap_or_default();
+            let table = match stated == stored.table.incarnation {
+                // The table of an ended history is never the newer one.
+                true if self.is_superseded => Age::Newer,
+                true => Age::of((stated, version), (stated, stored.table.version)),
+                false => Age::LaterIncarnation,
+            };
             candidates.push(Candidate { node, is_running: true, table });
         }
         for (node, returned) in cx.directories.returned_peers(cx.peers) {
@@ -185,9 +191,14 @@ impl Restart {
                         let store = Store { voter, ..store };
                         cx.directories.marks().descent(node, &[], &store, &other.ancestry) != Descent::Current
                     };
-                    (other.belonged_to(voter) || (is_at_address && has_stayed(EMPTIED_US)))
-                        && (other.is_outdated_copy(table)
-                            || (other.is_copy(table) && other.store.is_some_and(is_stale)))
+                    let has_settled: bool = is_at_address && has_stayed(EMPTIED_US);
+                    // A backup from an earlier incarnation may have another voter id, so that no note reveals it.
+                    let is_earlier: bool = self.stored.compare(returned.incarnation) == Some(Ordering::Less)
+                        && !returned.processes.iter().any(|process| table.members.contains_key(process));
+                    (has_settled && is_earlier)
+                        || ((other.belonged_to(voter) || has_settled)
+                            && (other.is_outdated_copy(table)
+                                || (other.is_copy(table) && other.store.is_some_and(is_stale))))
                 }
             };
             if is_lost {
