@@ -67,6 +67,11 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// The position at which the oldest segment begins.
+    pub fn base(&self) -> usize {
+        self.base
+    }
+
     /// The position after everything written.
     pub fn end(&self) -> usize {
         self.base + self.bytes.len()
@@ -199,7 +204,7 @@ impl Disk {
         let (end, log) = (Position(self.end() as u64), self.voter_state.as_ref().map(VoterState::stored));
         let is_member = engine.resume(now, Arrival { condition, end, log, is_moved });
         // The server finishes an interrupted rewrite only if space is scarce, so do that for every other journal.
-        if engine.interrupted_rewrite_bytes().is_some() && end.0.is_multiple_of(2) {
+        if end.0.is_multiple_of(2) && engine.interrupted_rewrite_bytes().is_some() {
             while engine.continue_interrupted_rewrite(end, STEP_BYTES) {}
             self.write(engine);
             self.begin_segment(engine, now);

@@ -5,8 +5,9 @@
 //! Each run checks that the nodes always form one cluster again, and that no key is lost as long as any process has a
 //! complete replica of its partition. An operator may have to confirm, at most once, that dead members are lost.
 //!
-//! Some runs instead let a cluster with data directories [grow or shrink](resizing).
+//! Some runs instead let a cluster with data directories [grow or shrink](resizing), or [fork its history](forks).
 
+pub mod forks;
 pub mod resizing;
 
 use crate::checks::{Violation, unsettled};
@@ -55,6 +56,8 @@ counts! {
         pub rivalries: u64,
         /// Members that an operator removed with `forget`.
         pub forgotten: u64,
+        /// Restored directories with which a cluster continued while the only nodes that knew better were away.
+        pub forks: u64,
     }
 }
 
@@ -74,8 +77,10 @@ struct Run {
 /// # Errors
 /// Returns the first violated invariant.
 pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> {
-    if seed % 8 == 5 {
-        return resizing::run(seed, mutation);
+    match seed % 16 {
+        5 | 13 => return resizing::run(seed, mutation),
+        2 => return forks::run(seed, mutation),
+        _ => {}
     }
     let config = EngineConfig { mutation, ..EngineConfig::default() };
     let mut cluster = Cluster::new(seed ^ 0x0BE5, NetworkConfig::default(), config, SETTINGS);

@@ -61,6 +61,12 @@ counts! {
         pub second_losses: u64,
         /// Paused nodes that resumed after all other nodes had been killed.
         pub stale_minorities: u64,
+        /// Nodes that returned long after the others, which had taken their addresses.
+        pub late_returns: u64,
+        /// Periods in which each sync of the Raft log took up to 2 s.
+        pub slow_disks: u64,
+        /// Periods in which each round trip took up to 300 ms.
+        pub long_links: u64,
         /// Raft logs that were deleted from a data directory.
         pub lost_logs: u64,
         /// Disks that were full for a while.

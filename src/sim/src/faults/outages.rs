@@ -2,11 +2,11 @@
 //!
 //! Any number of nodes may be killed or stopped at any time. All of them return, sometimes at each other's addresses.
 //! If the nodes sync every write, machines also lose power. Nodes join and leave, disks fill up, voter changes stall in
-//! the joint configuration, and one directory at a time is emptied or restored from a backup. No acknowledged write may
-//! be lost, and the cluster must recover by itself.
+//! the joint configuration, disks and links become slow, and one directory at a time is emptied or restored from a
+//! backup. No acknowledged write may be lost, and the cluster must recover by itself.
 
 use super::Faults;
-use super::succession::Episode;
+use super::succession::{Episode, LATE_US};
 use crate::checks::settled::under_replicated;
 use crate::cluster::{Cluster, NodeSpec, STOP_STEP_US, STOP_US_MAX};
 use crate::disk::Disk;
@@ -28,6 +28,9 @@ const POLL_US: u64 = 2_000;
 /// The minimum age of a backup that is restored. A younger backup could be indistinguishable from the original
 /// directory, because a power cut may destroy the most recent records.
 const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
+/// The longest sync of the Raft log, and the longest round trip, with which a cluster must work.
+const SYNC_US_MAX: u64 = 2 * SECOND_US;
+const ROUND_TRIP_US_MAX: u64 = 300_000;
 
 /// The faults that the operator has in progress.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub(super) struct Operator {
     full: Vec<(NodeId, u64)>,
     /// Until when voter changes stall in the joint configuration.
     joint_until_us: u64,
+    /// Until when the Raft log's syncs or the links are slow.
+    slow_until_us: u64,
     /// A backup of the directory of each machine, and when it was taken.
     backups: BTreeMap<u16, (Disk, u64)>,
     /// While a node is away, a second one is about to lose its directory. No other fault happens meanwhile.
@@ -136,6 +141,25 @@ impl Faults {
             set_behind(cluster, node, false);
         }
         cluster.log_config.stays_joint = now_us < self.operator.joint_until_us;
+        if now_us >= self.operator.slow_until_us {
+            (cluster.log_config.sync_us, cluster.network.config) = (0, self.terms.network);
+        }
+    }
+
+    /// Makes the syncs of the Raft log or the links as slow as a cluster supports. Other faults continue meanwhile.
+    fn slow_down(&mut self, cluster: &mut Cluster) {
+        let now_us: u64 = cluster.now().mono_us;
+        self.operator.slow_until_us = now_us + cluster.random.between(5 * SECOND_US, 40 * SECOND_US);
+        if cluster.random.per_million(500_000) {
+            cluster.log_config.sync_us = cluster.random.between(SYNC_US_MAX / 4, SYNC_US_MAX);
+            self.counts.slow_disks += 1;
+            tracing::info!(at_us = now_us, us = cluster.log_config.sync_us, "fault: slow disks");
+        } else {
+            let us: u64 = cluster.random.between(ROUND_TRIP_US_MAX / 4, ROUND_TRIP_US_MAX / 2);
+            (cluster.network.config.delay_us_min, cluster.network.config.delay_us_max) = (us - us / 10, us);
+            self.counts.long_links += 1;
+            tracing::info!(at_us = now_us, us, "fault: long links");
+        }
     }
 
     /// Begins one fault. Returns the time until the next.
@@ -158,6 +182,14 @@ impl Faults {
         }
         // With `Survival::Takeover`, most other faults would split the cluster.
         let may_split = cluster.settings().survival == Survival::Takeover;
+        if by_majority && !may_split && cluster.random.per_million(50_000) {
+            self.slow_down(cluster);
+        }
+        if is_calm && by_majority && !may_split && left_us > LATE_US && cluster.random.per_million(80_000) {
+            let (episode, wait_us) = self.make_late(cluster, live);
+            self.operator.episode = episode;
+            return wait_us;
+        }
         if is_calm && left_us > 35 * SECOND_US && (may_split || cluster.random.per_million(100_000)) {
             let (episode, wait_us) = self.begin_episode(cluster, &live);
             self.operator.episode = episode;
@@ -301,7 +333,7 @@ impl Faults {
     }
 
     /// Two nodes that are down will return at each other's addresses.
-    fn swap_addresses(&mut self, cluster: &mut Cluster) {
+    pub(super) fn swap_addresses(&mut self, cluster: &mut Cluster) {
         let [.., (_, first), (_, second)] = &mut self.restarts[..] else { return };
         std::mem::swap(&mut first.machine, &mut second.machine);
         let machines = [first.machine, second.machine];

@@ -1,15 +1,17 @@
-//! Outages that raise the question of a new incarnation: a paused node is left alone, or voters lose their Raft logs.
-//! Every directory returns with its data, so no acknowledged write may be lost.
+//! Outages that raise the question of a new incarnation: a paused node is left alone, voters lose their Raft logs, or
+//! nodes return late. Every directory returns with its data, so no acknowledged write may be lost.
 
 use super::Faults;
 use crate::cluster::Cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
-use ringdove_engine::node::Remedy;
+use ringdove_engine::node::Engine;
 
 const SECOND_US: u64 = 1_000_000;
 /// How long the other nodes continue without the paused one.
 const WITHOUT_US: u64 = 7 * SECOND_US;
+/// How long late nodes stay away. The other nodes give up a member without a directory much sooner.
+pub(super) const LATE_US: u64 = 50 * SECOND_US;
 
 /// The state of an outage that takes several steps.
 #[derive(Clone, Copy, Debug)]
@@ -18,12 +20,13 @@ pub(super) enum Episode {
     Paused(NodeId),
     /// The nodes are restarting, and an operator runs the command that they name.
     LostLogs,
+    /// Some nodes have restarted at the addresses of late nodes, and will restart once more.
+    Late,
 }
 
 impl Faults {
     /// Begins an episode in a calm cluster. Returns its state, and the time until its next step.
     pub(super) fn begin_episode(&mut self, cluster: &mut Cluster, live: &[NodeId]) -> (Option<Episode>, u64) {
-        let now_us = cluster.now().mono_us;
         // If the only voter were paused, its peer would take over, and the two would be split.
         let may_pause = |node: &NodeId| live.len() > 2 || !cluster.engine(*node).is_leading();
         let candidates: Vec<NodeId> = live.iter().copied().filter(may_pause).collect();
@@ -33,7 +36,13 @@ impl Faults {
             self.pause(cluster, &[node], WITHOUT_US + SECOND_US);
             return (Some(Episode::Paused(node)), WITHOUT_US);
         }
-        for &node in live {
+        self.lose_logs(cluster, live)
+    }
+
+    /// Kills `nodes`, deletes most of their Raft logs, and restarts them.
+    fn lose_logs(&mut self, cluster: &mut Cluster, nodes: &[NodeId]) -> (Option<Episode>, u64) {
+        let now_us: u64 = cluster.now().mono_us;
+        for &node in nodes {
             let Some(node_spec) = self.kill_one(cluster, node) else { continue };
             self.restarts.push((now_us + cluster.random.between(10_000, 2 * SECOND_US), node_spec));
             if cluster.random.per_million(700_000)
@@ -47,6 +56,29 @@ impl Faults {
         (Some(Episode::LostLogs), 3 * SECOND_US)
     }
 
+    /// Kills all nodes. A minority returns late, and other nodes take its addresses. Returns the state of the episode,
+    /// and the time until its next step.
+    pub(super) fn make_late(
+        &mut self,
+        cluster: &mut Cluster,
+        mut live: Vec<NodeId>,
+    ) -> (Option<Episode>, u64) {
+        let (now_us, late) = (cluster.now().mono_us, (live.len() - 1) / 2);
+        for index in 0..live.len() {
+            let node: NodeId = live.swap_remove(cluster.random.below(live.len() as u64) as usize);
+            let is_late: bool = index % 2 == 1 && index / 2 < late;
+            let back_us: u64 =
+                now_us + if is_late { LATE_US } else { cluster.random.between(10_000, SECOND_US) };
+            let node_spec = self.kill_one(cluster, node);
+            self.restarts.extend(node_spec.map(|node_spec| (back_us, node_spec)));
+            if is_late {
+                self.swap_addresses(cluster);
+                self.counts.late_returns += 1;
+            }
+        }
+        (Some(Episode::Late), WITHOUT_US)
+    }
+
     /// Takes the next step of an episode. Returns its new state unless it is over, and the time until the next step.
     pub(super) fn continue_episode(
         &mut self,
@@ -57,22 +89,32 @@ impl Faults {
         match episode {
             Episode::Paused(paused) => {
                 self.counts.stale_minorities += 1;
-                for node in live.into_iter().filter(|&node| node != paused) {
+                let others: Vec<NodeId> = live.into_iter().filter(|&node| node != paused).collect();
+                if cluster.random.per_million(400_000) {
+                    return self.lose_logs(cluster, &others);
+                }
+                for node in others {
                     let back_us = now_us + cluster.random.between(15 * SECOND_US, 22 * SECOND_US);
                     let node_spec = self.kill_one(cluster, node);
                     self.restarts.extend(node_spec.map(|node_spec| (back_us, node_spec)));
                 }
                 (None, 25 * SECOND_US)
             }
+            Episode::Late => {
+                for node in live {
+                    let node_spec = self.kill_one(cluster, node);
+                    self.restarts.extend(node_spec.map(|node_spec| (now_us + SECOND_US, node_spec)));
+                }
+                (None, LATE_US)
+            }
             Episode::LostLogs if live.iter().all(|&node| !cluster.engine(node).is_loading()) => {
                 (None, 5 * SECOND_US)
             }
             Episode::LostLogs => {
-                for node in live {
-                    if cluster.engine(node).remedy() == Some(Remedy::LostLogs) {
-                        // All nodes but one refuse the command.
-                        cluster.input(node, |engine, now| engine.accept_loss(now, Loss::Members).is_ok());
-                    }
+                if live.iter().any(|&node| cluster.engine(node).remedy().is_some()) {
+                    // All nodes but one refuse the command.
+                    let accept = |engine: &mut Engine, now| engine.accept_loss(now, Loss::Members).is_ok();
+                    _ = live.into_iter().find(|&node| cluster.input(node, accept));
                 }
                 (Some(episode), SECOND_US)
             }

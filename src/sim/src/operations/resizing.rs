@@ -5,7 +5,8 @@
 //! cluster unless both clusters hold data.
 //!
 //! *Shrinking:* nodes leave, or are killed and forgotten. Whenever a node says that it is safe to stop another one, the
-//! cluster must survive that. The directories that have left must form no cluster.
+//! cluster must survive that. The directories that have left must form no cluster. If all nodes leave at once, no data
+//! may be lost.
 
 use super::{KEYS, OPERATOR_US, OperationCounts, RECOVERED_US, Run, SECOND_US, SETTINGS, is_one, key};
 use crate::checks::Violation;
@@ -60,7 +61,7 @@ pub fn forget(cluster: &mut Cluster, at: NodeId, name: &str) -> Result<(), Forge
 }
 
 impl Run {
-    fn expect(
+    pub(super) fn expect(
         &mut self,
         promise: &'static str,
         holds: impl FnMut(&Cluster) -> bool,
@@ -76,8 +77,8 @@ impl Run {
             .broken(promise, format!("{:?}", Vec::from_iter(self.cluster.live().into_iter().map(describe)))))
     }
 
-    fn write_keys(&mut self) -> Result<(), Violation> {
-        (0..KEYS).try_for_each(|number| match self.call(number, &[b"SET", &key(number), b"v"])? {
+    pub(super) fn write_keys(&mut self, value: &[u8]) -> Result<(), Violation> {
+        (0..KEYS).try_for_each(|number| match self.call(number, &[b"SET", &key(number), value])? {
             reply if reply == OK => Ok(()),
             reply => {
                 Err(self.broken("a formed cluster serves", String::from_utf8_lossy(&reply).into_owned()))
@@ -88,7 +89,7 @@ impl Run {
     fn grow(&mut self) -> Result<(), Violation> {
         let old = self.start(0, SimSeeds { machines: vec![0], expected: Some(1), ..SimSeeds::default() });
         self.one("one cluster forms")?;
-        self.write_keys()?;
+        self.write_keys(b"v")?;
         let real = self.cluster.engine(old).table().incarnation;
         self.cluster.crash(old);
         let new: Vec<NodeId> = (1..self.machines).map(|machine| self.start(machine, self.all())).collect();
@@ -163,7 +164,7 @@ impl Run {
     fn shrink(&mut self) -> Result<(), Violation> {
         self.machines = self.machines.max(5);
         self.form()?;
-        self.write_keys()?;
+        self.write_keys(b"v")?;
         let mut left = Vec::new();
         for machine in (3..self.machines).rev() {
             let Some(node) = self.runs_on(machine) else { continue };
@@ -192,7 +193,7 @@ impl Run {
     }
 
     /// Waits until some node says that it is safe to stop a node.
-    fn await_safe_stop(&mut self) -> Result<(), Violation> {
+    pub(super) fn await_safe_stop(&mut self) -> Result<(), Violation> {
         self.expect("it becomes safe to stop a node", |cluster| {
             cluster.live().into_iter().any(|node| cluster.engine(node).stop_obstacles().is_empty())
         })
@@ -210,6 +211,22 @@ impl Run {
         }
         (0..3).for_each(|machine| _ = self.start(machine, self.all()));
         self.expect("former members join again", is_one)?;
+        self.audit()?;
+        self.leave_together()
+    }
+
+    /// Asks all nodes to leave at about the same time. The last ones cannot, and return with the data.
+    fn leave_together(&mut self) -> Result<(), Violation> {
+        self.await_safe_stop()?;
+        let machines: Vec<u16> = (0..self.machines).filter(|&it| self.runs_on(it).is_some()).collect();
+        for node in self.cluster.live() {
+            self.cluster.leave(node);
+            self.wait_below(20_000);
+        }
+        self.cluster.run(15 * SECOND_US);
+        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
+        machines.into_iter().for_each(|machine| _ = self.start(machine, self.all()));
+        self.expect("the last members return", is_one)?;
         self.audit()
     }
 }

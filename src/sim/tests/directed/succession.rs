@@ -11,6 +11,7 @@ use ringdove_engine::controller::pending_voters;
 use ringdove_engine::node::Remedy;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::operations::forks;
 use ringdove_sim::testing::{SECOND_US, call, whole};
 
 fn start(cluster: &mut Cluster, machines: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
@@ -294,4 +295,49 @@ fn a_fork_is_found_at_level_4_and_not_by_counting_runs() {
     assert!(discards > 0 && !keeps_voter);
     let (_, keeps_voter) = fork(1, 2, Meeting::Returns, false, Mutation::of(Mutant::CompareRunCounters));
     assert!(keeps_voter, "the mutant lets the peer vote with the Raft log of the other history");
+}
+
+/// Among these runs, the segment that a start begins becomes the oldest one, and must have the ancestry.
+#[test]
+fn random_forks_end_in_one_history() {
+    for seed in 36..44 {
+        assert_eq!(forks::run(seed, Mutation::default()).err(), None, "seed {seed}");
+    }
+}
+
+/// A node is paused while the others write. They are killed, and too few of them can vote again. The paused node resumes.
+#[test]
+fn an_operator_continues_from_the_newest_table_although_a_stale_member_runs() {
+    for (seed, ask_paused) in [(0, false), (1, true)] {
+        let (mut cluster, paused) = resumes_alone(seed, 3, Survival::Auto, Mutation::default());
+        let own = cluster.nodes[&paused].disk;
+        let others: Vec<u16> = (0..3).filter(|&machine| Some(machine) != own).collect();
+        others.iter().for_each(|machine| cluster.disks.get_mut(machine).expect("a disk").voter_state = None);
+        let returned = start(&mut cluster, others);
+        cluster.run(10 * SECOND_US);
+        run_named_command(&mut cluster, if ask_paused { paused } else { returned[0] });
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, paused, 1);
+        assert_eq!(cluster.committed.guessed, 0, "seed {seed}");
+    }
+}
+
+/// The backup is from before the pair lost its Raft logs, so it has another incarnation and another voter id.
+#[test]
+fn a_pair_recovers_from_a_backup_of_an_earlier_incarnation() {
+    for restored in 0..2 {
+        let (mut cluster, nodes) = formed(0, 2, Survival::Auto, Level::NEWEST, Mutation::default());
+        nodes.iter().for_each(|&node| cluster.crash(node));
+        let backup = cluster.disks[&restored].clone();
+        cluster.disks.values_mut().for_each(|disk| disk.voter_state = None);
+        let nodes = start(&mut cluster, 0..2);
+        recovers(&mut cluster, 0);
+        write(&mut cluster, nodes[0], 1);
+        cluster.run(2 * SECOND_US);
+        nodes.iter().for_each(|&node| cluster.crash(node));
+        cluster.disks.insert(restored, backup);
+        let nodes = start(&mut cluster, 0..2);
+        recovers(&mut cluster, 0);
+        audit(&mut cluster, nodes[0], 1);
+    }
 }
