@@ -4,7 +4,7 @@
 //! An incarnation is the identity of a cluster. It changes in a takeover, when survivors continue the cluster without a
 //! majority.
 
-use super::{Node, Output};
+use super::{Node, Output, Remedy};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
@@ -56,7 +56,8 @@ impl Node {
     }
 
     /// Whether `table`, from a new incarnation that other members started, relies on replicas that this node holds.
-    /// That is never so in a small cluster (see [`Table::after_takeover`]).
+    /// In a cluster that needs no majority, this node may have continued apart from those members. Its replicas then
+    /// count only if it has been waiting for them instead.
     fn relies_on_local_replicas(&self, table: &Table) -> bool {
         let mine = &self.view.table;
         let is_own =
@@ -69,7 +70,7 @@ impl Node {
         };
         mine.incarnation.0 != 0
             && mine.incarnation.same_lineage(table.incarnation)
-            && mine.requires_majority()
+            && (mine.requires_majority() || self.takeover.remedy() == Some(Remedy::LaterWrites))
             && table.partitions.iter().zip(&mine.partitions).any(counts)
     }
 

@@ -322,6 +322,27 @@ fn an_operator_continues_from_the_newest_table_although_a_stale_member_runs() {
     }
 }
 
+/// Each partition has one replica, so the new incarnation needs the partitions of the stale member too.
+#[test]
+fn a_stale_member_of_a_pair_brings_its_own_partitions() {
+    let settings = ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
+    let mut cluster = Cluster::new(0, NetworkConfig::default(), EngineConfig::default(), settings);
+    (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
+    let nodes = start(&mut cluster, 0..2);
+    recovers(&mut cluster, 0);
+    write(&mut cluster, nodes[0], 0);
+    let voter = usize::from(cluster.engine(nodes[1]).is_leading());
+    cluster.pause(nodes[1 - voter], 8 * SECOND_US);
+    cluster.run(7 * SECOND_US);
+    cluster.crash(nodes[voter]);
+    cluster.disks.get_mut(&(voter as u16)).expect("a disk").voter_state = None;
+    start(&mut cluster, [voter as u16]);
+    cluster.run(10 * SECOND_US);
+    run_named_command(&mut cluster, nodes[1 - voter]);
+    recovers(&mut cluster, 0);
+    audit(&mut cluster, nodes[1 - voter], 0);
+}
+
 /// The backup is from before the pair lost its Raft logs, so it has another incarnation and another voter id.
 #[test]
 fn a_pair_recovers_from_a_backup_of_an_earlier_incarnation() {
