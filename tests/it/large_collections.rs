@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
 use ringdove_testkit::cluster::Cluster;
-use ringdove_testkit::permits::{all_permits, busy_permits};
+use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::redis_server::RedisServer;
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::tools;
@@ -56,15 +56,31 @@ fn shortest(resp: &mut Resp, command: &str, runs: usize) -> Duration {
     (0..runs).map(run).min().unwrap()
 }
 
+/// The CPU time that the threads of a process have used.
+fn cpu_time(pid: u32) -> Duration {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let lines = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+    Duration::from_nanos(lines.map(|line| line.split(' ').next().unwrap().parse::<u64>().unwrap()).sum())
+}
+
+/// This test compares CPU times. A command on a large collection may run on another thread, which a busy machine delays.
 #[test]
 fn cost_depends_only_on_the_accessed_elements() {
-    let _permits = all_permits();
+    if !std::path::Path::new("/proc/self/schedstat").exists() {
+        return tools::missing("this system does not report the CPU time of threads");
+    }
+    let _permits = busy_permits();
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
     let sets = fill_all(&mut resp, LARGE);
     for key in ["llarge", "ltiny"] {
         resp.words(&format!("RPUSH {key}{}", " last".repeat(300))).unwrap();
     }
+    let mut cost = |command: &str, runs: u32| {
+        let before = cpu_time(cluster.nodes[0].pid());
+        (0..runs).for_each(|_| assert_ne!(reply_to(&mut resp, command)[0], b'-', "{command:.60}"));
+        cpu_time(cluster.nodes[0].pid()).saturating_sub(before) / runs
+    };
     for command in [
         "ZINTER 2 z# stiny",
         "ZINTERSTORE common 2 ztiny s#",
@@ -74,21 +90,18 @@ fn cost_depends_only_on_the_accessed_elements() {
         "LREM l# -1 last",
         "SORT l# BY nosort DESC LIMIT 0 2",
     ] {
-        // The two sizes take turns, so that a busy period of the machine slows down both.
-        let (mut large, mut tiny) = (Duration::MAX, Duration::MAX);
-        for _ in 0..50 {
-            large = large.min(shortest(&mut resp, &command.replace('#', "large"), 1));
-            tiny = tiny.min(shortest(&mut resp, &command.replace('#', "tiny"), 1));
-        }
+        // The node's background work can only add to a measurement.
+        let mut least = |size: &str| (0..5).map(|_| cost(&command.replace('#', size), 10)).min().unwrap();
+        let (large, tiny) = (least("large"), least("tiny"));
         assert!(large < 10 * tiny, "{command}: {large:?} against {tiny:?}");
     }
-    let reading = shortest(&mut resp, "SUNIONSTORE all slarge stiny", 3);
+    let reading = cost("SUNIONSTORE all slarge stiny", 3);
     for command in [
         format!("SUNIONSTORE all {sets}"),
         format!("SDIFFSTORE rest slarge {sets}"),
         format!("ZDIFFSTORE rest {} zlarge {sets}", SETS + 1),
     ] {
-        let taken = shortest(&mut resp, &command, 3);
+        let taken = cost(&command, 3);
         assert!(taken < 20 * reading, "{command:.20}: {taken:?} against {reading:?}");
     }
 }
