@@ -68,7 +68,7 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
                 })?;
             writeln!(io::stdout(), "{partitions}")?;
             let said = match partitions {
-                0 => "no partition is offline: nothing was given up".to_owned(),
+                0 => "no partition lacks its data: nothing was given up".to_owned(),
                 _ => format!("gave up the missing data of {partitions} partitions"),
             };
             writeln!(io::stderr(), "{said}")?;

@@ -99,6 +99,8 @@ pub struct Peer {
     pub returns: Returns,
     /// The newest table version that the peer is known to have.
     pub table_version: TableVersion,
+    /// The version of the peer's table, while the peer is in another incarnation than this node.
+    pub foreign_version: Option<TableVersion>,
     /// The load that the peer last reported.
     pub load: Load,
     /// The databases of which the peer is a primary, according to its last report.
@@ -385,10 +387,11 @@ impl Peers {
         }
     }
 
-    /// Notes that the process of `node` has been running for this many whole seconds.
-    pub fn runs_for(&mut self, node: NodeId, now_us: u64, uptime_s: u64) {
+    /// Notes what a batch from another incarnation says about its sender: its table's version and its uptime.
+    pub fn note_foreign_batch(&mut self, node: NodeId, now_us: u64, batch: &Batch) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.runs_for(now_us, uptime_s);
+            peer.foreign_version = Some(batch.table_version);
+            batch.load.iter().for_each(|load| peer.runs_for(now_us, load.uptime_s));
         }
     }
 

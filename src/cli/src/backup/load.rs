@@ -119,20 +119,20 @@ pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
         contents.require_all(&name, capabilities)?;
     }
     let mut loaded = Loaded::default();
-    let libraries =
-        with_client(connection, async |client| {
-            let destinations = contents.destinations(&client, args.over).await?;
-            let libraries =
-                functions::restore(&client, &contents.libraries, args.over, args.skip_unsupported).await?;
-            let mut target = Target::new(client).await?;
-            contents.load(source.reader()?, &destinations, &mut target, &mut loaded).await.map_err(|why| {
-            Failure(format!(
-                "{}. At least {} of {} keys are loaded; to continue, run the command again with --over",
-                why.0.trim_end_matches('.'), loaded.keys, contents.keys
-            ))
-        })?;
-            Ok(libraries)
-        })?;
+    let libraries = with_client(connection, async |client| {
+        let destinations = contents.destinations(&client, args.over).await?;
+        let libraries =
+            functions::restore(&client, &contents.libraries, args.over, args.skip_unsupported).await?;
+        let mut target = Target::new(client).await?;
+        if let Err(Failure(why)) =
+            contents.load(source.reader()?, &destinations, &mut target, &mut loaded).await
+        {
+            let (why, keys, all) = (why.trim_end_matches('.'), loaded.keys, contents.keys);
+            let remedy = "to continue, run the command again with --over";
+            return Err(Failure(format!("{why}. At least {keys} of {all} keys are loaded; {remedy}")));
+        }
+        Ok(libraries)
+    })?;
     let expired = match loaded.expired {
         0 => String::new(),
         count => format!("; {count} more had expired"),

@@ -72,6 +72,14 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
     assignment.isr.iter().filter(|&&node| table.is_live(node)).count()
 }
 
+/// The number of replicas that a partition should have. A leaving primary may need more than the cluster will keep.
+fn replicas_wanted_by(table: &Table, assignment: &Assignment, wanted: usize) -> usize {
+    match table.members.get(&assignment.primary).map(|member| member.status) {
+        Some(MemberStatus::Leaving) => wanted.max(table.replicas_needed_by(assignment.primary)),
+        _ => wanted,
+    }
+}
+
 /// Adds learners, starting with the partitions that have the fewest in-sync replicas. Missing replicas are all added at
 /// once; moves for balance are rate-limited. `awaits_return` means that down members are expected back with their data.
 /// An under-replicated partition then only gets learners if it has too few replicas to accept writes.
@@ -98,7 +106,8 @@ pub(super) fn attach(
             *sending.entry(assignment.primary).or_default() += 1;
         }
         let live = live_replicas(&draft.table, assignment);
-        if awaits_return && (draft.table.replicas_needed()..wanted).contains(&live) {
+        let wanted = replicas_wanted_by(&draft.table, assignment, wanted);
+        if awaits_return && live < wanted && live >= draft.table.replicas_needed_by(assignment.primary) {
             continue;
         }
         let complete = complete_replicas(&draft.table, assignment);
@@ -156,7 +165,11 @@ pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> 
         // Keep the learners while there are eligible replicas (former in-sync replicas). Recovering from such a replica
         // needs the later writes, which the learners have received.
         let spare = match assignment.eligible.is_empty() {
-            true => live_replicas(&draft.table, assignment).saturating_sub(wanted),
+            true => live_replicas(&draft.table, assignment).saturating_sub(replicas_wanted_by(
+                &draft.table,
+                assignment,
+                wanted,
+            )),
             false => 0,
         };
         let learners = surplus(&assignment.learners);

@@ -84,8 +84,8 @@ impl Engine {
                     | Message::Time { .. }
             )
         {
-            if let Message::Batch(message::Batch { load: Some(load), .. }) = &message {
-                self.node.peers.runs_for(from, self.node.view.now.mono_us, load.uptime_s);
+            if let Message::Batch(batch) = &message {
+                self.node.peers.note_foreign_batch(from, self.node.view.now.mono_us, batch);
             }
             self.node.stats.refused.incarnation += 1;
             if incarnation > self.node.view.table.incarnation

@@ -110,14 +110,14 @@ impl Engine {
             // Other threads may have added records since the last write, and a segment must begin with the table.
             self.journal_table_ahead(&table, since);
         }
-        self.journal_identity(now);
+        self.journal_identity(now, self.node.recovery.former_level(&self.node.view));
     }
 
-    /// Appends everything that the journal knows about this directory and its peers.
+    /// Appends everything that the journal knows about this directory and its peers, as far as `level` has items for it.
     ///
     /// **Invariant:** any segment may become the oldest one, so every segment has these items. That includes the segment
     /// that a start begins, which gets its partition table when the node has rejoined its cluster.
-    pub(super) fn journal_identity(&mut self, now: Now) {
+    pub(super) fn journal_identity(&mut self, now: Now, level: Level) {
         // A node that has not rejoined its cluster yet has no table, and any of its processes may still be listed.
         let table: &Table = self.table();
         let may_be_listed =
@@ -128,7 +128,7 @@ impl Engine {
                 journal.push(&Item::Process { node });
             }
         }
-        if self.node.recovery.former_level(&self.node.view) >= Level::ANCESTRY {
+        if level >= Level::ANCESTRY {
             self.with_marks(Marks::write_ancestry);
         }
         self.with_marks(Marks::write_all);

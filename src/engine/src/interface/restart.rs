@@ -98,9 +98,11 @@ impl Engine {
                 if condition == Condition::Copied { Vec::new() } else { processes },
                 standing,
             );
-            self.journal_identity(now);
+            self.journal_identity(now, Level::FIRST);
             return false;
         };
+        // The segment has the level of the journal's table, whatever the Raft log proposes.
+        let level: Level = table.level;
         let log =
             log.filter(|log| condition != Condition::Copied && is_intact(log, replay, &table, is_moved));
         if log.is_none()
@@ -149,7 +151,7 @@ impl Engine {
             met,
         };
         self.node.start_recovery(stored, processes);
-        self.journal_identity(now);
+        self.journal_identity(now, level);
         true
     }
 

@@ -43,6 +43,13 @@ pub struct Lineage {
     pub met_ms: u64,
 }
 
+impl Lineage {
+    /// A lineage without runs, which contradicts no other. In the journal, it replaces one that no longer holds.
+    pub fn unknown(voter: VoterId) -> Lineage {
+        Lineage { ancestry: Ancestry { voter, runs: Vec::new() }, met_ms: 0 }
+    }
+}
+
 /// How a directory relates to the progress that a peer has noted for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Descent {

@@ -59,8 +59,9 @@ pub struct Replay {
     tables: TableReader,
     /// The latest rewrite, if it has not ended and can be continued.
     open_rewrite: Option<OpenRewrite>,
-    /// Whether the last table has a level at which an unfinished replacement of a replica is reverted.
-    reverts: bool,
+    /// Whether the last table has a level at which rewrites record their epoch, and an unfinished replacement of a
+    /// replica is reverted.
+    journals_commits: bool,
 }
 
 /// What the journal holds of one partition.
@@ -497,7 +498,7 @@ impl Replay {
         if !self.promised.same_lineage(table.incarnation) {
             self.promised = Incarnation(0);
         }
-        self.reverts = table.level >= Level::JOURNALED_COMMITS;
+        self.journals_commits = table.level >= Level::JOURNALED_COMMITS;
         self.used_by(node);
         self.writer = node;
         // A new table shows that the node has rejoined the cluster since the directory was copied.
@@ -605,7 +606,7 @@ impl Replay {
             return true;
         }
         let ends = end_rewrite(partition, replica, buffer);
-        if self.table.as_ref().is_some_and(|table| table.level >= Level::JOURNALED_COMMITS) {
+        if self.journals_commits {
             buffer.push(&Item::Epoch { partition, epoch: replica.epoch });
         }
         tail.write(partition, buffer);
@@ -619,10 +620,10 @@ impl Replay {
 
     /// Returns what the journal holds of each partition.
     pub(crate) fn into_replicas(self, lanes: &mut Lanes) -> Vec<Replayed> {
-        let Replay { partitions, accepts_gaps, reverts, .. } = self;
+        let Replay { partitions, accepts_gaps, journals_commits, .. } = self;
         let finish = |(id, mut restored): (PartitionId, Restored)| {
             let state: &mut LaneState = &mut lanes.lane_of(id).state;
-            let is_reverted: bool = reverts && restored.revert(state);
+            let is_reverted: bool = journals_commits && restored.revert(state);
             let Restored { mut replica, replaced, tail, learning, is_whole, known_loss, .. } = restored;
             replaced.into_iter().for_each(|replaced| state.memory.free_lazily(replaced.replica.shard));
             tail.finish(&mut replica);

@@ -211,10 +211,15 @@ impl Departure {
                     keys,
                     "leaving: waiting for another node to take over the only replicas of these keys"
                 ),
+                false if view.table.has_store(me) => tracing::warn!(
+                    partitions,
+                    keys,
+                    "no node can take over these keys: this node stays a member, and keeps them in its data directory"
+                ),
                 false => tracing::warn!(
                     partitions,
                     keys,
-                    "leaving as the last node: the keys that it holds are lost, unless it has a data directory"
+                    "leaving as the last node: the keys that it holds are lost"
                 ),
             }
         }

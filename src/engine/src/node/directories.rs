@@ -246,6 +246,12 @@ impl Directories {
         &mut self.marks
     }
 
+    /// Forgets the notes and lineages of a history that has ended. The peers' next reports replace them.
+    pub(super) fn forget_history(&mut self) {
+        self.marks.forget_peers();
+        self.others.values_mut().for_each(|other| other.is_met = false);
+    }
+
     /// Remembers the earlier processes of this node's stale directory, before they are removed from its announcement.
     pub(crate) fn disown_processes(&mut self) {
         self.disowned = self.processes().to_vec();
@@ -423,7 +429,7 @@ impl Directories {
         let counts = |other: &&mut PeerDirectory| !other.is_stale || (other.is_accepted_fork && is_member);
         let Some(other) = self.others.get_mut(&from).filter(counts) else { return false };
         let Some(store) = other.store else { return false };
-        self.marks.note(from, store.voter, progress);
+        self.marks.note(from, store.voter, progress, &other.ancestry);
         other.is_met = other.is_met || self.marks.meet(from, store.voter, &other.ancestry, now.wall_ms);
         true
     }

@@ -29,7 +29,8 @@ pub struct Marks {
     notes: BTreeMap<VoterId, PeerNote>,
     /// The notes that are not in the journal yet.
     unwritten: BTreeSet<VoterId>,
-    /// The runs of the directories in `notes`, as far as they are known.
+    /// The runs of the directories in `notes`, as far as they are known. A lineage is of the same history as its note, so
+    /// it is forgotten whenever the node stops relying on that history.
     lineages: BTreeMap<VoterId, Lineage>,
     /// The lineages that are not in the journal yet.
     unwritten_lineages: BTreeSet<VoterId>,
@@ -69,6 +70,21 @@ impl Marks {
         self.journaling = if is_journaled { Journaling::Waiting } else { Journaling::Off };
         self.moved = notes.keys().copied().filter(|_| is_moved).collect();
         (self.notes, self.lineages) = (notes, lineages);
+        self.moved.clone().into_iter().for_each(|voter| self.forget_lineage(voter));
+    }
+
+    fn forget_lineage(&mut self, voter: VoterId) {
+        if let Some(lineage) = self.lineages.get_mut(&voter) {
+            *lineage = Lineage::unknown(voter);
+            self.unwritten_lineages.insert(voter);
+        }
+    }
+
+    /// Forgets what this node knows of its peers' directories, because that knowledge is of a history that has ended.
+    pub(super) fn forget_peers(&mut self) {
+        self.notes.values_mut().for_each(|note| note.progress = Progress::default());
+        self.unwritten.extend(self.notes.keys());
+        self.unwritten.clone().into_iter().for_each(|voter| self.forget_lineage(voter));
     }
 
     /// Records that this node is in a cluster whose level supports notes, under the id `voter`. Returns whether the
@@ -182,9 +198,11 @@ impl Marks {
         }
     }
 
-    /// Records the progress that `process` has reported for the directory with this voter id.
-    pub(super) fn note(&mut self, process: NodeId, voter: VoterId, progress: Progress) {
+    /// Records the progress that `process` has reported for the directory with this voter id and `ancestry`.
+    pub(super) fn note(&mut self, process: NodeId, voter: VoterId, progress: Progress, ancestry: &Ancestry) {
         let note = self.notes.entry(voter).or_insert(PeerNote { voter, process, progress });
+        let is_forked: bool = note.process != process
+            && self.lineages.get(&voter).is_some_and(|known| known.ancestry.diverges_from(ancestry));
         // Frames may overtake each other.
         if note.process != process
             || (note.progress.written, note.progress.synced) <= (progress.written, progress.synced)
@@ -193,6 +211,9 @@ impl Marks {
         }
         self.moved.remove(&voter);
         self.unwritten.insert(voter);
+        if is_forked {
+            self.forget_lineage(voter);
+        }
     }
 
     /// Compares the directory that `node` announces with the journal progress that was reported to the local node
@@ -219,16 +240,17 @@ impl Marks {
     /// Records the lineage of a directory that `process` uses, given the `ancestry` that it has announced. Returns false
     /// if that has to wait, because a power cut could still undo the run of `process`.
     pub(super) fn meet(&mut self, process: NodeId, voter: VoterId, ancestry: &Ancestry, now_ms: u64) -> bool {
-        let note = self.notes.get(&voter).filter(|note| note.process == process);
+        let is_synced = |note: &&PeerNote| note.process == process && note.progress.synced != Mark::default();
+        let note = self.notes.get(&voter).filter(is_synced);
         let Some(ancestry) = note.and_then(|note| ancestry.continued_by(note)) else { return false };
         self.lineages.insert(voter, Lineage { ancestry, met_ms: now_ms });
         self.unwritten_lineages.insert(voter);
         true
     }
 
-    /// The lineages that say something about the present directories.
+    /// The known lineages.
     pub(super) fn lineages(&self) -> impl Iterator<Item = &Lineage> {
-        self.lineages.values().filter(|lineage| !self.moved.contains(&lineage.ancestry.voter()))
+        self.lineages.values().filter(|lineage| lineage.met_ms > 0)
     }
 
     /// Whether a lineage that another node has passed on is of a history that has replaced the one which this node knows.

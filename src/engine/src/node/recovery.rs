@@ -88,6 +88,11 @@ enum Phase {
 }
 
 impl Restart {
+    /// The table version with which this node competes to begin an incarnation. The table of an ended history has none.
+    fn version(&self) -> TableVersion {
+        if self.is_superseded { TableVersion(0) } else { self.stored.table.version }
+    }
+
     /// Whether this node has waited for its cluster for at least `us` microseconds.
     fn has_lasted(&self, now: Now, us: u64) -> bool {
         now.mono_us >= self.since_us + us

@@ -322,6 +322,21 @@ fn an_operator_continues_from_the_newest_table_although_a_stale_member_runs() {
     }
 }
 
+/// The node that returns was killed first, and the member that still runs has the later writes.
+#[test]
+fn an_operator_continues_from_a_running_member_with_a_newer_table() {
+    let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Level::NEWEST, Mutation::default());
+    cluster.crash(nodes[0]);
+    cluster.run(12 * SECOND_US);
+    cluster.crash(nodes[1]);
+    cluster.disks.get_mut(&0).expect("a disk").voter_state = None;
+    let returned = cluster.start_on(node_spec(0));
+    cluster.run(10 * SECOND_US);
+    let answer = cluster.input(returned, |engine, now| Some(engine.accept_loss(now, Loss::Members)));
+    let quic = cluster.engine(nodes[2]).member().quic;
+    assert_eq!(answer, Some(Err(AcceptLossError::Another { resp: None, quic })));
+}
+
 /// Each partition has one replica, so the new incarnation needs the partitions of the stale member too.
 #[test]
 fn a_stale_member_of_a_pair_brings_its_own_partitions() {

@@ -7,7 +7,7 @@
 //!
 //! **Why an eligible replica loses nothing.** Let X be a replica that was removed from the in-sync set
 //! (`Assignment::eligible`) while P continued as primary. X has every record that was committed before its
-//! removal. Each later commit needed `replicas_needed` replicas, more than were left in sync, so a learner has that
+//! removal. Each later commit needed `replicas_needed_by` replicas, more than were left in sync, so a learner has that
 //! record too. The table still lists that node as a learner or a former learner. Recovery makes all of those nodes
 //! promise the next epoch, so P can commit nothing more. They also let their leases to P expire, so P can serve no more
 //! reads (`Primary::leased`). A primary without attached learners holds leases from most voters, so most voters must
@@ -173,8 +173,9 @@ impl RecoveryRound {
     pub fn verdict(&self, offline: Offline<'_>) -> Verdict {
         // Accepting a loss gives up nothing while a directory with every acknowledged write is present.
         let may_be_whole = |node: NodeId| {
-            !offline.observed.is_shortened(node)
-                && (!self.answers.contains_key(&node) || self.replica_of(offline, node).is_some())
+            let may_answer: bool = !self.answers.contains_key(&node)
+                && !self.has_lasted(offline, offline.config.shortened_return_ms);
+            !offline.observed.is_shortened(node) && (may_answer || self.replica_of(offline, node).is_some())
         };
         if self.may_resume(offline) && (!self.accepted || offline.returned().into_iter().any(may_be_whole)) {
             return self.resume(offline);

@@ -79,6 +79,7 @@ impl Node {
             return None;
         }
         if is_superseded || self.directories.linked(&self.peers).any(|(_, other)| other.is_accepted_fork) {
+            self.directories.forget_history();
             return Some((stored.table.incarnation, SUPERSEDED));
         }
         // The founder is the node that started the new incarnation of the cluster. It had all acknowledged writes of

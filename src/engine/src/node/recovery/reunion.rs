@@ -131,7 +131,7 @@ impl Restart {
     /// and the lower node id breaks a tie.
     fn comes_before(&self, cx: Context<'_>, other: NodeId, returned: &Returned) -> bool {
         let Some(order) = self.stored.compare(returned.incarnation) else { return false };
-        let order = order.then(returned.version.cmp(&self.stored.table.version)).then(cx.view.me.cmp(&other));
+        let order = order.then(returned.version.cmp(&self.version())).then(cx.view.me.cmp(&other));
         order == Ordering::Greater
     }
 }

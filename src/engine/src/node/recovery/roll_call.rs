@@ -77,11 +77,10 @@ impl Restart {
         let (me, table, stored) = (cx.view.me, &self.latest, &self.stored);
         let mut candidates = Vec::new();
         for (node, stated) in cx.directories.linked_members(cx.peers).filter(|&(_, it)| stored.is_in(it)) {
-            let version = cx.peers.get(node).map(|peer| peer.table_version).unwrap_or_default();
+            // A running member takes precedence until its table is known to be older.
+            let version = cx.peers.get(node).and_then(|peer| peer.foreign_version).unwrap_or(self.version());
             let table = match stated == stored.table.incarnation {
-                // The table of an ended history is never the newer one.
-                true if self.is_superseded => Age::Newer,
-                true => Age::of((stated, version), (stated, stored.table.version)),
+                true => Age::of((stated, version), (stated, self.version())),
                 false => Age::LaterIncarnation,
             };
             candidates.push(Candidate { node, is_running: true, table });
@@ -91,7 +90,7 @@ impl Restart {
                 Some(Ordering::Greater) => Age::LaterIncarnation,
                 Some(_) => Age::of(
                     (returned.incarnation, returned.version),
-                    (stored.table.incarnation, stored.table.version),
+                    (stored.table.incarnation, self.version()),
                 ),
                 None => continue,
             };
