@@ -27,7 +27,7 @@ const ROUNDS_MAX: u64 = 100;
 /// Returns the first violated invariant.
 pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> {
     // Every majority has a replica of every partition.
-    let (machines, replicas) = if seed % 3 == 0 { (5, 3) } else { (3, 2) };
+    let (machines, replicas) = if seed.is_multiple_of(3) { (5, 3) } else { (3, 2) };
     let config = EngineConfig { mutation, ..EngineConfig::default() };
     let settings = ClusterSettings { replicas, ..SETTINGS };
     let mut cluster = Cluster::new(seed ^ 0xF02C, NetworkConfig::default(), config, settings);
