@@ -32,12 +32,15 @@ fn every_node_shows_the_whole_dataset_and_names_the_same_master() {
     for command in ["MSET a 1 b 2", "EXPIRE a 1000", "SELECT 5", "HSETEX h EX 1000 FIELDS 1 f v"] {
         assert!(!say(&mut first, command).starts_with('-'), "{command}");
     }
-    let master = say(&mut first, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+    // A node names no master until a majority has answered it, which takes a round trip after the third node has joined.
+    let ask = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+    (0..3).for_each(|index| awaits(&mut cluster.connect(index), ask, "127.0.0.1"));
+    let master = say(&mut first, ask);
     for mut resp in (0..3).map(|index| cluster.connect(index)) {
         let keyspace =
             "db0:keys=2,expires=1,avg_ttl=0,subexpiry=0 db5:keys=1,expires=0,avg_ttl=0,subexpiry=1";
         awaits(&mut resp, "INFO", keyspace);
-        assert_eq!(say(&mut resp, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"), master);
+        assert_eq!(say(&mut resp, ask), master);
     }
 }
 

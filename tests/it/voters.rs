@@ -20,8 +20,14 @@ fn voters(cluster: &Cluster, index: usize) -> (u64, BTreeSet<String>) {
     (status.incarnation, voters.map(|member| member.name.clone()).collect())
 }
 
-/// Overwrites the files in `to` with those in `from`. The overwritten files keep their creation times.
+/// Overwrites the files in `to` with those in `from`, and removes the segments that `from` lacks. The overwritten files
+/// keep their creation times.
 fn copy_over(from: &Path, to: &Path) {
+    for file in fs::read_dir(to.join("journal")).into_iter().flatten().flatten() {
+        if !from.join("journal").join(file.file_name()).exists() {
+            fs::remove_file(file.path()).expect("it is removed");
+        }
+    }
     let status = Command::new("cp").args(["-a", "--sparse=always"]).arg(from.join(".")).arg(to).status();
     assert!(status.expect("cp").success());
 }
@@ -53,7 +59,10 @@ fn a_backup_that_is_restored_in_place_neither_votes_nor_replaces_later_writes() 
     let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
     write_numbers(&cluster);
     let backup = tempfile::tempdir().expect("a directory");
+    // Like a snapshot of the file system, the copy must not span the start of a new segment.
+    cluster.nodes[0].signal(rustix::process::Signal::STOP);
     copy_over(&cluster.directory(0), backup.path());
+    cluster.nodes[0].signal(rustix::process::Signal::CONT);
     for key in 0..50 {
         assert!(cluster.connect(1).words(&format!("DEL key{key}")).unwrap().error().is_none());
     }

@@ -222,6 +222,13 @@ fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Result<(
             None => break leader,
         }
     };
+    // Without data directories, readiness does not wait for the voters. A leader that is the only voter hands over by a
+    // change of the voters instead of a transfer.
+    let has_all_voters = || match stage.nodes.status(leader)?.voters.len() {
+        NODES => Ok(()),
+        count => Err(format!("{count} voters")),
+    };
+    wait("all nodes vote", DEADLINE, has_all_voters)?;
     let output = |place: usize| Output::from_now(&stage.nodes.at(place).lines);
     let former = output(leader);
     let others: Vec<Output> = (0..NODES).filter(|&place| place != leader).map(output).collect();
