@@ -41,8 +41,8 @@ fn has_said(node: &Process, parts: &[&str]) {
     });
 }
 
-/// Creates a split brain in a pair. Each node continues while its peer is paused, and writes the key `side`. The second
-/// node needs an operator for that, because it was paused itself.
+/// Creates a split brain in a pair. Each node continues while its peer is paused, and writes the key `side`. The voter
+/// goes second, because any other node that was paused needs an operator, and would then form a separate cluster.
 ///
 /// Returns the nodes, the index of the node that lost the conflict, and the status of
 /// the data that this node set aside.
@@ -55,25 +55,14 @@ fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, As
     for key in 0..200 {
         assert_eq!(run(&mut client, &["SET", &format!("key{key}"), value]), Ok(()));
     }
-    for side in [0, 1] {
+    let voter = usize::from(nodes[1].status().expect("a status").voters.contains(&nodes[1].node));
+    for side in [1 - voter, voter] {
         nodes[1 - side].signal(Signal::STOP);
         nodes[side].signal(Signal::CONT);
         let mut client = connect(&nodes[side]);
-        if side == 1 {
-            let quic = nodes[1].quic.to_string();
-            eventually("the node accepts the loss of its peer", DEADLINE, || {
-                let args = ["accept-loss", "--of-members", "--yes", "--quic", &quic];
-                let output = ringdove().args(args).output().expect("it runs");
-                output
-                    .status
-                    .success()
-                    .then_some(())
-                    .ok_or(String::from_utf8_lossy(&output.stderr).into_owned())
-            });
-        }
         eventually("it continues alone", DEADLINE, || run(&mut client, &["SET", "side", &side.to_string()]));
     }
-    nodes[0].signal(Signal::CONT);
+    nodes[1 - voter].signal(Signal::CONT);
     let ((loser, set), _) = eventually("one side gives way", DEADLINE, || {
         (0..2).find_map(|side| Some((side, set_aside(&nodes[side]).pop()?))).ok_or(String::new())
     });
