@@ -278,6 +278,7 @@ impl Run {
     fn go(&mut self, scenario: &Scenario) -> Result<Summary, Violation> {
         self.cluster.long_job_us = LONG_JOB_US;
         self.drive(FORMING_US + scenario.fault_s * SECOND_US)?;
+        self.checks.before_faults(&self.cluster)?;
         self.faults.stop(&mut self.cluster);
         self.cluster.long_job_us = 0;
         let network = &mut self.cluster.network.config;
