@@ -197,6 +197,12 @@ fn operate(arguments: &Arguments) -> ExitCode {
 fn build() -> bool {
     let Some(cargo) = std::env::var_os("CARGO") else { return true };
     let mut command = Command::new(cargo);
+    // Cargo describes this package in the environment. Build scripts that watch those variables would run again.
+    let describes_package =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_package)) {
+        command.env_remove(name);
+    }
     command.args(["build", "--quiet", "--features", "chaos", "--bin", "ringdove", "--example", "chaos"]);
     if !cfg!(debug_assertions) {
         command.arg("--release");
