@@ -21,7 +21,7 @@ const KNOWN_SEEDS: [(Mutant, u64); 10] = [
     (Mutant::TakeSilenceForDeath, 7),
     (Mutant::CountMembersForVoters, 7),
     (Mutant::DeliverUncommitted, 6),
-    (Mutant::ScriptOnOldTable, 13),
+    (Mutant::ScriptOnOldTable, 14),
     (Mutant::ReplyUnsynced, 44),
     (Mutant::KeepEmptyCluster, 21),
     (Mutant::GiveWayWithData, 13),
