@@ -56,25 +56,26 @@ fn shortest(resp: &mut Resp, command: &str, runs: usize) -> Duration {
     (0..runs).map(run).min().unwrap()
 }
 
-/// The CPU time that the threads of a process have used.
+/// The CPU time that a process has used, including its threads that have ended. The resolution is a clock tick.
 fn cpu_time(pid: u32) -> Duration {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-    let lines = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-    Duration::from_nanos(lines.map(|line| line.split(' ').next().unwrap().parse::<u64>().unwrap()).sum())
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
+    let ticks: u64 = fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
+    Duration::from_micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second())
 }
 
 /// This test compares CPU times. A command on a large collection may run on another thread, which a busy machine delays.
 #[test]
 fn cost_depends_only_on_the_accessed_elements() {
-    if !std::path::Path::new("/proc/self/schedstat").exists() {
-        return tools::missing("this system does not report the CPU time of threads");
+    if !std::path::Path::new("/proc/self/stat").exists() {
+        return tools::missing("this system does not report the CPU time of processes");
     }
     let _permits = busy_permits();
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
     let sets = fill_all(&mut resp, LARGE);
     for key in ["llarge", "ltiny"] {
-        resp.words(&format!("RPUSH {key}{}", " last".repeat(300))).unwrap();
+        resp.words(&format!("RPUSH {key}{}", " last".repeat(2_100))).unwrap();
     }
     let mut cost = |command: &str, runs: u32| {
         let before = cpu_time(cluster.nodes[0].pid());
@@ -88,14 +89,15 @@ fn cost_depends_only_on_the_accessed_elements() {
         "ZDIFF 2 ztiny z#",
         "LPOS l# last RANK -1",
         "LREM l# -1 last",
-        "SORT l# BY nosort DESC LIMIT 0 2",
     ] {
-        // The node's background work can only add to a measurement.
-        let mut least = |size: &str| (0..5).map(|_| cost(&command.replace('#', size), 10)).min().unwrap();
-        let (large, tiny) = (least("large"), least("tiny"));
+        let [large, tiny] = ["large", "tiny"].map(|size| cost(&command.replace('#', size), 2_000));
         assert!(large < 10 * tiny, "{command}: {large:?} against {tiny:?}");
     }
-    let reading = cost("SUNIONSTORE all slarge stiny", 3);
+    // On a large list, SORT has the fixed cost of a job, which the tiny list would not show.
+    let part = cost("SORT llarge BY nosort DESC LIMIT 0 2", 500);
+    let whole = cost("SORT llarge BY nosort DESC STORE sorted", 10);
+    assert!(20 * part < whole, "SORT: {part:?} against {whole:?}");
+    let reading = cost("SUNIONSTORE all slarge stiny", 10);
     for command in [
         format!("SUNIONSTORE all {sets}"),
         format!("SDIFFSTORE rest slarge {sets}"),
