@@ -540,6 +540,15 @@ impl Table {
         usize::from(self.settings.replicas).min(self.owners().count())
     }
 
+    /// The number of replicas that a partition of `primary` should have now. That is more than
+    /// [`Table::replicas_wanted`] if the primary is `Leaving`, and its writes need more replicas than the cluster will keep.
+    pub fn replicas_wanted_by(&self, primary: NodeId) -> usize {
+        match self.members.get(&primary).map(|member| member.status) {
+            Some(MemberStatus::Leaving) => self.replicas_wanted().max(self.replicas_needed_by(primary)),
+            _ => self.replicas_wanted(),
+        }
+    }
+
     /// Whether the cluster needs a majority of its members to continue after failures.
     pub fn requires_majority(&self) -> bool {
         match self.settings.survival {

@@ -150,9 +150,12 @@ impl Table {
     /// Whether `node` has to stay a member, because a partition lists a copy under this earlier process of a live member.
     /// A node announces only those of its earlier processes that are members.
     pub(super) fn identifies_copy(&self, node: NodeId) -> bool {
-        self.level >= Level::RETAINED_COPIES
-            && self.has_successor(node)
-            && self.partitions.iter().any(|held| held.copies().any(|other| other == node))
+        self.level >= Level::RETAINED_COPIES && self.has_successor(node) && self.lists_copy_of(node)
+    }
+
+    /// Whether any partition lists `node` among the holders of its [copies](Assignment::copies).
+    pub fn lists_copy_of(&self, node: NodeId) -> bool {
+        self.partitions.iter().any(|held| held.copies().any(|holder| holder == node))
     }
 
     /// Describes the time before level 5 by the little that is known about it.

@@ -446,8 +446,6 @@ impl LeaderState {
             let since = self.since_us.get(&node);
             let has_returned = self.table.has_successor(node)
                 || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
-            let holds_copy =
-                || self.table.partitions.iter().any(|held| held.copies().any(|other| other == node));
             // Forget a member early if its data is lost and a new process at the same address has joined the cluster.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
@@ -461,7 +459,7 @@ impl LeaderState {
                 may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + forget_us);
             // A node announces only those of its earlier processes that are still members.
             (is_overdue && !self.table.has_store(node))
-                || ((has_returned || is_replaced || is_overdue) && !holds_copy())
+                || ((has_returned || is_replaced || is_overdue) && !self.table.lists_copy_of(node))
         };
         retire(expired, observed, draft);
     }

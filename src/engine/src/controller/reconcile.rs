@@ -72,14 +72,6 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
     assignment.isr.iter().filter(|&&node| table.is_live(node)).count()
 }
 
-/// The number of replicas that a partition should have. A leaving primary may need more than the cluster will keep.
-fn replicas_wanted_by(table: &Table, assignment: &Assignment, wanted: usize) -> usize {
-    match table.members.get(&assignment.primary).map(|member| member.status) {
-        Some(MemberStatus::Leaving) => wanted.max(table.replicas_needed_by(assignment.primary)),
-        _ => wanted,
-    }
-}
-
 /// Adds learners, starting with the partitions that have the fewest in-sync replicas. Missing replicas are all added at
 /// once; moves for balance are rate-limited. `awaits_return` means that down members are expected back with their data.
 /// An under-replicated partition then only gets learners if it has too few replicas to accept writes.
@@ -93,7 +85,8 @@ pub(super) fn attach(
     mut may_move: impl FnMut(&Table) -> bool,
     draft: &mut Draft,
 ) {
-    let wanted = draft.table.replicas_wanted();
+    // The replicas that each primary needs and wants. Computing these numbers takes a pass over all members.
+    let mut counts: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     let mut receiving: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut sending: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut missing: Vec<(bool, usize, PartitionId, NodeId)> = Vec::new();
@@ -106,8 +99,10 @@ pub(super) fn attach(
             *sending.entry(assignment.primary).or_default() += 1;
         }
         let live = live_replicas(&draft.table, assignment);
-        let wanted = replicas_wanted_by(&draft.table, assignment, wanted);
-        if awaits_return && live < wanted && live >= draft.table.replicas_needed_by(assignment.primary) {
+        let (needed, wanted) = *counts.entry(assignment.primary).or_insert_with_key(|&primary| {
+            (draft.table.replicas_needed_by(primary), draft.table.replicas_wanted_by(primary))
+        });
+        if awaits_return && (needed..wanted).contains(&live) {
             continue;
         }
         let complete = complete_replicas(&draft.table, assignment);
@@ -149,7 +144,6 @@ pub(super) fn attach(
 /// sync, the first of them is primary, and `live` confirms that they are up. A learner is removed as soon as there are
 /// enough other replicas.
 pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> bool, draft: &mut Draft) {
-    let wanted = draft.table.replicas_wanted();
     for partition in draft.table.partition_ids() {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
         let owners = goal.of(partition);
@@ -164,15 +158,12 @@ pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> 
         let replicas = if reached { surplus(&assignment.isr) } else { Vec::new() };
         // Keep the learners while there are eligible replicas (former in-sync replicas). Recovering from such a replica
         // needs the later writes, which the learners have received.
-        let spare = match assignment.eligible.is_empty() {
-            true => live_replicas(&draft.table, assignment).saturating_sub(replicas_wanted_by(
-                &draft.table,
-                assignment,
-                wanted,
-            )),
+        let learners = surplus(&assignment.learners);
+        let spare = match assignment.eligible.is_empty() && !learners.is_empty() {
+            true => live_replicas(&draft.table, assignment)
+                .saturating_sub(draft.table.replicas_wanted_by(assignment.primary)),
             false => 0,
         };
-        let learners = surplus(&assignment.learners);
         for node in learners.into_iter().take(if reached { usize::MAX } else { spare }) {
             draft.push(TableChange::RemoveLearner { partition, epoch, node });
         }
@@ -196,10 +187,7 @@ fn is_reached(owners: &[NodeId], assignment: &Assignment) -> bool {
 pub(super) fn retire(expired: impl Fn(NodeId) -> bool, observed: &Observed, draft: &mut Draft) {
     let has_no_successors = !observed.expects_successors && draft.table.successors().next().is_none();
     let is_given_up = |node: NodeId| has_no_successors && !observed.has_directory(node);
-    let holds_copy = |node: NodeId| {
-        observed.has_directory(node)
-            && draft.table.partitions.iter().any(|held| held.copies().any(|it| it == node))
-    };
+    let holds_copy = |node: NodeId| observed.has_directory(node) && draft.table.lists_copy_of(node);
     let candidates: Vec<NodeId> = draft
         .table
         .members
