@@ -75,7 +75,7 @@ impl Engine {
             own,
             std::mem::take(&mut replay.ancestry),
             std::mem::take(&mut replay.peers),
-            std::mem::take(&mut replay.lineages),
+            std::mem::take(&mut replay.peer_ancestries),
             is_moved,
             replay.own.is_some(),
         );
@@ -207,7 +207,7 @@ impl Engine {
                     self.record_data_loss(incarnation, incarnation, SUPERSEDED);
                 }
             }
-            DirectoryMessage::Witnessed(lineage) => self.node.check_witnessed(from, &lineage),
+            DirectoryMessage::Witnessed(peer_ancestry) => self.node.check_witnessed(from, &peer_ancestry),
             DirectoryMessage::Descends(ancestry) => {
                 self.node.directories.record_ancestry(&self.node.view, from, *ancestry);
             }
@@ -263,7 +263,7 @@ impl Engine {
     pub(super) fn journal_notes(&mut self) {
         self.with_marks(Marks::write_notes);
         if self.table().level >= Level::ANCESTRY {
-            self.with_marks(Marks::write_lineages);
+            self.with_marks(Marks::write_peer_ancestries);
         }
     }
 

@@ -8,7 +8,7 @@
 //! oldest segment. From [`Level::ANCESTRY`](ringdove_core::ids::Level::ANCESTRY) on, each segment repeats the ancestry,
 //! which therefore survives compaction.
 //!
-//! A node also journals the ancestry of each peer's directory as a [`Lineage`]. Two histories of one directory are thus
+//! A node also journals the ancestry of each peer's directory as a [`PeerAncestry`]. Two histories of one directory are thus
 //! told apart wherever they meet, whichever of them has more runs, and even if the directory itself is absent.
 
 use super::marks::{Mark, OwnNote, PeerNote, Standing};
@@ -35,7 +35,7 @@ pub struct Ancestry {
 
 /// The ancestry of a peer's directory, up to and including the latest run that a node has met.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
+pub struct PeerAncestry {
     /// The runs. The last one has no end.
     pub ancestry: Ancestry,
     /// The cluster's time at which the node met the last run, in milliseconds. Of two histories, the later one has
@@ -43,10 +43,10 @@ pub struct Lineage {
     pub met_ms: u64,
 }
 
-impl Lineage {
-    /// A lineage without runs, which contradicts no other. In the journal, it replaces one that no longer holds.
-    pub fn unknown(voter: VoterId) -> Lineage {
-        Lineage { ancestry: Ancestry { voter, runs: Vec::new() }, met_ms: 0 }
+impl PeerAncestry {
+    /// An ancestry without runs, which contradicts no other. In the journal, it replaces one that no longer holds.
+    pub fn unknown(voter: VoterId) -> PeerAncestry {
+        PeerAncestry { ancestry: Ancestry { voter, runs: Vec::new() }, met_ms: 0 }
     }
 }
 

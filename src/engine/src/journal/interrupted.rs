@@ -112,7 +112,7 @@ impl OpenRewrite {
             | Item::Stopped
             | Item::Own(_)
             | Item::Ancestry { .. }
-            | Item::Lineage { .. }
+            | Item::PeerAncestry { .. }
             | Item::Peer(_)
             | Item::Promised { .. }
             | Item::Removed { .. }

@@ -27,7 +27,7 @@
 //! | 21 own note | an [`OwnNote`] in postcard's encoding; from level 4 on |
 //! | 22 peer note | a [`PeerNote`] in postcard's encoding; from level 4 on |
 //! | 23 ancestry | an [`Ancestry`](super::ancestry::Ancestry) in postcard's encoding; from level 5 on |
-//! | 24 lineage | a [`Lineage`](super::ancestry::Lineage) in postcard's encoding; from level 5 on |
+//! | 24 peer ancestry | a [`PeerAncestry`](super::ancestry::PeerAncestry) in postcard's encoding; from level 5 on |
 //! | 32 commit | `partition u16, commit u64`, `first u64, last u64` of each range of housekeeping; from level 5 on |
 //! | 33 uncommitted | `partition u16, first u64, count u32`, records; from level 5 on |
 //! | 34 completed | `partition u16`; from level 5 on |
@@ -62,7 +62,7 @@ const PROMISED: u8 = 20;
 const OWN_NOTE: u8 = 21;
 const PEER_NOTE: u8 = 22;
 const ANCESTRY: u8 = 23;
-const LINEAGE: u8 = 24;
+const PEER_ANCESTRY: u8 = 24;
 const COMMIT: u8 = 32;
 const UNCOMMITTED: u8 = 33;
 const COMPLETED: u8 = 34;
@@ -259,9 +259,9 @@ pub enum Item<'a> {
         ancestry: &'a [u8],
     },
     /// The runs of another node's directory.
-    Lineage {
-        /// The [`Lineage`](super::ancestry::Lineage), encoded.
-        lineage: &'a [u8],
+    PeerAncestry {
+        /// The [`PeerAncestry`](super::ancestry::PeerAncestry), encoded.
+        peer_ancestry: &'a [u8],
     },
     /// The local node has agreed that another node may start a new incarnation (generation) of the cluster. From now
     /// on, the local node starts or agrees to only higher incarnations.
@@ -322,7 +322,7 @@ impl<'a> Item<'a> {
             Item::Own(_) => OWN_NOTE,
             Item::Peer(_) => PEER_NOTE,
             Item::Ancestry { .. } => ANCESTRY,
-            Item::Lineage { .. } => LINEAGE,
+            Item::PeerAncestry { .. } => PEER_ANCESTRY,
         };
         out.extend_from_slice(&[kind, 0, 0, 0, 0]);
         match *self {
@@ -399,7 +399,7 @@ impl<'a> Item<'a> {
             Item::Time { ahead_ms } => out.extend_from_slice(&ahead_ms.to_le_bytes()),
             Item::Own(note) => append(&note, out),
             Item::Peer(note) => append(&note, out),
-            Item::Ancestry { ancestry: runs } | Item::Lineage { lineage: runs } => {
+            Item::Ancestry { ancestry: runs } | Item::PeerAncestry { peer_ancestry: runs } => {
                 out.extend_from_slice(runs)
             }
             Item::Stopped | Item::Copied => {}
@@ -459,7 +459,7 @@ impl<'a> Item<'a> {
             OWN_NOTE => Item::Own(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             PEER_NOTE => Item::Peer(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             ANCESTRY => Item::Ancestry { ancestry: rest },
-            LINEAGE => Item::Lineage { lineage: rest },
+            PEER_ANCESTRY => Item::PeerAncestry { peer_ancestry: rest },
             STOPPED => Item::Stopped,
             COPIED => Item::Copied,
             REPLACED => Item::Replaced { partition: partition()? },

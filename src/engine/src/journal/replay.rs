@@ -1,7 +1,7 @@
 //! Rebuilds the partitions at startup by applying the journal's items in order.
 
 use super::Position;
-use super::ancestry::{Ancestry, Lineage};
+use super::ancestry::{Ancestry, PeerAncestry};
 use super::compaction::{KEPT_BYTES, end_rewrite};
 use super::interrupted::OpenRewrite;
 use super::item::{Item, ItemError};
@@ -45,8 +45,8 @@ pub struct Replay {
     writer: NodeId,
     /// The last note about how far each peer's journal reaches.
     pub peers: BTreeMap<VoterId, PeerNote>,
-    /// The latest lineage of each peer's directory.
-    pub lineages: BTreeMap<VoterId, Lineage>,
+    /// The latest ancestry of each peer's directory.
+    pub peer_ancestries: BTreeMap<VoterId, PeerAncestry>,
     /// The position before which segments may have been removed, if the journal says so.
     pub removed_before: Option<Position>,
     /// True if the last process shut down cleanly, after writing everything.
@@ -255,9 +255,10 @@ impl Replay {
             Item::Ancestry { ancestry } => {
                 self.ancestry.inherit(postcard::from_bytes(ancestry).map_err(|_| ItemError::Truncated)?);
             }
-            Item::Lineage { lineage } => {
-                let lineage: Lineage = postcard::from_bytes(lineage).map_err(|_| ItemError::Truncated)?;
-                self.lineages.insert(lineage.ancestry.voter(), lineage);
+            Item::PeerAncestry { peer_ancestry } => {
+                let peer_ancestry: PeerAncestry =
+                    postcard::from_bytes(peer_ancestry).map_err(|_| ItemError::Truncated)?;
+                self.peer_ancestries.insert(peer_ancestry.ancestry.voter(), peer_ancestry);
             }
             Item::Peer(note) => drop(self.peers.insert(note.voter, note)),
             Item::Promised { incarnation } => self.promised = self.promised.max(incarnation),

@@ -440,7 +440,7 @@ fn items_are_encoded_and_decoded() {
         Item::Epoch { partition, epoch },
         Item::Promised { incarnation: Incarnation(7) },
         Item::Ancestry { ancestry: b"runs" },
-        Item::Lineage { lineage: b"runs" },
+        Item::PeerAncestry { peer_ancestry: b"runs" },
     ];
     let mut bytes = Vec::new();
     items.iter().for_each(|item| item.encode(&mut bytes));

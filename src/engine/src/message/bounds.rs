@@ -61,7 +61,7 @@ impl Message<'_> {
             }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Store(DirectoryMessage::Descends(ancestry)) => ancestry.is_bounded(),
-            Message::Store(DirectoryMessage::Witnessed(lineage)) => lineage.ancestry.is_bounded(),
+            Message::Store(DirectoryMessage::Witnessed(peer_ancestry)) => peer_ancestry.ancestry.is_bounded(),
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
                 all_in_range(&[*asked_us])

@@ -13,7 +13,7 @@ use super::succession::Log;
 use super::view::SharedView;
 use super::{Marks, Node, Output, send_build};
 use crate::controller::Controller;
-use crate::journal::ancestry::{Ancestry, Descent, Lineage};
+use crate::journal::ancestry::{Ancestry, Descent, PeerAncestry};
 use crate::journal::marks::{Progress, Standing};
 use crate::lane::{NodeView, Returns};
 use crate::message::Message;
@@ -31,7 +31,7 @@ use std::net::SocketAddr;
 const ANNOUNCE_AGAIN_US: u64 = 2_000_000;
 /// How often an announcement is repeated until it is answered.
 const ASK_AGAIN_US: u64 = 300_000;
-/// The maximum number of absent members whose lineage is passed on to a returning node.
+/// The maximum number of absent members whose ancestry is passed on to a returning node.
 const WITNESSED_MAX: usize = 16;
 /// The maximum number of node ids that are remembered for the processes that used a data directory before.
 pub const PROCESSES_MAX: usize = 256;
@@ -115,9 +115,9 @@ pub enum DirectoryMessage {
     IsSeed,
     /// The earlier runs of the sender's directory. It precedes [`DirectoryMessage::Opened`], from level 5 on.
     Descends(Box<Ancestry>),
-    /// The lineage of an absent member's directory, as the sender last saw it. A node sends this to a returning node
+    /// The ancestry of an absent member's directory, as the sender last saw it. A node sends this to a returning node
     /// before [`DirectoryMessage::Checked`], from level 5 on.
-    Witnessed(Box<Lineage>),
+    Witnessed(Box<PeerAncestry>),
 }
 
 /// The data directories of this node and of its peers.
@@ -151,7 +151,7 @@ pub(super) struct PeerDirectory {
     pub is_accepted_fork: bool,
     /// The earlier runs of the directory. Empty for builds below level 5.
     pub ancestry: Ancestry,
-    /// Whether the run of this process is part of the directory's [`Lineage`].
+    /// Whether the run of this process is part of the directory's [`PeerAncestry`].
     is_met: bool,
     /// Whether the peer's disk falls behind with its journal.
     is_late: bool,
@@ -246,7 +246,7 @@ impl Directories {
         &mut self.marks
     }
 
-    /// Forgets the notes and lineages of a history that has ended. The peers' next reports replace them.
+    /// Forgets the notes and peer ancestries of a history that has ended. The peers' next reports replace them.
     pub(super) fn forget_history(&mut self) {
         self.marks.forget_peers();
         self.others.values_mut().for_each(|other| other.is_met = false);
@@ -644,7 +644,7 @@ impl Node {
         let is_new_fork = other.is_accepted_fork && !was_fork && other.returned.incarnation == own;
         let must_set_aside = is_new_fork && self.give_way_to_fork();
         if store.entry == Entry::Waiting {
-            self.pass_on_lineages(from);
+            self.pass_on_peer_ancestries(from);
         }
         self.controller.keeps_store(self.view.now, from, store.voter);
         // Raft may have named the leader before this node knew which process has that voter id.
@@ -659,9 +659,9 @@ impl Node {
         must_set_aside
     }
 
-    /// Sends a returning node the lineages of the directories that are absent, and can't announce their ancestries. When all
+    /// Sends a returning node the ancestries of the directories that are absent, and can't announce them. When all
     /// nodes restart, many are absent, so a returning node sends only those of the voters. Only their Raft logs can fork.
-    fn pass_on_lineages(&mut self, to: NodeId) {
+    fn pass_on_peer_ancestries(&mut self, to: NodeId) {
         let (table, is_returning) = (self.recovery.former_table(&self.view), self.recovery.is_returning());
         let is_listed = |voter: VoterId| match is_returning {
             true => table.stores.voters.contains(&voter),
@@ -669,24 +669,26 @@ impl Node {
         };
         let present = self.directories.others.iter().filter(|&(&node, _)| node == to || self.answers(node));
         let present: BTreeSet<VoterId> = present.filter_map(|(_, other)| Some(other.store?.voter)).collect();
-        let is_absent = |lineage: &&Lineage| {
-            is_listed(lineage.ancestry.voter()) && !present.contains(&lineage.ancestry.voter())
+        let is_absent = |peer_ancestry: &&PeerAncestry| {
+            is_listed(peer_ancestry.ancestry.voter()) && !present.contains(&peer_ancestry.ancestry.voter())
         };
-        for lineage in self.directories.marks.lineages().filter(is_absent).take(WITNESSED_MAX) {
-            self.peers
-                .send_control(to, &Message::Store(DirectoryMessage::Witnessed(Box::new(lineage.clone()))));
+        for peer_ancestry in self.directories.marks.peer_ancestries().filter(is_absent).take(WITNESSED_MAX) {
+            self.peers.send_control(
+                to,
+                &Message::Store(DirectoryMessage::Witnessed(Box::new(peer_ancestry.clone()))),
+            );
         }
     }
 
-    /// Checks the lineage of an absent member's directory, which `from` has passed on.
-    pub(crate) fn check_witnessed(&mut self, from: NodeId, lineage: &Lineage) {
+    /// Checks the ancestry of an absent member's directory, which `from` has passed on.
+    pub(crate) fn check_witnessed(&mut self, from: NodeId, peer_ancestry: &PeerAncestry) {
         let own = self.recovery.former_incarnation(&self.view);
         let is_member: bool = self.peers.get(from).is_some_and(|peer| peer.stated == Some(own));
         let returns = |other: &PeerDirectory| other.returned.incarnation == own && !other.returned.is_void();
         if self.recovery.is_returning()
             && (is_member || self.directories.of(from).is_some_and(returns))
             && !self.directories.refuses(from)
-            && self.directories.marks.is_superseded_by(lineage, is_member)
+            && self.directories.marks.is_superseded_by(peer_ancestry, is_member)
         {
             self.give_way_to_fork();
         }

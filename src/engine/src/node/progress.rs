@@ -3,7 +3,7 @@
 //! back to an older state, for example from a backup.
 
 use super::directories::{DirectoryMessage, Store};
-use crate::journal::ancestry::{Ancestry, Descent, Lineage};
+use crate::journal::ancestry::{Ancestry, Descent, PeerAncestry};
 use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
 use crate::journal::{Buffer, Item, Position};
 use crate::message::Message;
@@ -29,11 +29,11 @@ pub struct Marks {
     notes: BTreeMap<VoterId, PeerNote>,
     /// The notes that are not in the journal yet.
     unwritten: BTreeSet<VoterId>,
-    /// The runs of the directories in `notes`, as far as they are known. A lineage is of the same history as its note, so
+    /// The runs of the directories in `notes`, as far as they are known. Each entry is of the same history as its note, so
     /// it is forgotten whenever the node stops relying on that history.
-    lineages: BTreeMap<VoterId, Lineage>,
-    /// The lineages that are not in the journal yet.
-    unwritten_lineages: BTreeSet<VoterId>,
+    peer_ancestries: BTreeMap<VoterId, PeerAncestry>,
+    /// The peer ancestries that are not in the journal yet.
+    unwritten_peer_ancestries: BTreeSet<VoterId>,
     /// The notes that were loaded from a directory opened with `--data-moved`. They can't prove another moved directory
     /// stale, because the directories of a restored cluster were copied at different moments.
     moved: BTreeSet<VoterId>,
@@ -60,7 +60,7 @@ impl Marks {
         own: OwnNote,
         mut ancestry: Ancestry,
         notes: BTreeMap<VoterId, PeerNote>,
-        lineages: BTreeMap<VoterId, Lineage>,
+        peer_ancestries: BTreeMap<VoterId, PeerAncestry>,
         is_moved: bool,
         is_journaled: bool,
     ) {
@@ -69,14 +69,14 @@ impl Marks {
         (self.own, self.ancestry) = (Some(own), ancestry);
         self.journaling = if is_journaled { Journaling::Waiting } else { Journaling::Off };
         self.moved = notes.keys().copied().filter(|_| is_moved).collect();
-        (self.notes, self.lineages) = (notes, lineages);
-        self.moved.clone().into_iter().for_each(|voter| self.forget_lineage(voter));
+        (self.notes, self.peer_ancestries) = (notes, peer_ancestries);
+        self.moved.clone().into_iter().for_each(|voter| self.forget_peer_ancestry(voter));
     }
 
-    fn forget_lineage(&mut self, voter: VoterId) {
-        if let Some(lineage) = self.lineages.get_mut(&voter) {
-            *lineage = Lineage::unknown(voter);
-            self.unwritten_lineages.insert(voter);
+    fn forget_peer_ancestry(&mut self, voter: VoterId) {
+        if let Some(peer_ancestry) = self.peer_ancestries.get_mut(&voter) {
+            *peer_ancestry = PeerAncestry::unknown(voter);
+            self.unwritten_peer_ancestries.insert(voter);
         }
     }
 
@@ -84,7 +84,7 @@ impl Marks {
     pub(super) fn forget_peers(&mut self) {
         self.notes.values_mut().for_each(|note| note.progress = Progress::default());
         self.unwritten.extend(self.notes.keys());
-        self.unwritten.clone().into_iter().for_each(|voter| self.forget_lineage(voter));
+        self.unwritten.clone().into_iter().for_each(|voter| self.forget_peer_ancestry(voter));
     }
 
     /// Records that this node is in a cluster whose level supports notes, under the id `voter`. Returns whether the
@@ -134,15 +134,15 @@ impl Marks {
         if let Ok(ancestry) = postcard::to_stdvec(&self.ancestry) {
             journal.push(&Item::Ancestry { ancestry: &ancestry });
         }
-        self.unwritten_lineages.extend(self.lineages.keys());
-        self.write_lineages(journal);
+        self.unwritten_peer_ancestries.extend(self.peer_ancestries.keys());
+        self.write_peer_ancestries(journal);
     }
 
-    /// Appends the lineages that have changed.
-    pub fn write_lineages(&mut self, journal: &mut Buffer) {
-        while let Some(voter) = self.unwritten_lineages.pop_first() {
-            if let Some(Ok(lineage)) = self.lineages.get(&voter).map(postcard::to_stdvec) {
-                journal.push(&Item::Lineage { lineage: &lineage });
+    /// Appends the peer ancestries that have changed.
+    pub fn write_peer_ancestries(&mut self, journal: &mut Buffer) {
+        while let Some(voter) = self.unwritten_peer_ancestries.pop_first() {
+            if let Some(Ok(peer_ancestry)) = self.peer_ancestries.get(&voter).map(postcard::to_stdvec) {
+                journal.push(&Item::PeerAncestry { peer_ancestry: &peer_ancestry });
             }
         }
     }
@@ -202,7 +202,7 @@ impl Marks {
     pub(super) fn note(&mut self, process: NodeId, voter: VoterId, progress: Progress, ancestry: &Ancestry) {
         let note = self.notes.entry(voter).or_insert(PeerNote { voter, process, progress });
         let is_forked: bool = note.process != process
-            && self.lineages.get(&voter).is_some_and(|known| known.ancestry.diverges_from(ancestry));
+            && self.peer_ancestries.get(&voter).is_some_and(|known| known.ancestry.diverges_from(ancestry));
         // Frames may overtake each other.
         if note.process != process
             || (note.progress.written, note.progress.synced) <= (progress.written, progress.synced)
@@ -212,7 +212,7 @@ impl Marks {
         self.moved.remove(&voter);
         self.unwritten.insert(voter);
         if is_forked {
-            self.forget_lineage(voter);
+            self.forget_peer_ancestry(voter);
         }
     }
 
@@ -230,34 +230,35 @@ impl Marks {
                 && note.process != node
                 && !(store.is_moved && self.moved.contains(&note.voter))
         });
-        let compare = |note: &PeerNote| match self.lineages.get(&note.voter) {
+        let compare = |note: &PeerNote| match self.peer_ancestries.get(&note.voter) {
             Some(known) if known.ancestry.diverges_from(ancestry) => Descent::Forked,
             _ => ancestry.compare(store.standing, note),
         };
         notes.map(compare).max().unwrap_or_default()
     }
 
-    /// Records the lineage of a directory that `process` uses, given the `ancestry` that it has announced. Returns false
+    /// Records the ancestry of a directory that `process` uses, given the `ancestry` that it has announced. Returns false
     /// if that has to wait, because a power cut could still undo the run of `process`.
     pub(super) fn meet(&mut self, process: NodeId, voter: VoterId, ancestry: &Ancestry, now_ms: u64) -> bool {
         let is_synced = |note: &&PeerNote| note.process == process && note.progress.synced != Mark::default();
         let note = self.notes.get(&voter).filter(is_synced);
         let Some(ancestry) = note.and_then(|note| ancestry.continued_by(note)) else { return false };
-        self.lineages.insert(voter, Lineage { ancestry, met_ms: now_ms });
-        self.unwritten_lineages.insert(voter);
+        self.peer_ancestries.insert(voter, PeerAncestry { ancestry, met_ms: now_ms });
+        self.unwritten_peer_ancestries.insert(voter);
         true
     }
 
-    /// The known lineages.
-    pub(super) fn lineages(&self) -> impl Iterator<Item = &Lineage> {
-        self.lineages.values().filter(|lineage| lineage.met_ms > 0)
+    /// The known peer ancestries.
+    pub(super) fn peer_ancestries(&self) -> impl Iterator<Item = &PeerAncestry> {
+        self.peer_ancestries.values().filter(|peer_ancestry| peer_ancestry.met_ms > 0)
     }
 
-    /// Whether a lineage that another node has passed on is of a history that has replaced the one which this node knows.
+    /// Whether an ancestry that another node has passed on is of a history that has replaced the one which this node knows.
     /// The history of a running member always counts, but that of a returning node only if it is the later one.
-    pub(super) fn is_superseded_by(&self, other: &Lineage, is_from_member: bool) -> bool {
+    pub(super) fn is_superseded_by(&self, other: &PeerAncestry, is_from_member: bool) -> bool {
         let voter: VoterId = other.ancestry.voter();
-        let diverging = self.lineages.get(&voter).filter(|own| own.ancestry.diverges_from(&other.ancestry));
+        let diverging =
+            self.peer_ancestries.get(&voter).filter(|own| own.ancestry.diverges_from(&other.ancestry));
         let is_contradicted = || self.notes.get(&voter).is_some_and(|note| other.ancestry.contradicts(note));
         !self.moved.contains(&voter)
             && match is_from_member {
@@ -273,7 +274,7 @@ impl Marks {
                 self.notes.keys().copied().filter(|&voter| !is_member(voter)).collect();
             for voter in former.into_iter().skip(FORMER_NOTES_MAX) {
                 self.notes.remove(&voter);
-                self.lineages.remove(&voter);
+                self.peer_ancestries.remove(&voter);
                 self.moved.remove(&voter);
             }
         }
