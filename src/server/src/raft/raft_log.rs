@@ -313,11 +313,6 @@ impl RaftLog {
         if instance.left.contains(&group) || instance.join(group) != group {
             return Err(RpcError::Foreign { theirs: group });
         }
-        if matches!(request, Request::TransferLeader(_)) {
-            // A transfer ends the leader's lease, so this voter could otherwise campaign against the successor before
-            // that node has had a whole election timeout. The successor's own campaign ignores the delay.
-            instance.election_delay.extend(Duration::from_millis(self.config().election_ms_max));
-        }
         respond(&instance.raft, request).await.ok_or(RpcError::Stopped)
     }
 
