@@ -338,6 +338,38 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
     assert!(refusal(&root.path().join("notes.txt"), &[]).contains("notes.txt"));
 }
 
+/// A node begins its journal at the newest level. Older versions could not open that segment after a downgrade.
+#[test]
+fn a_node_in_a_cluster_of_a_lower_level_removes_its_newer_segments() {
+    let _permit = permit();
+    let root = tempfile::tempdir().expect("a directory");
+    let first = serve(&root.path().join("first"), &["--hold-level", "--replicas", "1", "--partitions", "8"]);
+    let (data, seed) = (root.path().join("data"), first.quic.to_string());
+    let segments = || -> Vec<(PathBuf, SegmentHead)> {
+        let files = fs::read_dir(data.join("journal")).expect("a journal").flatten().map(|file| file.path());
+        let head_of = |path: PathBuf| {
+            let mut head = [0; SEGMENT_HEAD_BYTES];
+            fs::File::open(&path).ok()?.read_exact_at(&mut head, 0).ok()?;
+            Some((path, SegmentHead::decode(&head).ok()?))
+        };
+        files.filter_map(head_of).collect()
+    };
+    let runs_until_compacted = || {
+        let mut node = serve(&data, &["--seed", &seed]);
+        eventually("all segments have the cluster's level", STOP_DEADLINE, || {
+            let found = segments();
+            found.iter().all(|(_, head)| head.level == Level::FIRST).then_some(()).ok_or(format!("{found:?}"))
+        });
+        node.stop(STOP_DEADLINE);
+    };
+    runs_until_compacted();
+    // Make the directory look like that of a node which was killed before it had finished the compaction.
+    let (path, head) = segments().into_iter().min_by_key(|(_, head)| head.number).expect("a segment");
+    let file = fs::File::options().write(true).open(path).expect("a segment");
+    file.write_all_at(&SegmentHead { level: Level::NEWEST, ..head }.encode(), 0).expect("it is written");
+    runs_until_compacted();
+}
+
 #[test]
 fn a_journal_of_a_later_version_is_refused_with_the_remedy() {
     let _permit = permit();

@@ -304,7 +304,12 @@ impl Journal {
 
     /// Makes [`Journal::shorten`] replace everything that has been written so far.
     pub fn request_compaction(&mut self) {
-        self.pacing.requested_before = Some(self.appender.end());
+        self.request_compaction_before(self.appender.end());
+    }
+
+    /// Makes [`Journal::shorten`] replace the segments that begin before `end`.
+    pub(super) fn request_compaction_before(&mut self, end: Position) {
+        self.pacing.requested_before = Some(end);
     }
 
     /// Takes a background compaction step if that was requested, or if the journal is damaged or far larger than the

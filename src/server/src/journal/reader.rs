@@ -6,6 +6,7 @@ use super::segment_reader::{SegmentReader, WINDOW_BYTES};
 use super::segments::{self, Segment};
 use super::synced_mark::SyncedMark;
 use bytes::Bytes;
+use ringdove_core::ids::Level;
 use ringdove_engine::journal::frame::{SEGMENT_HEAD_BYTES, SegmentFault};
 use ringdove_engine::journal::{Position, SegmentHead, StoreId};
 use std::fs::{self, File};
@@ -33,6 +34,8 @@ pub struct ScanResult {
     pub torn_bytes: u64,
     /// Bytes that were skipped, as they are damaged.
     pub damaged_bytes: u64,
+    /// The highest level in the header of a segment.
+    pub(super) level_max: Option<Level>,
     /// Everything before this position was on the disk when the last frames were written.
     synced: Position,
     /// Files that are not part of the journal, because they were never used or lie beyond its end.
@@ -111,7 +114,9 @@ impl Source {
         let mut has_ended = false;
         for (index, &number) in self.numbers.iter().enumerate() {
             let mut file = self.open(number)?;
-            let mut base = self.head_of(&mut file, number)?.map(|head| head.base);
+            let head = self.head_of(&mut file, number)?;
+            found.level_max = found.level_max.max(head.map(|head| head.level));
+            let mut base = head.map(|head| head.base);
             if base.is_none() && skips_damage && file.written_from(0)? > HEAD_BYTES {
                 found.damaged_bytes += HEAD_BYTES;
                 base = Some(self.base_before(index + 1, file.file_bytes).unwrap_or(found.end));

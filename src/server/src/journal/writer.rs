@@ -116,6 +116,7 @@ impl Journal {
         level: Level,
     ) -> Result<Journal, DirectoryError> {
         let (end, is_damaged) = (found.end, found.damaged_bytes > 0);
+        let has_newer_segments: bool = found.level_max > Some(level);
         let mut journal = Journal {
             aside: Aside::open(directory.path(), directory.store(), end),
             appender: Appender::start(&directory, found, level)?,
@@ -135,6 +136,10 @@ impl Journal {
             damaged_before: is_damaged.then_some(end),
             failure: None,
         };
+        // An earlier process has joined a cluster of a lower level, and ended before it had removed its newer segments.
+        if has_newer_segments {
+            journal.request_compaction_before(end);
+        }
         journal.measure();
         journal.appender.prepare_spare();
         Ok(journal)
