@@ -139,8 +139,13 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
         () = rereading => {}
         () = signals.next() => {}
         _ = has_left => {
+            let is_listed = node.core().inspect(|engine, _| engine.table().members.contains_key(&engine.me()));
+            let stays = is_listed && node.core().keeps_data();
             node.stop().await;
-            output::stderr().line("ringdove: left the cluster permanently");
+            output::stderr().line(match stays {
+                true => "ringdove: stopped, but still a member: no other node could take over. Keep the data directory",
+                false => "ringdove: left the cluster permanently",
+            });
             return Ok(ExitCode::SUCCESS);
         }
         // The parent process has ended, and the other nodes are stopping too: no node is left to
