@@ -37,6 +37,9 @@ pub struct Disk {
     /// The node's Raft state. Every change to this state is synced at once.
     #[serde(skip)]
     pub voter_state: Option<VoterState>,
+    /// If true, the next process finds voters but no table in the Raft log, as if the log's last commit was damaged.
+    #[serde(skip)]
+    pub log_lacks_table: bool,
     /// The latest process that has opened the directory.
     #[serde(skip)]
     pub user: Option<NodeId>,
@@ -201,7 +204,10 @@ impl Disk {
             _ if has_lost => Condition::AfterBoot,
             _ => Condition::Whole,
         };
-        let (end, log) = (Position(self.end() as u64), self.voter_state.as_ref().map(VoterState::stored));
+        let (end, mut log) = (Position(self.end() as u64), self.voter_state.as_ref().map(VoterState::stored));
+        if std::mem::take(&mut self.log_lacks_table) {
+            log.iter_mut().for_each(|log| log.table = None);
+        }
         let is_member = engine.resume(now, Arrival { condition, end, log, is_moved });
         // The server finishes an interrupted rewrite only if space is scarce, so do that for every other journal.
         if end.0.is_multiple_of(2) && engine.interrupted_rewrite_bytes().is_some() {

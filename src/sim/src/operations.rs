@@ -6,8 +6,10 @@
 //! complete replica of its partition. An operator may have to confirm, at most once, that dead members are lost.
 //!
 //! Some runs instead let a cluster with data directories [grow or shrink](resizing), or [fork its history](forks).
+//! In others, a node [leaves while its only peer is down](lone_leaver).
 
 pub mod forks;
+pub mod lone_leaver;
 pub mod resizing;
 
 use crate::checks::{Violation, unsettled};
@@ -58,6 +60,8 @@ counts! {
         pub forgotten: u64,
         /// Restored directories with which a cluster continued while the only nodes that knew better were away.
         pub forks: u64,
+        /// Nodes that were asked to leave while the only other node with data was down.
+        pub lone_leavers: u64,
     }
 }
 
@@ -80,6 +84,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
     match seed % 16 {
         5 | 13 => return resizing::run(seed, mutation),
         2 => return forks::run(seed, mutation),
+        10 if seed % 32 == 10 => return lone_leaver::run(seed, mutation),
         _ => {}
     }
     let config = EngineConfig { mutation, ..EngineConfig::default() };
@@ -135,6 +140,14 @@ impl Run {
 
     fn start(&mut self, machine: u16, seeds: SimSeeds) -> NodeId {
         self.cluster.start_seeded(NodeSpec { machine, weight: 100, clock: Clock::TRUE }, seeds)
+    }
+
+    fn crash_all(&mut self) {
+        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
+    }
+
+    fn start_all(&mut self, machines: &[u16]) {
+        machines.iter().for_each(|&machine| _ = self.start(machine, self.all()));
     }
 
     /// Seeds that name all machines.

@@ -60,11 +60,14 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
                     format!("{id} {assignment:?}, {}", followers(cluster, id, assignment))
                 })
                 .collect();
-            let keeps = table.partition_ids().zip(&table.partitions);
-            let keeps = keeps
-                .filter(|(id, assignment)| excused.contains(id) && assignment.copies().any(|it| it == node));
-            // A leaving node waits as long as it has a copy of an offline partition.
-            let waits = status == Some(MemberStatus::Leaving) && held.is_empty() && keeps.count() > 0;
+            // A leaving node waits while it is a replica or a learner of an offline partition. Any other copy of such a
+            // partition keeps the node only if that copy is in a data directory.
+            let keeps = |assignment: &Arc<Assignment>| {
+                assignment.holds(node)
+                    || (cluster.nodes[&node].disk.is_some() && assignment.copies().any(|it| it == node))
+            };
+            let mut offline = excused.iter().filter_map(|id| table.partitions.get(id.index()));
+            let waits = status == Some(MemberStatus::Leaving) && held.is_empty() && offline.any(keeps);
             if !waits {
                 return Some(format!("{node} lives and is {status:?}, holding {held:?}"));
             }

@@ -79,14 +79,6 @@ impl Run {
         self.audit()
     }
 
-    fn crash_all(&mut self) {
-        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
-    }
-
-    fn start_all(&mut self, machines: &[u16]) {
-        machines.iter().for_each(|&machine| _ = self.start(machine, self.all()));
-    }
-
     /// Lets the restored machine form a majority with `peers`, restarts some of these nodes, and sets all keys to `value`.
     fn continue_with(&mut self, peers: &[u16], value: &[u8]) -> Result<(), Violation> {
         self.start_all(&[RESTORED]);

@@ -201,7 +201,7 @@ impl Run {
 
     /// Stops the cluster, and starts the directories that have `left` it before those of its members.
     fn restart_former_members(&mut self, left: &[u16]) -> Result<(), Violation> {
-        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
+        self.crash_all();
         let seeds = SimSeeds { machines: [left, &[0]].concat(), ..SimSeeds::default() };
         let former: Vec<NodeId> = left.iter().map(|&machine| self.start(machine, seeds.clone())).collect();
         self.cluster.run(10 * SECOND_US);
@@ -209,7 +209,7 @@ impl Run {
         {
             return Err(self.broken("a directory that has left forms no cluster", node.to_string()));
         }
-        (0..3).for_each(|machine| _ = self.start(machine, self.all()));
+        self.start_all(&[0, 1, 2]);
         self.expect("former members join again", is_one)?;
         self.audit()?;
         self.leave_together()
@@ -224,8 +224,8 @@ impl Run {
             self.wait_below(20_000);
         }
         self.cluster.run(15 * SECOND_US);
-        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
-        machines.into_iter().for_each(|machine| _ = self.start(machine, self.all()));
+        self.crash_all();
+        self.start_all(&machines);
         self.expect("the last members return", is_one)?;
         self.audit()
     }
