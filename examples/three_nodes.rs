@@ -41,7 +41,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("keys are missing".into());
     }
     second.shutdown().await;
-    first.shutdown().await;
+    // A graceful shutdown of the last node would wait 10 s for another node to take over the keys.
+    drop(first);
     Ok(())
 }
 

@@ -314,6 +314,9 @@ impl Node {
     /// cluster. A node with a data directory only hands over its primary roles, and stays a member so that it can
     /// return with its data.
     ///
+    /// If the last node of a cluster has keys but no data directory, and had peers within the last minute, it waits 10 s
+    /// for a new node to take over those keys. Drop the node to stop it at once.
+    ///
     /// Returns false if a node without a data directory could not hand over all partitions in time, or if the last
     /// writes could not be saved to the data directory.
     pub async fn shutdown(self) -> bool {

@@ -113,7 +113,7 @@ impl Departure {
                 // leaving, because one Raft entry may mark all members at once.
                 Some(_) => {
                     self.no_successor_since_us = None;
-                    table.members.len() > 1
+                    self.may_be_replaced(view, peers, now)
                 }
                 None => {
                     let since_us = *self.no_successor_since_us.get_or_insert(now.mono_us);
@@ -171,15 +171,20 @@ impl Departure {
     /// When all members are leaving, decides whether to keep waiting for a new node that could take over their data.
     /// The wait helps when a deployment stops all old nodes shortly before it starts the new ones.
     fn expects_successors(&mut self, view: &NodeView, peers: &Peers, now: Now, has_keys: bool) -> bool {
-        let table = &view.table;
-        let newcomer = peers.iter().any(|(node, peer)| {
-            let fits =
-                peer.stated.is_some_and(|stated| stated.0 == 0 || stated.same_lineage(table.incarnation));
-            peer.linked && fits && !table.members.contains_key(&node) && !table.is_retired(node)
-        });
-        let had_peers = self.had_peers_us.is_some_and(|since_us| now.mono_us < since_us + SINGLE_NODE_US);
-        let expects = has_keys && (newcomer || had_peers);
+        let expects = has_keys && self.may_be_replaced(view, peers, now);
         expects && now.mono_us < *self.wait_until_us.get_or_insert(now.mono_us + SUCCESSOR_WAIT_US)
+    }
+
+    /// Whether a new node may join soon: the cluster has recently had several members, or such a node is linked.
+    fn may_be_replaced(&self, view: &NodeView, peers: &Peers, now: Now) -> bool {
+        let table = &view.table;
+        let had_peers = self.had_peers_us.is_some_and(|since_us| now.mono_us < since_us + SINGLE_NODE_US);
+        had_peers
+            || peers.iter().any(|(node, peer)| {
+                let fits =
+                    peer.stated.is_some_and(|stated| stated.0 == 0 || stated.same_lineage(table.incarnation));
+                peer.linked && fits && !table.members.contains_key(&node) && !table.is_retired(node)
+            })
     }
 
     /// Whether a leaving node keeps waiting, although no reachable member can take over its data. An absent member may

@@ -1,8 +1,10 @@
 //! Tests graceful leaves when there may be no other node to take over the replicas.
 
 use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
+use ringdove_sim::operations::lone_leaver;
 use ringdove_sim::testing::{SECOND_US, call, formed};
 
 const KEYS: u64 = 40;
@@ -142,5 +144,58 @@ fn a_leaving_node_does_not_wait_for_one_that_has_left_at_the_same_time() {
         nodes.iter().for_each(|&node| cluster.leave(node));
         let gone = |cluster: &Cluster| cluster.live().is_empty();
         assert!(cluster.run_until(15 * SECOND_US, gone), "seed {seed}: a node never left");
+    }
+}
+
+/// Regression: the controller removed the only member as soon as that member was leaving.
+#[test]
+fn the_last_node_waits_for_a_replacement_after_its_peer_has_left() {
+    for is_replaced in [false, true] {
+        let (mut cluster, nodes) = cluster(51, 2);
+        cluster.leave(nodes[1]);
+        assert!(cluster.run_until(15 * SECOND_US, |cluster| cluster.nodes[&nodes[1]].left));
+        cluster.run(3 * SECOND_US);
+        cluster.leave(nodes[0]);
+        cluster.run(8 * SECOND_US);
+        assert!(cluster.lives(nodes[0]), "it left with the only copies");
+        let heir = is_replaced.then(|| cluster.start());
+        assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.nodes[&nodes[0]].left), "never left");
+        for (heir, i) in heir.into_iter().flat_map(|heir| (0..KEYS).map(move |i| (heir, i))) {
+            let key = format!("k{i}");
+            assert_eq!(call(&mut cluster, heir, 1_000 + i, &[b"GET", key.as_bytes()]), b"$1\r\nv\r\n");
+        }
+    }
+}
+
+/// The writes of a leaving primary need its successor. Regression: the successor was added to a few partitions at a
+/// time, like a move for balance, and the other partitions refused writes meanwhile.
+#[test]
+fn the_successor_of_a_leaving_primary_learns_all_partitions_at_once() {
+    let settings = ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, nodes) = formed(61, settings, 2);
+    cluster.crash(nodes[1]);
+    cluster.run(10 * SECOND_US);
+    let write = |cluster: &mut Cluster, node: NodeId, first: u64| {
+        for i in 0..200 {
+            let key = format!("k{i}");
+            assert_eq!(call(cluster, node, first + i, &[b"SET", key.as_bytes(), &[b'v'; 500]]), b"+OK\r\n");
+        }
+    };
+    write(&mut cluster, nodes[0], 0);
+    cluster.set_snapshot_rate(200);
+    cluster.leave(nodes[0]);
+    cluster.run(SECOND_US);
+    let heir = cluster.start();
+    cluster.run(3 * SECOND_US);
+    let table = cluster.engine(heir).table();
+    assert!(table.is_live(heir) && table.partitions.iter().all(|held| held.holds(heir)), "{table:?}");
+    write(&mut cluster, heir, 1_000);
+    assert!(cluster.lives(nodes[0]), "the snapshots are slow");
+}
+
+#[test]
+fn random_departures_beside_a_dead_peer_lose_nothing() {
+    for seed in 0..12 {
+        assert_eq!(lone_leaver::run(seed, Mutation::default()).err(), None, "seed {seed}");
     }
 }
