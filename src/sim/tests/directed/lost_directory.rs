@@ -378,30 +378,33 @@ fn a_shortened_log_is_extended_with_the_records_of_a_stand_in() {
     }
 }
 
-/// The deltas share a small window on a long link, so the controller repeats its orders many times.
+/// The send window has room for one part of a delta every two seconds. The controller repeats its order in between,
+/// which must not restart the delta.
 #[test]
 fn a_slow_delta_is_completed() {
     let mut stage = Stage::new(0, Mutation::default(), &[100; 3]);
     stage.cluster.monitor = None;
     stage.cluster.stop(stage.nodes[0]);
     stage.cluster.run(12 * SECOND_US);
-    let value = "v".repeat(17_000);
-    for name in ["a", "b", "c"] {
-        stage.expect(1, &format!("SET {{#}}{name} {value}"), "+OK");
-    }
+    stage.expect(1, &format!("SET large# {}", "v".repeat(600)), "+OK");
     stage.kill([1]);
     stage.start([0]);
-    stage
-        .cluster
-        .input(stage.nodes[2], |engine, _| engine.configure(|config| config.snapshot_window_bytes = 1));
     stage.cluster.network.slow_down(stage.nodes[0], 140_000);
-    stage.cluster.run(10 * SECOND_US);
-    let is_online = |cluster: &Cluster| {
-        cluster.agreed().is_some_and(|table| table.partition_ids().all(|id| !table.is_dead(id)))
+    let take_turns = |stage: &mut Stage, turns: u64| {
+        (0..turns).any(|_| {
+            for (bytes, us) in [(1, SECOND_US / 10), (0, 2 * SECOND_US)] {
+                stage.cluster.input(stage.nodes[2], |engine, _| {
+                    engine.configure(|config| config.snapshot_window_bytes = bytes)
+                });
+                stage.cluster.run(us);
+            }
+            let table = stage.cluster.agreed().expect("a table");
+            !table.is_live(stage.nodes[1]) && stage.offline().is_empty()
+        })
     };
-    assert!(!is_online(&stage.cluster), "the deltas are slow");
-    assert!(stage.cluster.run_until(900 * SECOND_US, is_online), "{:?}", stage.cluster.agreed());
-    stage.expect(2, "STRLEN {#}c", ":17000");
+    assert!(!take_turns(&mut stage, 5), "the deltas are slow");
+    assert!(take_turns(&mut stage, 3 * KEYS), "{:?}", stage.offline());
+    stage.expect(2, "STRLEN large#", ":600");
 }
 
 /// A returning node has received a new replica, but its disk is slow. The primary dies, and then the returning node.
