@@ -32,9 +32,14 @@ impl Node {
                 AcceptLossError::NoMajority
             });
         }
-        // Nodes that have returned with their data directories are about to join, and may bring the data back.
+        // Some linked nodes are about to be admitted, and may bring the data back: those that have returned with their
+        // data directories, and members that still run although the table lists them as down.
         let is_returning = |(node, peer): (NodeId, &Peer)| {
-            peer.linked && self.directories.has_cluster_data(node) && !table.members.contains_key(&node)
+            peer.linked
+                && match table.members.contains_key(&node) {
+                    true => !table.is_live(node) && table.lists_copy_of(node),
+                    false => self.directories.has_cluster_data(node),
+                }
         };
         if self.peers.iter().any(is_returning) {
             return Err(AcceptLossError::TooEarly);

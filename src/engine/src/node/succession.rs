@@ -303,6 +303,11 @@ impl Situation {
         self.live().all(|other| other.is_present() || self.is_gone(other))
     }
 
+    /// Whether this node is a running member that may lack writes which another member's directory has.
+    pub(crate) fn may_lack_writes(&self) -> bool {
+        matches!(self.role, Role::Running(running) if self.would_override(running))
+    }
+
     /// The node that takes precedence over this one as the founder of the incarnation. A running member comes first,
     /// because it has its replicas in memory. Among returned nodes, the newer table wins. The lower id breaks a tie.
     fn founder(&self) -> Option<NodeId> {

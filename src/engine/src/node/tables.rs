@@ -4,7 +4,7 @@
 //! An incarnation is the identity of a cluster. It changes in a takeover, when survivors continue the cluster without a
 //! majority.
 
-use super::{Node, Output, Remedy};
+use super::{Node, Output};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
@@ -70,7 +70,7 @@ impl Node {
         };
         mine.incarnation.0 != 0
             && mine.incarnation.same_lineage(table.incarnation)
-            && (mine.requires_majority() || self.takeover.remedy() == Some(Remedy::LaterWrites))
+            && (mine.requires_majority() || self.awaits_later_writes())
             && table.partitions.iter().zip(&mine.partitions).any(counts)
     }
 

@@ -112,6 +112,12 @@ impl Node {
         }
     }
 
+    /// Whether this running member has no leader, and cannot continue alone because other directories may have later
+    /// writes. That is so from the moment it resumes, and thus before it names [`Remedy::LaterWrites`].
+    pub(super) fn awaits_later_writes(&self) -> bool {
+        !self.hears_working_leader() && self.situation_of_member().may_lack_writes()
+    }
+
     /// Carries out `plan`, once the leases of the absent members have expired and the returned nodes have consented.
     fn begin(&mut self, now: Now, plan: Plan, situation: &Situation) {
         let (me, table) = (self.view.me, self.view.table.clone());

@@ -25,6 +25,16 @@ fn recovers(cluster: &mut Cluster, seed: u64) {
     assert!(cluster.run_until(60 * SECOND_US, is_complete), "seed {seed}: {:?}", cluster.agreed());
 }
 
+/// Waits until `node` is a member, and running nodes serve all partitions.
+fn serves(cluster: &mut Cluster, node: NodeId, seed: u64) {
+    let is_served = |cluster: &Cluster| {
+        let table = cluster.engine(node).table();
+        table.is_live(node) && table.partitions.iter().all(|held| cluster.runs(held.primary))
+    };
+    assert!(cluster.run_until(60 * SECOND_US, is_served), "seed {seed}");
+    cluster.run(2 * SECOND_US);
+}
+
 /// A cluster with data directories, some keys and all its voters.
 fn formed(
     seed: u64,
@@ -191,20 +201,12 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
     let level = if holds_level_4 { Level::DURABLE } else { Level::NEWEST };
     let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, level, mutation);
     (cluster.level_max, cluster.holds_level) = (Level::NEWEST, holds_level_4);
-    let serves = |cluster: &mut Cluster, node: NodeId| {
-        let is_served = |cluster: &Cluster| {
-            let table = cluster.engine(node).table();
-            table.is_live(node) && table.partitions.iter().all(|held| cluster.runs(held.primary))
-        };
-        assert!(cluster.run_until(60 * SECOND_US, is_served), "seed {seed}");
-        cluster.run(2 * SECOND_US);
-    };
     nodes.iter().for_each(|&node| cluster.crash(node));
     let mut backup = cluster.disks[&0].clone();
     // At level 4, the ancestry only reaches back to the oldest segment.
     backup.keeps_segments = holds_level_4;
     let [first, peer] = start(&mut cluster, 0..2)[..] else { unreachable!() };
-    serves(&mut cluster, first);
+    serves(&mut cluster, first, seed);
     write(&mut cluster, first, 1);
     cluster.run(SECOND_US);
     cluster.crash(first);
@@ -214,11 +216,11 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
     }
     cluster.disks.insert(0, backup);
     let [mut restored, third] = start(&mut cluster, [0, 2])[..] else { unreachable!() };
-    serves(&mut cluster, restored);
+    serves(&mut cluster, restored, seed);
     for _ in 0..restarts {
         cluster.crash(restored);
         restored = cluster.start_on(node_spec(0));
-        serves(&mut cluster, restored);
+        serves(&mut cluster, restored, seed);
     }
     write(&mut cluster, restored, 2);
     let mut discards = 0;
@@ -239,7 +241,7 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
             assert!(cluster.engine(restored).needed_from().0 > end + 20_000, "seed {seed}: no compaction");
             cluster.crash(restored);
             restored = cluster.start_on(node_spec(0));
-            serves(&mut cluster, restored);
+            serves(&mut cluster, restored, seed);
         }
         Meeting::ReturnsWithAll => {
             [restored, third].into_iter().for_each(|node| cluster.crash(node));
@@ -337,25 +339,30 @@ fn an_operator_continues_from_a_running_member_with_a_newer_table() {
     assert_eq!(answer, Some(Err(AcceptLossError::Another { resp: None, quic })));
 }
 
-/// Each partition has one replica, so the new incarnation needs the partitions of the stale member too.
+/// Each partition has one replica, so the new incarnation needs the partitions of the stale member too. The operator may
+/// act before that member has waited long enough to name the command.
 #[test]
 fn a_stale_member_of_a_pair_brings_its_own_partitions() {
-    let settings = ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
-    let mut cluster = Cluster::new(0, NetworkConfig::default(), EngineConfig::default(), settings);
-    (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
-    let nodes = start(&mut cluster, 0..2);
-    recovers(&mut cluster, 0);
-    write(&mut cluster, nodes[0], 0);
-    let voter = usize::from(cluster.engine(nodes[1]).is_leading());
-    cluster.pause(nodes[1 - voter], 8 * SECOND_US);
-    cluster.run(7 * SECOND_US);
-    cluster.crash(nodes[voter]);
-    cluster.disks.get_mut(&(voter as u16)).expect("a disk").voter_state = None;
-    start(&mut cluster, [voter as u16]);
-    cluster.run(10 * SECOND_US);
-    run_named_command(&mut cluster, nodes[1 - voter]);
-    recovers(&mut cluster, 0);
-    audit(&mut cluster, nodes[1 - voter], 0);
+    for waits_s in [10, 2] {
+        let settings =
+            ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        let mut cluster = Cluster::new(0, NetworkConfig::default(), EngineConfig::default(), settings);
+        (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
+        let nodes = start(&mut cluster, 0..2);
+        recovers(&mut cluster, 0);
+        write(&mut cluster, nodes[0], 0);
+        let voter = usize::from(cluster.engine(nodes[1]).is_leading());
+        let stale = nodes[1 - voter];
+        cluster.pause(stale, 8 * SECOND_US);
+        cluster.run(7 * SECOND_US);
+        cluster.crash(nodes[voter]);
+        cluster.disks.get_mut(&(voter as u16)).expect("a disk").voter_state = None;
+        let returned = cluster.start_on(node_spec(voter as u16));
+        cluster.run(waits_s * SECOND_US);
+        run_named_command(&mut cluster, if waits_s == 10 { stale } else { returned });
+        recovers(&mut cluster, waits_s);
+        audit(&mut cluster, stale, 0);
+    }
 }
 
 /// The backup is from before the pair lost its Raft logs, so it has another incarnation and another voter id.
@@ -376,4 +383,79 @@ fn a_pair_recovers_from_a_backup_of_an_earlier_incarnation() {
         recovers(&mut cluster, 0);
         audit(&mut cluster, nodes[0], 1);
     }
+}
+
+/// No entry can be applied to such a log, so the node must continue with a new one.
+#[test]
+fn a_raft_log_without_a_table_counts_as_lost() {
+    for count in [1, 3] {
+        let (mut cluster, nodes) = formed(0, count, Survival::Auto, Level::NEWEST, Mutation::default());
+        cluster.crash(nodes[0]);
+        cluster.disks.get_mut(&0).expect("a disk").log_lacks_table = true;
+        let returned = cluster.start_on(node_spec(0));
+        recovers(&mut cluster, 0);
+        assert_ne!(cluster.engine(returned).voter(), cluster.engine(nodes[0]).voter(), "{count} nodes");
+        audit(&mut cluster, returned, 0);
+    }
+}
+
+/// Machine 1 knows the ended history of machine 0, and is admitted while machine 0 is down. A current node then restarts,
+/// and asks the members about the absent directory.
+#[test]
+fn a_node_that_has_given_way_does_not_pass_on_the_ended_history() {
+    for is_copy in [false, true] {
+        let seed = u64::from(is_copy);
+        let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, Level::NEWEST, Mutation::default());
+        nodes.iter().for_each(|&node| cluster.crash(node));
+        let backup = cluster.disks[&0].clone();
+        let ended = start(&mut cluster, 0..2);
+        serves(&mut cluster, ended[0], seed);
+        write(&mut cluster, ended[0], 1);
+        cluster.run(3 * SECOND_US);
+        ended.iter().for_each(|&node| cluster.crash(node));
+        cluster.disks.insert(0, backup);
+        let restored = start(&mut cluster, [0, 2])[0];
+        serves(&mut cluster, restored, seed);
+        let current = start(&mut cluster, 3..5)[1];
+        recovers(&mut cluster, seed);
+        cluster.run(15 * SECOND_US);
+        cluster.crash(restored);
+        cluster.run(4 * SECOND_US);
+        cluster.disks.get_mut(&1).expect("a disk").is_copy = is_copy;
+        let witness = cluster.start_on(node_spec(1));
+        serves(&mut cluster, witness, seed);
+        cluster.crash(current);
+        let again = cluster.start_on(node_spec(4));
+        serves(&mut cluster, again, seed);
+        assert_eq!(cluster.nodes[&again].data_discards, 0, "a copy: {is_copy}");
+        assert_eq!(cluster.engine(again).voter(), cluster.engine(current).voter(), "a copy: {is_copy}");
+    }
+}
+
+/// All directories are restored with `--data-moved`, and that of machine 0 is one run older than the others. The nodes
+/// never sync, so they record no new ancestry of that directory before they restart again.
+#[test]
+fn moved_directories_forget_the_runs_that_a_peers_backup_lacks() {
+    let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Level::NEWEST, Mutation::default());
+    cluster.crash(nodes[0]);
+    let backup = cluster.disks[&0].clone();
+    start(&mut cluster, [0]);
+    recovers(&mut cluster, 0);
+    cluster.run(3 * SECOND_US);
+    cluster.live().into_iter().for_each(|node| cluster.crash(node));
+    cluster.disks.insert(0, backup);
+    cluster.disks.values_mut().for_each(|disk| (disk.is_copy, disk.is_moved) = (true, true));
+    cluster.sync_us = Some(1_000 * SECOND_US);
+    let moved = start(&mut cluster, 0..3);
+    moved.iter().for_each(|&node| serves(&mut cluster, node, 0));
+    write(&mut cluster, moved[0], 1);
+    moved.iter().for_each(|&node| cluster.crash(node));
+    cluster.sync_us = Some(SECOND_US);
+    let again = start(&mut cluster, 0..3);
+    recovers(&mut cluster, 0);
+    for (&before, &after) in moved.iter().zip(&again) {
+        assert_eq!(cluster.nodes[&after].data_discards, 0);
+        assert_eq!(cluster.engine(after).voter(), cluster.engine(before).voter());
+    }
+    audit(&mut cluster, again[0], 1);
 }

@@ -75,11 +75,15 @@ impl Node {
         });
         self.join_log(table.incarnation, table.level);
         let Restart { stored, is_superseded, .. } = restart?;
+        let has_ended: bool =
+            is_superseded || self.directories.linked(&self.peers).any(|(_, other)| other.is_accepted_fork);
+        if has_ended {
+            self.directories.forget_history();
+        }
         if stored.is_copy {
             return None;
         }
-        if is_superseded || self.directories.linked(&self.peers).any(|(_, other)| other.is_accepted_fork) {
-            self.directories.forget_history();
+        if has_ended {
             return Some((stored.table.incarnation, SUPERSEDED));
         }
         // The founder is the node that started the new incarnation of the cluster. It had all acknowledged writes of
