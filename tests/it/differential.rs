@@ -3,6 +3,7 @@
 use ringdove::types::Reply;
 use ringdove_commands::command::resolve;
 use ringdove_core::resp::ReplyLimits;
+use ringdove_store::value::paged_string::PAGE_BYTES;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::command_stream::{CommandStream, is_timed, is_unordered};
 use ringdove_testkit::redis_server::RedisServer;
@@ -222,6 +223,48 @@ fn recent_commands_send_the_events_of_redis_8() {
         }
     }
     assert_eq!(events[1], events[0]);
+}
+
+/// Long strings are stored in pages once they are changed in place. The offsets cluster around the ends of pages.
+#[test]
+fn long_strings_reply_as_in_redis_8() {
+    let Some(program) = tools::find(&["redis-server-8"]) else { return };
+    let (redis, cluster) = (RedisServer::start(&program), Cluster::start(1));
+    let forms = "SETBIT K BIT 1, SETBIT K BIT 0, SETRANGE K BYTE TEXT, SETRANGE K BYTE TEXT, APPEND K TEXT, SET K TEXT, \
+                 BITFIELD K SET i64 BIT -2 INCRBY u13 BIT 7 GET i64 BIT OVERFLOW FAIL INCRBY u2 BIT 3, GETBIT K BIT, \
+                 BITFIELD_RO K GET u63 BIT, GETRANGE K BYTE BYTE, GETRANGE K -BYTE -1, STRLEN K, GET K, MGET K K, \
+                 BITCOUNT K, BITCOUNT K BIT BIT BIT!, BITCOUNT K BYTE -2, BITPOS K 1 BYTE, BITPOS K 0 BYTE, \
+                 BITPOS K 1 BIT BIT BIT!, BITPOS K 0 BIT BIT BIT!, BITOP AND K K K, BITOP ONE K K K K, BITOP NOT K K, \
+                 BITOP DIFF K K K, DIGEST K, DELEX K IFEQ TEXT, SET K TEXT IFNE TEXT GET, GETEX K, GETDEL K, INCR K, \
+                 INCRBYFLOAT K 1, TYPE K, COPY K K REPLACE, RENAME K K, PFADD K a, LLEN K, LCS K {t}short, \
+                 SORT {t}names BY {t}* ALPHA STORE {t}sorted, SORT {t}names BY nosort GET {t}* GET {t}*";
+    let forms: Vec<&str> = forms.split(", ").collect();
+    let (mut both, mut state) = (Both::new(&redis, cluster.connect(0), "2", 0), 1_u64);
+    let mut below = |bound: usize| (ringdove_core::random::next_random(&mut state) >> 32) as usize % bound;
+    both.say(&["RPUSH", "{t}names", "a", "b", "a"]);
+    both.say(&["SET", "{t}short", "abcdefghijklm"]);
+    for number in 0..COMMANDS_PER_SEED {
+        // Most commands change a string in place, so that the other commands find pages.
+        let form = forms[if number % 2 == 0 { below(5) } else { below(forms.len()) }];
+        let word = |word: &'static str| -> &'static str {
+            let byte = (below(12) * PAGE_BYTES + below(20)).saturating_sub(10);
+            match word {
+                "K" => ["{t}a", "{t}b", "{t}c"][below(3)],
+                "BYTE" => byte.to_string().leak(),
+                "-BYTE" => format!("-{}", byte + 1).leak(),
+                "BIT" => (byte * 8 + below(8)).to_string().leak(),
+                "BIT!" => "BIT",
+                "TEXT" => ["a", "k", "\u{7f}"][below(3)].repeat([0, 1, 30, 2_500, 5_000][below(5)]).leak(),
+                word => word,
+            }
+        };
+        both.say(&form.split(' ').map(word).collect::<Vec<_>>());
+    }
+    both.say(&["SETRANGE", "{t}a", "20000", "end"]);
+    let [theirs, ours] = &mut both.connections;
+    let Reply::Bulk(dump) = ours.words("DUMP {t}a").unwrap() else { panic!("no dump") };
+    theirs.call(&[b"RESTORE", &b"restored"[..], b"0", &dump]).unwrap();
+    assert_eq!(theirs.words("GET restored").unwrap(), ours.words("GET {t}a").unwrap());
 }
 
 /// Each server accepts the HyperLogLog values of the other server, in every encoding.

@@ -14,6 +14,7 @@ use ringdove_engine::{membership, message};
 use ringdove_server::raft;
 use ringdove_store::elements::{Change, Element, packed};
 use ringdove_store::record::Effect;
+use ringdove_store::value::paged_string::packed_pages;
 use ringdove_store::value::sorted_set::Score;
 use ringdove_store::{EntryKind, record};
 use serde::Serialize;
@@ -177,6 +178,8 @@ fn new_records() -> Vec<Vec<u8>> {
         effects.push(Effect::Put { map, key, value, kind, expire_at_ms, version });
         effects.push(Effect::Change { map, key, changes, kind, expire_at_ms, version });
     }
+    let (changes, kind) = (&packed_pages(b"page")[..], EntryKind::PagedString);
+    effects.push(Effect::Change { map, key, changes, kind, expire_at_ms, version });
     let encoded = |effect| {
         let mut bytes = Vec::new();
         record::encode(effect, &mut bytes);

@@ -57,6 +57,10 @@ impl Level {
     /// From this level on, the journal says which records are committed, and keeps a replica until its replacement is
     /// completely written.
     pub const JOURNALED_COMMITS: Level = Level(5);
+    /// From this level on, a long string that commands change in place is stored and replicated in pages.
+    pub const PAGED_STRINGS: Level = Level(5);
+    /// From this level on, the record of a renamed or copied large string may refer to the source key.
+    pub const SHARED_STRINGS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -7,16 +7,14 @@ use crate::elements::{BULK_LOAD_BYTES_MIN, Changed, Elements, LEAF_BYTES_MAX, Or
 use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
-use crate::record::Effect;
+use crate::record::{Effect, RECORD_BYTES_MAX};
 use crate::shard::{KnownValue, ScanLimit, Shard};
 use crate::usage::Usage;
+use crate::value::paged_string::paginate;
 use crate::value::{EntryKind, Value};
 use ringdove_core::key::KeyRef;
 use smallvec::SmallVec;
 use std::ops::Range;
-
-/// Changes beyond this many bytes are logged as several records.
-const RECORD_BYTES_MAX: usize = 256 << 10;
 
 /// Holds a small collection while it is changed. Only an element that makes the collection large can cause an allocation.
 type Buffer = SmallVec<[u8; 2 * LEAF_BYTES_MAX]>;
@@ -30,15 +28,24 @@ struct Rewritten {
 }
 
 impl Rewritten {
-    /// Applies `changes` to a copy of the small collection `old`, where `None` is empty. `small` must be empty.
+    /// Applies `changes` to a copy of `old`, which is not a large collection of this `kind`. A whole string counts as its
+    /// pages, and any other value of another kind counts as empty. `small` must be empty.
     #[inline(always)]
     fn new(
         arena: &Arena,
         old: Option<EntryId>,
-        order: Order,
+        kind: EntryKind,
         changes: &[u8],
         small: &mut Buffer,
     ) -> Rewritten {
+        let old: Option<EntryId> = match old.map(|id| (id, entry::kind(arena.bytes(id)))) {
+            Some((id, held)) if held == kind => Some(id),
+            Some((id, EntryKind::String)) if kind == EntryKind::PagedString => {
+                return Rewritten::of_string(arena.view(id).value.bytes, changes);
+            }
+            _ => None,
+        };
+        let order: Order = kind.order();
         if old.is_none() && changes.len() >= BULK_LOAD_BYTES_MIN {
             let elements = Elements::of(order, changes);
             let done = Changed { added: elements.len(), ..Changed::default() };
@@ -82,6 +89,14 @@ impl Rewritten {
         Rewritten::of_large(elements, done, replaced_hash)
     }
 
+    /// Converts a whole string to pages, and applies `changes` to them.
+    #[cold]
+    fn of_string(string: &[u8], changes: &[u8]) -> Rewritten {
+        let mut pages: Elements = paginate(string);
+        let done: Changed = pages.change(packed::changes(changes));
+        Rewritten::of_large(pages, done, None)
+    }
+
     fn of_large(elements: Elements, done: Changed, replaced_hash: Option<u64>) -> Rewritten {
         let known = KnownValue { hash: elements.digest(), elements_due_s: elements.due_s(), replaced_hash };
         Rewritten { done: Changed { count: elements.len(), ..done }, known, large: Some(elements) }
@@ -112,7 +127,8 @@ fn splice(buffer: &mut Buffer, range: Range<usize>, new: &[u8]) {
 
 impl Shard {
     /// Applies `changes` to the collection at a key. `found` is the result of looking up the key, and `head` holds the
-    /// entry's new metadata, without elements. An existing value of another kind is replaced.
+    /// entry's new metadata, without elements. An existing value of another kind is replaced, except that pages apply
+    /// to a whole string.
     #[inline(always)]
     pub(crate) fn change(
         &mut self,
@@ -160,9 +176,8 @@ impl Shard {
         changes: &[u8],
         hash: u64,
     ) -> Changed {
-        let same = found.filter(|&(_, id)| entry::kind(arena.bytes(id)) == head.value.kind);
         let mut small = Buffer::new();
-        let new = Rewritten::new(arena, same.map(|(_, id)| id), head.value.kind.order(), changes, &mut small);
+        let new = Rewritten::new(arena, found.map(|(_, id)| id), head.value.kind, changes, &mut small);
         let done = new.done;
         if done.count > 0 {
             self.put_known(arena, found, &new.view(head, &small), hash, new.known);
@@ -224,15 +239,7 @@ impl Keyspace<'_> {
         used: Usage,
     ) -> Changed {
         let head = self.changed_head(key, kind, expire_at_ms, used);
-        let EntryView { map, version, .. } = head;
-        let mut log = |changes| {
-            let effect = Effect::Change { map, key: key.key, changes, kind, expire_at_ms, version };
-            self.log.push_hashed(&effect, Some(key.hash));
-        };
-        match changes.len() {
-            1..=RECORD_BYTES_MAX => log(changes),
-            _ => packed::parts(changes, RECORD_BYTES_MAX).for_each(log),
-        }
+        self.log.push_changes(&head, changes, key.hash);
         if self.undo_log.is_none() {
             return self.shard.change(self.arena, found, &head, changes, key.hash);
         }
@@ -254,7 +261,7 @@ impl Keyspace<'_> {
 
     /// Like [`Shard::change`], but records how to undo the change.
     #[cold]
-    fn change_with_undo_at(
+    pub(crate) fn change_with_undo_at(
         &mut self,
         found: Option<(IndexPosition, EntryId)>,
         key: KeyRef<'_>,
@@ -271,8 +278,7 @@ impl Keyspace<'_> {
             );
         }
         let mut small = Buffer::new();
-        let order = head.value.kind.order();
-        let new = Rewritten::new(self.arena, found.map(|(_, id)| id), order, changes, &mut small);
+        let new = Rewritten::new(self.arena, found.map(|(_, id)| id), head.value.kind, changes, &mut small);
         let done = new.done;
         if done.count > 0 {
             let found = self.put_with_undo(found, &key);
@@ -283,7 +289,7 @@ impl Keyspace<'_> {
         done
     }
 
-    /// Logs a new entry whose value is a large collection. If the value was copied from another key, `source` is that
+    /// Logs a new entry whose value is a large collection or a large string. If the value was copied from another key, `source` is that
     /// key.
     ///
     /// This function chooses between logging all elements and logging a reference to `source`.

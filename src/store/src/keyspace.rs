@@ -207,7 +207,7 @@ impl<'a> Keyspace<'a> {
     /// The size in bytes of the records in the log; 0 if the partition has no other replica. During a transaction,
     /// this is always the size of the transaction's own records.
     pub fn logged_bytes(&self) -> usize {
-        self.log.records().len()
+        self.log.records().len() + self.deferred_bytes()
     }
 
     /// Advances the fencing token between the commands of a batch. `records` is the number of records written since the
@@ -296,7 +296,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Like [`put`](Keyspace::put), where `value` is the current value of `source`, another key of this partition. The
-    /// log can then refer to `source` instead of repeating the elements of a large collection.
+    /// log can then refer to `source` instead of repeating a large value.
     pub fn put_copy(
         &mut self,
         key: KeyRef<'_>,
@@ -304,8 +304,11 @@ impl<'a> Keyspace<'a> {
         value: &ValueBuf,
         expire_at_ms: u64,
     ) -> Version {
-        let found = self.shard.find(self.arena, &key);
-        self.put_at(found, key, value.into(), expire_at_ms, Some(&source))
+        self.log_deferred_pages();
+        let (found, value) = (self.shard.find(self.arena, &key), Value::from(value));
+        let is_large: bool = value.elements.is_some()
+            || (value.large.is_some() && self.context.level >= Level::SHARED_STRINGS);
+        self.put_at(found, key, value, expire_at_ms, is_large.then_some(&source))
     }
 
     /// Like [`put`](Keyspace::put), but doesn't replace a guarded entry: one that only the commands of its own kind may
@@ -325,7 +328,8 @@ impl<'a> Keyspace<'a> {
         !is_guarded
     }
 
-    fn put_at(
+    /// Stores a value, where `found` is the result of looking up the key. A record may refer to `source`, if there is one.
+    pub(crate) fn put_at(
         &mut self,
         found: Option<(IndexPosition, EntryId)>,
         key: KeyRef<'_>,
@@ -339,15 +343,17 @@ impl<'a> Keyspace<'a> {
         let usage = self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
         let view = EntryView { map: key.map, key: key.key, value, expire_at_ms, version, usage };
         let found = if self.undo_log.is_some() {
-            self.supersede_last_record(&key, &value);
+            if source.is_none() {
+                self.supersede_last_record(&key, &value);
+            }
             self.put_with_undo(found, &key)
         } else {
             found
         };
         self.shard.put_at(self.arena, found, &view, key.hash);
-        match view.value.elements {
-            None => self.log.push_hashed(&view.effect(), Some(key.hash)),
-            Some(_) => self.log_whole(&view, key.hash, source),
+        match (view.value.elements, source) {
+            (None, None) => self.log.push_hashed(&view.effect(), Some(key.hash)),
+            _ => self.log_whole(&view, key.hash, source),
         }
         version
     }

@@ -7,6 +7,7 @@
 //!   is *kept in hash order* and split into segments of a few thousand entries. Growing it therefore moves a bounded
 //!   number of slots, and a scan by hash prefix is a sequential walk.
 //! - Collections are changed element by element (`change.rs`). The [`elements`] module stores their elements.
+//! - A long string that commands change in place (`patch.rs`) becomes a collection of pages.
 //! - Every [`Value`] has an [`EntryKind`], and each kind has its own file in `value/`.
 //! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
 //!   record. The other replicas apply those records with [`Shard::apply`].
@@ -41,6 +42,7 @@ mod eviction;
 mod expiry;
 mod index;
 mod keyspace;
+mod patch;
 mod range_delete;
 pub mod rdb;
 pub mod record;
@@ -59,6 +61,7 @@ pub use entry::{EntryView, prefetch as prefetch_entry};
 pub use eviction::{Candidate, Coldness, EvictionPolicy};
 pub use expiry::{Swept, TimelySweep};
 pub use keyspace::{Keyspace, KeyspaceContext, ReplyLen};
+pub use patch::Patch;
 pub use ringdove_core::key::KeyRef;
 pub use ringdove_core::large::{LargeInput, LargeValue};
 pub use ringdove_core::token::FencingToken;

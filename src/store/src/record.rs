@@ -18,9 +18,12 @@
 //! | 6 change | as put, with [changes](crate::elements::packed) of a collection as the value; from level 3 on |
 //! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
 //! | 8 range delete | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
+//!
+//! From level 5 on, a put or a change may have the kind of a [paged string](crate::value::paged_string).
 
 use crate::EntryKind;
 use crate::elements::{Order, packed};
+use crate::value::paged_string::are_pages;
 use ringdove_core::dedup::DedupUpdate;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
@@ -34,6 +37,9 @@ pub use log::{Boundary, RecordLog};
 /// The maximum size of one operation's records that are sent in a single message. It allows for a key and a value of
 /// maximum length, plus the accompanying records.
 pub const OPERATION_RECORDS_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (1 << 20);
+
+/// Changes of elements beyond this many bytes are logged as several records.
+pub(crate) const RECORD_BYTES_MAX: usize = 256 << 10;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -97,6 +103,7 @@ pub enum Effect<'a> {
         version: Version,
     },
     /// Elements of the collection at the key were added, updated or removed. If no elements remain, the key is deleted.
+    /// A value of another kind is replaced, except that changed pages apply to a whole string.
     Change {
         /// The map of the key.
         map: MapId,
@@ -335,7 +342,10 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             }
             let key = take_slice(&mut rest, key_len)?;
             let value = take_slice(&mut rest, value_len)?;
-            let is_valid = if kind.is_collection() { packed::is_valid(value) } else { operation == PUT };
+            let is_valid = match kind.is_collection() {
+                true => packed::is_valid(value) && (kind != EntryKind::PagedString || are_pages(value)),
+                false => operation == PUT,
+            };
             if !is_valid {
                 return Err(RecordError::UnknownKind(number));
             }
@@ -358,7 +368,8 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             Effect::Share { map, key, source_map, source, expire_at_ms, version }
         }
         RANGE_DELETE => {
-            let known = EntryKind::from_u8(kind).filter(|kind| kind.order() != Order::Hash);
+            let known =
+                EntryKind::from_u8(kind).filter(|kind| kind.order() != Order::Hash && !kind.is_string());
             let kind = known.ok_or(RecordError::UnknownKind(kind))?;
             let expire_at_ms = u64::from_le_bytes(take(&mut rest)?);
             let key_len = key_len(&mut rest)?;

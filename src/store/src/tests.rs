@@ -1,7 +1,6 @@
 //! Tests of the storage engine against a model, and of its guarantees for scans, digests and memory.
 
 use crate::record::{Effect, Limits, RecordLog, decode};
-use crate::value::string::StringValue;
 use crate::*;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
@@ -11,6 +10,7 @@ use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod expiring_elements;
+mod paged_strings;
 mod range_deletes;
 mod sharing;
 mod transactions;
@@ -614,7 +614,7 @@ fn long_values_are_kept_counted_and_replicated() {
         primary.keyspace().put(key, value, 0);
     };
     let (short, large) = (Value::string("short"), large_value(1, 300_000));
-    let kept = Value::from(StringValue { bytes: large.bytes(), large: Some(&large) });
+    let kept = Value::shared_string(large.bytes(), Some(&large));
     put(&mut primary, short);
     let (used, resident) = (primary.arena.bytes_used(), primary.arena.bytes_resident());
     for round in 0..4 {
@@ -651,7 +651,7 @@ fn long_values_are_kept_counted_and_replicated() {
 fn evicting_a_long_value_gives_its_bytes() {
     let mut primary = Primary::new();
     let large = large_value(1, 5 << 20);
-    let value = StringValue { bytes: large.bytes(), large: Some(&large) };
+    let value = Value::shared_string(large.bytes(), Some(&large));
     primary.keyspace().put(KeyRef::new(UNNAMED, b"key"), value, 0);
     drop(large);
     let before = primary.arena.bytes_used();

@@ -8,11 +8,13 @@
 //! - `entries.rs`: how changes of entries are recorded and undone.
 //! - `elements.rs`: the earlier elements of a large collection, which a transaction changes in place.
 //! - `effects.rs`: the records of a transaction.
+//! - `pages.rs`: the changed pages of strings, which are logged last.
 
 use crate::keyspace::Keyspace;
 use crate::record::RecordLog;
 use effects::Copies;
 use inverses::Inverses;
+use pages::DeferredPages;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::notifications::Notice;
@@ -22,6 +24,7 @@ mod effects;
 mod elements;
 mod entries;
 mod inverses;
+mod pages;
 
 /// The information that is needed to roll back a transaction; see [`Keyspace::begin_transaction`].
 #[derive(Debug)]
@@ -35,6 +38,7 @@ pub struct UndoLog {
     /// keyspace's log.
     log: RecordLog,
     copies: Copies,
+    pages: DeferredPages,
     /// The transaction's keyspace notifications, while it is paused.
     events: Vec<Notice>,
     /// The number of notifications that were queued before the transaction started or resumed.
@@ -58,6 +62,7 @@ impl Keyspace<'_> {
             saved_bytes: 0,
             log: RecordLog::new(),
             copies: Copies::default(),
+            pages: DeferredPages::default(),
             events: Vec::new(),
             events_before: 0,
             hlc: *self.hlc,
@@ -110,6 +115,7 @@ impl Keyspace<'_> {
 
     /// Ends the transaction, keeps its changes, and appends its effects to the log.
     pub fn commit(&mut self) {
+        self.log_deferred_pages();
         let Some(mut undo_log) = self.leave_transaction() else { return };
         undo_log.copies.append(&undo_log.log, self.log);
         undo_log.copies.free(self.arena);
@@ -132,6 +138,7 @@ impl Keyspace<'_> {
 
     /// Like [`roll_back`](Keyspace::roll_back), in an engine into which a bug may have been injected.
     pub fn roll_back_with(&mut self, mutation: Mutation) -> RecordLog {
+        self.log_deferred_pages();
         let Some(mut undo_log) = self.leave_transaction() else { return RecordLog::new() };
         self.apply_inverses(&mut undo_log.inverses, mutation);
         undo_log.copies.free(self.arena);

@@ -10,6 +10,7 @@ pub mod collection;
 pub mod hash;
 pub mod list;
 pub mod lock;
+pub mod paged_string;
 pub mod set;
 pub mod sorted_set;
 pub mod stream;
@@ -86,6 +87,8 @@ kinds! {
     SortedSet = 5 in sorted_set,
     /// A stream: a log of entries, with consumer groups.
     Stream = 6 in stream,
+    /// A long string that was changed in place. To clients it is a string, and to replication it is a collection of pages.
+    PagedString = 7 in paged_string,
 }
 
 impl EntryKind {
@@ -99,6 +102,12 @@ impl EntryKind {
     #[inline]
     pub fn is_collection(self) -> bool {
         self != EntryKind::String && self.traits().order.is_some()
+    }
+
+    /// Whether values of this kind are strings, in either of their forms.
+    #[inline]
+    pub fn is_string(self) -> bool {
+        matches!(self, EntryKind::String | EntryKind::PagedString)
     }
 
     /// The order of the elements of a collection of this kind.
@@ -158,7 +167,7 @@ impl<'a> Value<'a> {
         self.kind.is_guarded()
     }
 
-    /// Length in bytes.
+    /// The size in bytes. For a collection or a paged string, this includes the overhead of the elements.
     #[inline]
     pub fn len(&self) -> usize {
         self.elements.map_or(self.bytes.len(), |elements| elements.bytes() as usize)
@@ -241,6 +250,11 @@ pub struct ValueBuf {
 impl ValueBuf {
     pub(crate) fn new(kind: EntryKind, bytes: Vec<u8>) -> ValueBuf {
         ValueBuf { kind, bytes, large: None, elements: None }
+    }
+
+    /// The elements, if the value is a large collection.
+    pub(crate) fn into_elements(self) -> Option<Elements> {
+        self.elements
     }
 }
 

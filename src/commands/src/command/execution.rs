@@ -5,14 +5,16 @@ use super::budget::{Budget, Repeats};
 use super::error::CommandError;
 use super::events::run_observed;
 use super::spec::CommandSpec;
+use super::string::long_double::TEXT_BYTES_MAX as NUMBER_TEXT_BYTES_MAX;
 use crate::op::{LargeArgs, Splice};
 use bytes::Bytes;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_core::large::LargeValue;
 use ringdove_core::resp::{LARGE_BYTES_MIN, Proto, ReplyWriter};
 use ringdove_store::value::string::StringValue;
 use ringdove_store::{EntryView, Keyspace, Value};
+use std::borrow::Cow;
+use std::ops::Range;
 
 /// The input of [`execute`].
 #[derive(Clone, Copy, Debug)]
@@ -126,7 +128,7 @@ impl<'a> Execution<'a, '_> {
     #[inline]
     pub(super) fn value(&self, index: usize) -> Value<'a> {
         let bytes = self.args[index];
-        StringValue { bytes, large: self.large.and_then(|large| large.value(bytes)) }.into()
+        Value::shared_string(bytes, self.large.and_then(|large| large.value(bytes)))
     }
 
     /// The absolute expiry that the map's default TTL gives to a new entry, or 0 if the map has no default TTL.
@@ -165,9 +167,7 @@ impl<'a> Execution<'a, '_> {
 /// A string, with the expiry and version of its entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StringEntry<'a> {
-    pub value: &'a [u8],
-    /// The same value, if it is large and can be shared.
-    pub large: Option<&'a LargeValue>,
+    pub value: StringValue<'a>,
     pub expire_at_ms: u64,
     pub version: Version,
 }
@@ -176,17 +176,33 @@ impl<'a> StringEntry<'a> {
     /// Refuses an entry that is not a string.
     #[inline]
     pub(super) fn of(view: &EntryView<'a>) -> Result<StringEntry<'a>, CommandError> {
-        let StringValue { bytes: value, large } = view.value.as_string().ok_or(CommandError::WrongType)?;
-        Ok(StringEntry { value, large, expire_at_ms: view.expire_at_ms, version: view.version })
+        let value: StringValue<'a> = view.value.as_string().ok_or(CommandError::WrongType)?;
+        Ok(StringEntry { value, expire_at_ms: view.expire_at_ms, version: view.version })
+    }
+
+    /// The text to parse as a number. A long string is cut off at a length that no number has.
+    #[inline]
+    pub(super) fn number_text(&self) -> Cow<'a, [u8]> {
+        self.value.read(0..NUMBER_TEXT_BYTES_MAX)
     }
 }
 
 /// Replies with a string. A large value is shared with the reply if possible; otherwise the value is copied.
 #[inline]
 pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, large: Option<&LargeArgs>, entry: &StringEntry<'_>) {
-    match entry.large {
-        None => reply.bulk(entry.value),
-        Some(value) => reply_large(reply, large, value.bytes()),
+    match entry.value {
+        StringValue::Whole { bytes, large: None } => reply.bulk(bytes),
+        StringValue::Whole { large: Some(value), .. } => reply_large(reply, large, value.bytes()),
+        StringValue::Paged(_) => reply_range(reply, &entry.value, 0..entry.value.len()),
+    }
+}
+
+/// Replies with a copy of the bytes of `range`, which must lie within the string.
+#[inline]
+pub(super) fn reply_range(reply: &mut ReplyWriter<'_>, string: &StringValue<'_>, range: Range<usize>) {
+    match string {
+        StringValue::Whole { bytes, .. } => reply.bulk(&bytes[range]),
+        StringValue::Paged(_) => reply.bulk_of(range.len(), string.pieces(range)),
     }
 }
 
@@ -217,6 +233,17 @@ pub(super) fn string_at<'k>(
     key: KeyRef<'_>,
 ) -> Result<Option<StringEntry<'k>>, CommandError> {
     keys.get(key).map(|view| StringEntry::of(&view)).transpose()
+}
+
+/// The string at `key` and its expiry. A missing key counts as an empty string with the expiry `default_ms`.
+#[inline]
+pub(super) fn string_or_empty<'k>(
+    keys: &'k mut Keyspace<'_>,
+    key: KeyRef<'_>,
+    default_ms: u64,
+) -> Result<(StringValue<'k>, u64), CommandError> {
+    Ok(string_at(keys, key)?
+        .map_or((StringValue::EMPTY, default_ms), |entry| (entry.value, entry.expire_at_ms)))
 }
 
 /// Returns whether `key` exists. Fails if its value is *guarded*, which means that only the commands for that type of

@@ -428,7 +428,7 @@ impl Group {
 
     /// Creates a group whose values are stored as strings.
     pub(super) const fn of_strings(name: &'static str, category: &'static str) -> Group {
-        Group::of_type(name, category, Classes::STRING, &[EntryKind::String])
+        Group::of_type(name, category, Classes::STRING, &[EntryKind::String, EntryKind::PagedString])
     }
 
     /// Creates a group that is not tied to a data type.

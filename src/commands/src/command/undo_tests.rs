@@ -14,7 +14,7 @@ use ringdove_core::resp::Proto;
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
-use ringdove_store::record::{Effect, Limits, RecordLog, decode};
+use ringdove_store::record::{Effect, Limits, RecordLog, decode, encode};
 use ringdove_store::{Arena, EntryKind, Keyspace, KeyspaceContext, Shard, Value};
 use std::collections::BTreeSet;
 
@@ -23,12 +23,13 @@ const START_MS: u64 = 1_700_000_000_000;
 const SESSIONS: MapId = MapId(1);
 
 /// One key for each kind of entry that a command may meet.
-const KEYS: [&str; 22] = [
+const KEYS: [&str; 23] = [
     "{t}number",
     "{t}float",
     "{t}text",
     "{t}hashed",
     "{t}long",
+    "{t}paged",
     "{t}expiring",
     "{t}expired",
     "{t}lock",
@@ -339,6 +340,7 @@ impl Primary {
                 &["SET", "{t}text", "some text"],
                 &["SET", "{t}hashed", &hashed],
                 &["SET", "{t}long", &large],
+                &["SETRANGE", "{t}paged", "5000", "end"],
                 &["SET", "{t}expiring", "7", "EX", "900"],
                 &["SET", "{t}expired", "7", "EX", "100"],
                 &["HSET", "{t}hash", "n", "5", "a", "1.5"],
@@ -433,9 +435,24 @@ impl Primary {
             ],
             contents,
             clock: self.hlc.last(),
-            records: self.log.records().to_vec(),
+            records: without_placeholders(self.log.records()),
         }
     }
+}
+
+/// The records without those that a transaction logs in place of pages, which follow at its end.
+fn without_placeholders(mut records: &[u8]) -> Vec<u8> {
+    let effects: Vec<Effect<'_>> = std::iter::from_fn(|| decode(&mut records).ok()).collect();
+    let mut kept = Vec::new();
+    for (at, effect) in effects.iter().enumerate() {
+        let has_pages = |later: &Effect<'_>| {
+            matches!(later, Effect::Change { kind: EntryKind::PagedString, .. }) && later.version() == effect.version()
+        };
+        if !(matches!(effect, Effect::Expire { .. }) && effects[at..].iter().any(has_pages)) {
+            encode(effect, &mut kept);
+        }
+    }
+    kept
 }
 
 /// Splits a form of a command into words, and substitutes its placeholders.
@@ -512,7 +529,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     let before = primary.state();
-    assert!(before.contents.len() == 42 && before.records.is_empty());
+    assert!(before.contents.len() == 44 && before.records.is_empty());
     let mut effective = BTreeSet::new();
     each_case(&KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);

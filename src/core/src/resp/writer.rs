@@ -95,6 +95,14 @@ impl<'a> ReplyWriter<'a> {
         self.end_line();
     }
 
+    /// Writes a bulk string that consists of `pieces`, whose total length must be `length`.
+    pub fn bulk_of<'b>(&mut self, length: usize, pieces: impl Iterator<Item = &'b [u8]>) {
+        self.out.reserve(length + 24);
+        self.number_line(b'$', length as i64);
+        pieces.for_each(|piece| self.out.extend_from_slice(piece));
+        self.end_line();
+    }
+
     /// Writes only the framing of a [`ReplyWriter::bulk`] of `length` bytes. Returns the offset in the output at which
     /// the caller must insert the bytes.
     pub fn bulk_framing(&mut self, length: usize) -> usize {

@@ -114,7 +114,7 @@ impl Compaction {
         self.reading = None;
     }
 
-    /// Adds the large collections with these keys to the rewrite in progress.
+    /// Adds the entries with these keys to the rewrite in progress.
     pub(crate) fn add(&mut self, keys: impl Iterator<Item = SharedKey>) {
         if let Some((reader, _)) = &mut self.reading {
             keys.for_each(|(map, key)| reader.add(map, key));

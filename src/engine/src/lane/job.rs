@@ -15,6 +15,8 @@ use ringdove_store::record::{self, Effect};
 
 /// The steps (about a nanosecond each) for applying one byte of the elements of a collection.
 const ELEMENT_BYTE_STEPS: u64 = 64;
+/// The steps for applying one byte of the pages of a string.
+const PAGE_BYTE_STEPS: u64 = 2;
 /// The steps for applying a record, apart from its elements.
 const RECORD_STEPS: u64 = 256;
 
@@ -93,12 +95,14 @@ fn steps_exceed(mut records: &[u8], mut steps: u64, steps_max: u64) -> bool {
     while steps <= steps_max
         && let Ok(effect) = record::decode(&mut records)
     {
-        let element_bytes = match effect {
-            Effect::Change { changes, .. } => changes.len(),
-            Effect::Put { value, kind, .. } if kind != EntryKind::String => value.len(),
-            _ => 0,
-        };
-        steps += RECORD_STEPS + element_bytes as u64 * ELEMENT_BYTE_STEPS;
+        steps += RECORD_STEPS;
+        if let Effect::Change { changes: value, kind, .. } | Effect::Put { value, kind, .. } = effect {
+            steps += match kind {
+                EntryKind::String => 0,
+                EntryKind::PagedString => value.len() as u64 * PAGE_BYTE_STEPS,
+                _ => value.len() as u64 * ELEMENT_BYTE_STEPS,
+            };
+        }
     }
     steps > steps_max
 }

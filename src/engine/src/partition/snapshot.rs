@@ -38,6 +38,8 @@ mod overridden;
 pub mod sender;
 pub mod source;
 pub mod staging;
+#[cfg(test)]
+mod string_tests;
 
 pub use base::{Fingerprint, Manifest};
 pub use sender::SnapshotSender;

@@ -1,7 +1,7 @@
 //! The choice of a simulated client's next operation.
 
 use super::staged_hash::{self, StagedHash};
-use super::{Intent, Pending, Shape, WINDOW_US, Workload, multi_key, pairs, some_of, transfers};
+use super::{Intent, Pending, Shape, WINDOW_US, Workload, multi_key, pairs, some_of, texts, transfers};
 use crate::cluster::Cluster;
 use crate::linearizability as lin;
 use bytes::Bytes;
@@ -15,6 +15,8 @@ const MULTI_KEY_PERCENT: u64 = 10;
 const BUILT_PERCENT: u64 = 6;
 /// The percentage of commands that run scripts or read their keys.
 const SCRIPT_PERCENT: u64 = 8;
+/// The percentage of commands on long strings.
+const TEXT_PERCENT: u64 = 6;
 /// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
 
@@ -68,6 +70,9 @@ impl Workload {
         if !self.config.evicts && cluster.random.below(100) < SCRIPT_PERCENT {
             let args = transfers::choose(cluster, node, &fresh);
             return Pending { node, invoke_us: now.mono_us, args, intent: Intent::Transfer };
+        }
+        if cluster.random.below(100) < TEXT_PERCENT {
+            return texts::choose(cluster, &mut self.history, index, node, &fresh);
         }
         let partitions = cluster.settings().partitions;
         let random = &mut cluster.random;

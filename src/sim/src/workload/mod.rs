@@ -12,6 +12,7 @@
 //! - Scripts and functions that are loaded at one node, and called through all nodes.
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
+//! - Long strings that are changed in place (`texts.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
 
 mod answer;
@@ -29,6 +30,7 @@ mod redis;
 mod requests;
 mod staged_hash;
 mod streams;
+mod texts;
 mod tracked_engine;
 mod transactions;
 mod transfers;
@@ -92,6 +94,8 @@ enum Intent {
     Transfer,
     /// Builds a hash under a temporary key, to be moved to its destination key later.
     Build(StagedHash),
+    /// Reads or writes fields of a long string.
+    Text(texts::TextOp),
     Lock {
         key: String,
         owner: String,
@@ -500,7 +504,10 @@ impl Workload {
     /// Notes which side of a split gave a recorded answer.
     fn note_branch(&mut self, cluster: &Cluster, pending: &Pending, request_id: &lin::HistoryId) {
         if self.config.splits {
-            let key = String::from_utf8_lossy(&pending.args[1]).into_owned();
+            let key: String = match &pending.intent {
+                Intent::Text(op) => op.key.clone(),
+                _ => String::from_utf8_lossy(&pending.args[1]).into_owned(),
+            };
             let mark = self.mark(cluster, pending, &key);
             self.marked.push((request_id.clone(), mark));
         }

@@ -4,6 +4,7 @@ use super::answer::Reply;
 use super::counters::Counter;
 use super::expiring_keys::ExpiringKey;
 use super::locks::Token;
+use super::texts::TextOp;
 use super::{
     Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, lin, multi_key, pairs,
     staged_hash,
@@ -86,6 +87,7 @@ impl Workload {
                 .check(cluster, &reply, self.config.splits)
                 .map_err(|detail| ("scripts are atomic", detail)),
             Intent::Build(_) => self.check_staged_hash(&asked, &reply),
+            Intent::Text(ref op) => self.check_text(&asked, op, &reply),
             Intent::Lock { .. } | Intent::Unlock => self.check_lock(&asked, &reply),
             Intent::MultiKey(_) => Ok(()),
         }
@@ -194,6 +196,20 @@ impl Workload {
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
             _ => return Err(asked.unexpected(reply)),
+        }
+        Ok(())
+    }
+
+    /// Adds a reply about a long string to the histories of its fields.
+    fn check_text(&mut self, asked: &AnsweredOp<'_>, op: &TextOp, reply: &Reply) -> CheckResult {
+        for (offset, history_id) in op.fields.iter().filter(|_| *reply != Reply::InDoubt) {
+            if *reply == Reply::Refused {
+                self.history.refused(history_id.clone());
+                continue;
+            }
+            let outcome: lin::Outcome = op.outcome(reply, *offset).ok_or_else(|| asked.unexpected(reply))?;
+            self.history.answered(history_id.clone(), outcome, asked.cluster.now().mono_us);
+            self.note_branch(asked.cluster, asked.pending, history_id);
         }
         Ok(())
     }

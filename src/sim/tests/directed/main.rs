@@ -28,6 +28,7 @@ mod lost_directory;
 mod model;
 mod notifications;
 mod offline;
+mod paged_strings;
 mod pair;
 mod pause;
 mod pipelines;

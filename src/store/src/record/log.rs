@@ -1,6 +1,8 @@
 //! The log to which a primary appends the effects of its writes.
 
-use super::{Effect, encode};
+use super::{Effect, RECORD_BYTES_MAX, encode};
+use crate::EntryView;
+use crate::elements::packed;
 use ringdove_core::frame::empty;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -50,7 +52,7 @@ impl RecordLog {
         self.counts_only
     }
 
-    /// Whether a record may refer to the key that holds a collection, instead of repeating the collection's elements.
+    /// Whether a record may refer to the key that holds a large value, instead of repeating the value.
     pub fn may_share(&self) -> bool {
         self.may_share
     }
@@ -74,6 +76,19 @@ impl RecordLog {
         }
         let is_joined = matches!(effect, Effect::Remember(_));
         self.boundaries.push(Boundary { hash, is_joined, end: self.bytes.len() });
+    }
+
+    /// Appends packed `changes` of the collection whose new metadata is `head`, and whose key has this `hash`.
+    #[inline(always)]
+    pub(crate) fn push_changes(&mut self, head: &EntryView<'_>, changes: &[u8], hash: u64) {
+        let (EntryView { map, key, expire_at_ms, version, .. }, kind) = (*head, head.value.kind);
+        let mut push = |changes| {
+            self.push_hashed(&Effect::Change { map, key, changes, kind, expire_at_ms, version }, Some(hash));
+        };
+        match changes.len() {
+            1..=RECORD_BYTES_MAX => push(changes),
+            _ => packed::parts(changes, RECORD_BYTES_MAX).for_each(push),
+        }
     }
 
     /// Removes the last record.

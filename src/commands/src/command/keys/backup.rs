@@ -62,7 +62,8 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         });
         record.clear();
         record.extend_from_slice(&database.to_le_bytes());
-        if view.value.kind().is_collection() && view.value.len() > LARGE_BYTES {
+        let kind = view.value.kind();
+        if kind.is_collection() && !kind.is_string() && view.value.len() > LARGE_BYTES {
             record.push(LARGE);
             record.extend_from_slice(view.key);
             push(&record);

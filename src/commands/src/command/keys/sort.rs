@@ -20,7 +20,10 @@ use ringdove_core::number::parse_integer;
 use ringdove_store::EntryKind::{Hash, List, Set, SortedSet};
 use ringdove_store::Keyspace;
 use ringdove_store::value::sorted_set::Score;
-use std::ops::Range;
+use ringdove_store::value::string::StringValue;
+use std::collections::HashMap;
+use std::ops::{Deref, Range};
+use std::rc::Rc;
 
 const G: Group = Group::GENERIC;
 const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUNDED).and(Flags::METERED);
@@ -88,17 +91,51 @@ impl<'a> Pattern<'a> {
             }
         }
     }
+}
 
-    fn value<'k>(&self, element: &'k [u8], keys: &'k Keyspace<'_>, map: MapId) -> Option<&'k [u8]> {
-        let Pattern::Key { before, after, field } = self else {
-            return matches!(self, Pattern::Element).then_some(element);
+/// A value that a pattern yields.
+#[derive(Clone)]
+enum Text<'k> {
+    Stored(&'k [u8]),
+    /// A copy of a paged string.
+    Joined(Rc<[u8]>),
+}
+
+impl Deref for Text<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Text::Stored(bytes) => bytes,
+            Text::Joined(bytes) => bytes,
+        }
+    }
+}
+
+/// Applies patterns to elements.
+struct Lookups<'k, 's> {
+    keys: &'k Keyspace<'s>,
+    map: MapId,
+    /// The paged strings that were read, by key. Each is copied only once, however many elements name it.
+    joined: HashMap<Vec<u8>, Rc<[u8]>>,
+}
+
+impl<'k> Lookups<'k, '_> {
+    fn value(&mut self, pattern: &Pattern<'_>, element: &'k [u8]) -> Option<Text<'k>> {
+        let Pattern::Key { before, after, field } = pattern else {
+            return matches!(pattern, Pattern::Element).then_some(Text::Stored(element));
         };
         let key = [before, element, after].concat();
-        let value = keys.look(KeyRef::new(map, &key))?.value;
-        match field {
-            Some(field) => Some(value.collection(Hash)?.get(field)?.value),
-            None => Some(value.as_string()?.bytes),
+        let value = self.keys.look(KeyRef::new(self.map, &key))?.value;
+        if let Some(field) = field {
+            return Some(Text::Stored(value.collection(Hash)?.get(field)?.value));
         }
+        Some(match value.as_string()? {
+            StringValue::Whole { bytes, .. } => Text::Stored(bytes),
+            paged => Text::Joined(
+                self.joined.entry(key).or_insert_with(|| paged.read(0..paged.len()).into()).clone(),
+            ),
+        })
     }
 }
 
@@ -169,17 +206,19 @@ impl<'a> Options<'a> {
     fn order<'k>(
         &self,
         elements: Vec<&'k [u8]>,
-        keys: &'k Keyspace<'_>,
+        lookups: &mut Lookups<'k, '_>,
         e: &Execution<'_, '_>,
     ) -> Result<Vec<&'k [u8]>, CommandError> {
-        let map = e.map;
         e.spend(elements.len() as u64 * LOOKUP_STEPS + steps(self.by.as_slice(), &elements))?;
         // Equal elements share one weight, which is read again for each of them.
         let mut repeats = Repeats::default();
+        let by: &Pattern<'_> = self.by.as_ref().unwrap_or(&Pattern::Element);
+        let weights: Vec<Option<Text<'k>>> =
+            elements.iter().map(|element| lookups.value(by, element)).collect();
         // The sort key is the numeric weight, with the element as a tiebreaker. With ALPHA, it is only the weight's
         // text.
-        let mut rank = |element: &'k [u8]| {
-            let weight = self.by.as_ref().map_or(Some(element), |by| by.value(element, keys, map));
+        let mut rank = |at: usize| {
+            let (element, weight) = (elements[at], weights[at].as_deref());
             repeats.add(weight.unwrap_or_default())?;
             if self.is_alphabetic {
                 let weight = if self.to.is_some() { weight } else { weight.map(c_text) };
@@ -190,7 +229,7 @@ impl<'a> Options<'a> {
                 .ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
             Ok((Score::of(number), Some(element)))
         };
-        let ranked = elements.into_iter().map(|element| rank(element).map(|rank| (rank, element)));
+        let ranked = (0..elements.len()).map(|at| rank(at).map(|rank| (rank, elements[at])));
         let mut ranked = ranked.collect::<Result<Vec<_>, CommandError>>()?;
         e.budget.add_unnamed(repeats.total_bytes() as u64);
         ranked.sort_by(|(a, _), (b, _)| if self.is_descending { b.cmp(a) } else { a.cmp(b) });
@@ -258,10 +297,11 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
         // also get that order.
         (options.is_ordered, options.is_alphabetic, options.by) = (true, true, None);
     }
+    let mut lookups = Lookups { keys, map: e.map, joined: HashMap::new() };
     let len = collection.map_or(0, |all| all.len());
     let selected = options.limit(len);
     let elements = if options.is_ordered {
-        options.order(read(0..len), keys, e)?.drain(selected).collect()
+        options.order(read(0..len), &mut lookups, e)?.drain(selected).collect()
     } else if options.is_descending && kind != Set {
         read(len - selected.end..len - selected.start).into_iter().rev().collect()
     } else {
@@ -272,7 +312,7 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
     }
     e.spend(steps(&options.get, &elements))?;
     let values = elements.iter().flat_map(|element| options.get.iter().map(move |get| (get, *element)));
-    let values = values.map(|(get, element)| get.value(element, keys, e.map));
+    let values = values.map(|(get, element)| lookups.value(get, element));
     // Measure the result before building it.
     let (values, mut repeats) = (values.collect::<Vec<_>>(), Repeats::default());
     let to = options.to.map(|to| KeyRef::new(e.map, to));
@@ -282,14 +322,14 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
     values.iter().flatten().try_for_each(|value| repeats.add(value))?;
     e.budget.add_unnamed(repeats.total_bytes() as u64);
     if let Some(to) = to {
-        let list = list_of(values.into_iter().map(Option::unwrap_or_default));
+        let list = list_of(values.iter().map(|value| value.as_deref().unwrap_or_default()));
         check_unguarded(e.keys, to)?;
         return store(e, to, List, list);
     }
     e.reply.array(elements.len() * options.get.len());
     for value in values {
         match value {
-            Some(value) => e.reply.bulk(value),
+            Some(value) => e.reply.bulk(&value),
             None => e.reply.null(),
         }
         check_reply_len(&mut e.reply, start)?;

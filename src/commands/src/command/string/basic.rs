@@ -6,7 +6,9 @@ use crate::command::budget::Repeats;
 use crate::command::distributed::excerpt;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::{Events, Misses};
-use crate::command::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
+use crate::command::execution::{
+    Execution, StringEntry, check_unguarded, reply_range, reply_value, string_at,
+};
 use crate::command::keys::events::expiry_change;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
 use ringdove_core::key_spec::{KeySpec, Movable};
@@ -194,10 +196,8 @@ fn mget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         let key = e.key(index);
         match e.keys.get(key).and_then(|view| view.value.as_string()) {
             Some(string) => {
-                repeats
-                    .add_with(string.bytes.len(), || key.hash)
-                    .inspect_err(|_| e.reply.out.truncate(start))?;
-                e.reply.bulk(string.bytes);
+                repeats.add_with(string.len(), || key.hash).inspect_err(|_| e.reply.out.truncate(start))?;
+                reply_range(&mut e.reply, &string, 0..string.len());
             }
             None => e.reply.null(),
         }

@@ -1,21 +1,22 @@
 //! Integers of any width within a string: BITFIELD and BITFIELD_RO.
 
-use super::bits::{B, bytes_at, offset};
+use super::bits::{B, offset};
+use super::edit::Edit;
 use super::events;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
-use crate::command::execution::{Execution, string_at};
+use crate::command::execution::{Execution, string_or_empty};
 use crate::command::size::arguments;
 use crate::command::spec::{CommandSpec, Flags};
-use crate::command::work::estimates;
+use crate::command::work::{Estimation, Work, estimates};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
-use ringdove_store::Value;
+use ringdove_store::value::string::StringValue;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
-        .with_work(estimates::REWRITE)
+        .with_work(Work::Custom(steps))
         .with_size(up_to_last)
         .with_events(Events::Custom(events::bitfield)),
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),
@@ -70,22 +71,25 @@ impl Field {
         (self.offset + self.bits as usize).div_ceil(8)
     }
 
-    fn read(self, bytes: &[u8]) -> i128 {
-        let bits = (self.offset..self.offset + self.bits as usize).map(|at| {
-            let byte = bytes.get(at / 8).copied().unwrap_or(0);
-            byte >> (7 - at % 8) & 1
-        });
-        let value = bits.fold(0i128, |value, bit| value << 1 | i128::from(bit));
+    /// The bytes around the field as one number, and the number of bits in it that follow the field.
+    fn window(self, string: &StringValue<'_>, edit: &Edit) -> (u128, u32) {
+        (
+            u128::from_be_bytes(edit.read(string, self.offset / 8)),
+            u128::BITS - self.bits - (self.offset % 8) as u32,
+        )
+    }
+
+    /// The field's value in `string` after the changes of `edit`.
+    fn read(self, string: &StringValue<'_>, edit: &Edit) -> i128 {
+        let (window, shift) = self.window(string, edit);
+        let value: i128 = (window >> shift & ((1 << self.bits) - 1)) as i128;
         if self.is_signed && value >> (self.bits - 1) == 1 { value - (1 << self.bits) } else { value }
     }
 
-    fn write(self, bytes: &mut [u8], value: i128) {
-        for index in 0..self.bits as usize {
-            let at = self.offset + index;
-            let bit = (value >> (self.bits as usize - 1 - index) & 1) as u8;
-            let byte = &mut bytes[at / 8];
-            *byte = *byte & !(0x80 >> (at % 8)) | bit << (7 - at % 8);
-        }
+    fn write(self, string: &StringValue<'_>, edit: &mut Edit, value: i128) {
+        let (window, shift) = self.window(string, edit);
+        let mask: u128 = ((1 << self.bits) - 1) << shift;
+        edit.write(string, self.offset / 8, (window & !mask | (value as u128) << shift & mask).to_be_bytes());
     }
 
     /// Fits `value` into the field according to `overflow`. Returns `None` if it doesn't fit and the mode is FAIL.
@@ -156,6 +160,13 @@ fn up_to_last(args: &[&[u8]], stored: usize) -> usize {
     arguments(args, 0) + stored.max(operations.map_or(0, |operations| needed(&operations)))
 }
 
+fn steps(e: &Estimation<'_>) -> u64 {
+    match parse(&e.args[2..], VALUE_BYTES_MAX as usize, true).map_or(0, |operations| needed(&operations)) {
+        0 => 0,
+        end => estimates::patch(e, end as u64),
+    }
+}
+
 fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
     let operations = parse(&e.args[2..], bytes_max, true)?;
@@ -167,30 +178,26 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         return Err(CommandError::ValueTooLong);
     }
     e.reserve(key, needed)?;
-    let default_expiry = e.default_expiry();
-    let view = string_at(e.keys, key)?;
-    let old = view.map_or(&[][..], |view| view.value);
-    let mut value = old.to_vec();
-    value.resize(old.len().max(needed), 0);
+    let default_ms: u64 = e.default_expiry();
+    let ((string, expire_at_ms), mut edit) = (string_or_empty(e.keys, key, default_ms)?, Edit::default());
     let replies = operations.iter().map(|operation| match *operation {
-        Operation::Get(field) => Some(field.read(&value)),
+        Operation::Get(field) => Some(field.read(&string, &edit)),
         Operation::Set(field, new, overflow) => {
             // For an unsigned field, reinterpret a negative number as an unsigned 64-bit integer.
             let new = if field.is_signed { i128::from(new) } else { i128::from(new as u64) };
-            let (old, new) = (field.read(&value), field.fit(new, overflow)?);
-            field.write(&mut value, new);
+            let (old, new) = (field.read(&string, &edit), field.fit(new, overflow)?);
+            field.write(&string, &mut edit, new);
             Some(old)
         }
         Operation::Increment(field, by, overflow) => {
-            let new = field.fit(field.read(&value) + i128::from(by), overflow)?;
-            field.write(&mut value, new);
+            let new = field.fit(field.read(&string, &edit) + i128::from(by), overflow)?;
+            field.write(&string, &mut edit, new);
             Some(new)
         }
     });
     let replies: Vec<Option<i128>> = replies.collect();
-    if value != old {
-        let expire_at_ms = view.map_or(default_expiry, |view| view.expire_at_ms);
-        e.put_string(key, Value::string(&value), expire_at_ms);
+    if !edit.is_empty() || needed > string.len() {
+        edit.store(e, key, needed, expire_at_ms);
     }
     e.reply.array(replies.len());
     for reply in replies {
@@ -210,9 +217,9 @@ fn bitfield_ro(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn read_all(e: &mut Execution<'_, '_>, operations: &[Operation]) -> Result<(), CommandError> {
     let key = e.key(1);
-    let bytes = bytes_at(e.keys, key)?;
+    let (string, _) = string_or_empty(e.keys, key, 0)?;
     let fields = operations.iter().filter_map(|operation| match operation {
-        Operation::Get(field) => Some(field.read(bytes)),
+        Operation::Get(field) => Some(field.read(&string, &Edit::default())),
         _ => None,
     });
     let numbers: Vec<i128> = fields.collect();
@@ -232,10 +239,11 @@ mod tests {
             is_signed: bool, bits in 1u32..64, offset in 0usize..100, value: i64, around: u8,
         ) {
             let field = Field { is_signed, bits, offset };
-            let mut bytes = vec![around; 24];
+            let (string, mut edit) = (StringValue::Whole { bytes: &[around; 24], large: None }, Edit::default());
             let fitted = field.fit(i128::from(value), Overflow::Wrap).expect("a wrapped number");
-            field.write(&mut bytes, fitted);
-            prop_assert_eq!(field.read(&bytes), fitted);
+            field.write(&string, &mut edit, fitted);
+            let bytes: [u8; 24] = edit.read(&string, 0);
+            prop_assert_eq!(field.read(&string, &edit), fitted);
             prop_assert_eq!((fitted - i128::from(value)).rem_euclid(1 << bits), 0);
             // The bits around the field are unchanged.
             for at in (0..offset).chain(offset + bits as usize..bytes.len() * 8) {

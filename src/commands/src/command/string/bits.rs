@@ -3,15 +3,16 @@
 use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
-use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at};
+use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at, string_or_empty};
 use crate::command::size::{arguments, stored_and_arguments};
 use crate::command::spec::{CommandSpec, Flags, Group};
-use crate::command::work::estimates;
+use crate::command::work::{Estimation, Work, estimates};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
-use ringdove_store::{Keyspace, Value};
+use ringdove_store::value::string::StringValue;
+use ringdove_store::{Patch, Value};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
@@ -21,13 +22,13 @@ pub(super) const B: Group = Group::of_strings("bitmap", "@bitmap");
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
     CommandSpec::key(B, "setbit", 4, WRITE.and(Flags::METERED), setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
-        .with_work(estimates::REWRITE)
+        .with_work(Work::Custom(|e| estimates::patch(e, estimates::number(e.args[2]).unwrap_or(0) / 8)))
         .with_size(up_to_offset)
         .with_events(Events::Changed("setbit")),
     CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count set bits in a string")
-        .with_work(estimates::READ_ALL),
+        .with_work(Work::Custom(|e| selected(e, 2).map_or(0, |(_, range)| range.bytes().len() as u64))),
     CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string")
-        .with_work(estimates::READ_ALL),
+        .with_work(Work::Custom(bitpos_steps)),
     CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Perform bitwise operations between strings")
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::READ_SOURCES)
@@ -51,20 +52,36 @@ pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, Com
         .ok_or_else(|| CommandError::err("bit offset is not an integer or out of range"))
 }
 
-/// The string at a key, or an empty slice if the key doesn't exist.
-pub(super) fn bytes_at<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<&'k [u8], CommandError> {
-    Ok(string_at(keys, key)?.map_or(&[], |view| view.value))
+/// The string of BITCOUNT or BITPOS, and the bits that the arguments from index `from` on select.
+fn selected<'a>(e: &Estimation<'a>, from: usize) -> Option<(StringValue<'a>, Range)> {
+    let string: StringValue<'a> = e.string()?;
+    Some((string, Bounds::parse(&e.args[from..], false).ok()?.range(string.len())?))
 }
 
-fn bit(bytes: &[u8], offset: usize) -> bool {
-    bytes.get(offset / 8).is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
+/// BITPOS stops at the first match, so the estimate looks for one at the start of the range.
+fn bitpos_steps(e: &Estimation<'_>) -> u64 {
+    const PROBED_BITS: usize = 8 << 10;
+    let Some((string, range)) = selected(e, 3) else { return 0 };
+    let probed = Range { end: range.end.min(range.start + PROBED_BITS), ..range };
+    let is_near: bool = !e.may_have_changed(e.args[1]) && probed.find(&string, e.args[2] == b"1").is_some();
+    if is_near { 0 } else { range.bytes().len() as u64 }
+}
+
+/// The mask of the bit at `offset` within its byte.
+fn mask(offset: usize) -> u8 {
+    0x80 >> (offset % 8)
+}
+
+fn byte_of(string: &StringValue<'_>, offset: usize) -> u8 {
+    string.bytes_at::<1>(offset / 8)[0]
 }
 
 fn getbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
     let offset = offset(parse_integer(e.args[2]), bytes_max)?;
-    let bit = bit(bytes_at(e.keys, key)?, offset);
-    e.reply.integer(i64::from(bit));
+    let (string, _) = string_or_empty(e.keys, key, 0)?;
+    let is_set: bool = byte_of(&string, offset) & mask(offset) != 0;
+    e.reply.integer(i64::from(is_set));
     Ok(())
 }
 
@@ -77,17 +94,13 @@ fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         _ => return Err(CommandError::err("bit is not an integer or out of range")),
     };
     e.reserve(key, offset / 8 + 1)?;
-    let default_expiry = e.default_expiry();
-    let view = string_at(e.keys, key)?;
-    let old = view.map_or(&[][..], |view| view.value);
-    let was_set = bit(old, offset);
-    if was_set != is_set || offset / 8 >= old.len() {
-        let mut value = old.to_vec();
-        value.resize(old.len().max(offset / 8 + 1), 0);
-        let mask = 0x80 >> (offset % 8);
-        value[offset / 8] = value[offset / 8] & !mask | if is_set { mask } else { 0 };
-        let expire_at_ms = view.map_or(default_expiry, |view| view.expire_at_ms);
-        e.put_string(key, Value::string(&value), expire_at_ms);
+    let default_ms: u64 = e.default_expiry();
+    let (string, expire_at_ms) = string_or_empty(e.keys, key, default_ms)?;
+    let old: u8 = byte_of(&string, offset);
+    let was_set: bool = old & mask(offset) != 0;
+    if was_set != is_set || offset / 8 >= string.len() {
+        let new: u8 = if is_set { old | mask(offset) } else { old & !mask(offset) };
+        e.keys.patch(key, 0, &[Patch { at: offset / 8, bytes: &[new] }], expire_at_ms);
     }
     e.reply.integer(i64::from(was_set));
     Ok(())
@@ -140,19 +153,35 @@ impl Bounds {
 }
 
 impl Range {
-    /// Visits the bytes of the range, with the bits outside of it set to those of `filling`.
-    fn bytes(self, bytes: &[u8], filling: u8) -> impl Iterator<Item = u8> + '_ {
-        let Range { start, end } = self;
-        let (first, last) = (start / 8, (end - 1) / 8);
-        (first..=last).map(move |at| {
-            let mut mask = 0xff;
-            if at == first {
-                mask &= 0xff >> (start % 8);
-            }
-            if at == last {
-                mask &= 0xffu8 << (7 - (end - 1) % 8);
-            }
-            bytes[at] & mask | filling & !mask
+    /// The offsets of the bytes that hold the bits.
+    fn bytes(self) -> std::ops::Range<usize> {
+        self.start / 8..self.end.div_ceil(8)
+    }
+
+    /// The bits of the byte at offset `at` that lie within the range.
+    fn mask_at(self, at: usize) -> u8 {
+        let before: u8 = if at == self.start / 8 { 0xff >> (self.start % 8) } else { 0xff };
+        before & if at == (self.end - 1) / 8 { 0xff << (7 - (self.end - 1) % 8) } else { 0xff }
+    }
+
+    /// The number of set bits of `string` within the range.
+    fn count(self, string: &StringValue<'_>) -> u64 {
+        let mut ends: Vec<usize> = vec![self.bytes().start, self.bytes().end - 1];
+        ends.dedup();
+        let outside = ends.into_iter().map(|at| string.bytes_at::<1>(at)[0] & !self.mask_at(at));
+        string.pieces(self.bytes()).map(ones).sum::<u64>() - outside.map(|byte| ones(&[byte])).sum::<u64>()
+    }
+
+    /// The offset of the first bit of `string` within the range that equals `wanted`.
+    fn find(self, string: &StringValue<'_>, wanted: bool) -> Option<usize> {
+        // A byte without the wanted bit.
+        let without: u8 = if wanted { 0 } else { 0xff };
+        let mut start: usize = self.bytes().start;
+        string.pieces(self.bytes()).find_map(|piece| {
+            let candidates = (start..).zip(piece).filter(|&(_, &byte)| byte != without);
+            start += piece.len();
+            let mut matches = candidates.map(|(at, byte)| (at, (byte ^ without) & self.mask_at(at)));
+            matches.find(|&(_, bits)| bits != 0).map(|(at, bits)| at * 8 + bits.leading_zeros() as usize)
         })
     }
 }
@@ -162,13 +191,11 @@ fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if args.len() == 3 {
         return Err(CommandError::Syntax);
     }
-    let (bounds, bytes) = (Bounds::parse(&args[2..], false)?, bytes_at(e.keys, key)?);
+    let (bounds, (string, _)) = (Bounds::parse(&args[2..], false)?, string_or_empty(e.keys, key, 0)?);
     let is_reversed = bounds.end < bounds.start && bounds.start < 0;
-    let count = bounds.range(bytes.len()).filter(|_| !is_reversed).map_or(0, |Range { start, end }| {
-        let covering = &bytes[start / 8..end.div_ceil(8)];
-        e.budget.add(covering.len() as u64 / 4);
-        let outside = (start / 8 * 8..start).chain(end..end.next_multiple_of(8));
-        ones(covering) - outside.filter(|&offset| bit(bytes, offset)).count() as u64
+    let count = bounds.range(string.len()).filter(|_| !is_reversed).map_or(0, |range| {
+        e.budget.add(range.bytes().len() as u64 / 4);
+        range.count(&string)
     });
     e.reply.count(count);
     Ok(())
@@ -188,21 +215,15 @@ fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         _ => return Err(CommandError::err("The bit argument must be 1 or 0.")),
     };
     let bounds = Bounds::parse(&args[3..], true)?;
-    let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
+    let Some(StringEntry { value: string, .. }) = string_at(e.keys, key)? else {
         e.reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
-    let Some(range) = bounds.range(bytes.len()) else {
+    let Some(range) = bounds.range(string.len()) else {
         e.reply.integer(-1);
         return Ok(());
     };
-    // A byte without the wanted bit.
-    let without = if wanted { 0 } else { 0xff };
-    let found = range.bytes(bytes, without).enumerate().find(|(_, byte)| *byte != without);
-    let position = found.map(|(at, byte)| {
-        let within = if wanted { byte.leading_zeros() } else { byte.leading_ones() };
-        (range.start / 8 + at) * 8 + within as usize
-    });
+    let position: Option<usize> = range.find(&string, wanted);
     e.budget.add((position.unwrap_or(range.end) - range.start) as u64 / 8);
     // Without an end argument, the string counts as padded with zeros on the right.
     let after = (!wanted && args.len() < 5).then_some(range.end);
@@ -254,7 +275,7 @@ impl Operation {
 
     /// Combines the sources into a string of `len` bytes, the length of the longest source. Shorter sources count as
     /// padded with zeros. The time is proportional to the total length of the sources.
-    fn apply(self, sources: &[&[u8]], len: usize) -> Vec<u8> {
+    fn apply(self, sources: &[StringValue<'_>], len: usize) -> Vec<u8> {
         let (first, others, mut result) = (sources[0], &sources[1..], vec![0; len]);
         match self {
             Operation::And => {
@@ -266,7 +287,7 @@ impl Operation {
             Operation::Xor => merge(&mut result, sources, |a, b| a ^ b),
             Operation::Not => merge(&mut result, sources, |_, b| !b),
             Operation::Diff => {
-                result[..first.len()].copy_from_slice(first);
+                merge(&mut result, &[first], |_, b| b);
                 merge(&mut result, others, |a, b| a & !b);
             }
             Operation::Diff1 => {
@@ -280,7 +301,9 @@ impl Operation {
             Operation::One => {
                 let mut seen = vec![0; len];
                 for source in sources {
-                    for ((once, seen), byte) in result.iter_mut().zip(&mut seen).zip(*source) {
+                    for ((once, seen), byte) in
+                        result.iter_mut().zip(&mut seen).zip(source.pieces(0..len).flatten())
+                    {
                         *once = *once & !byte | byte & !*seen;
                         *seen |= byte;
                     }
@@ -292,9 +315,13 @@ impl Operation {
 }
 
 /// Combines each byte of `result` with the byte at the same position of each source that is long enough.
-fn merge(result: &mut [u8], sources: &[&[u8]], combine: impl Fn(u8, u8) -> u8) {
+fn merge(result: &mut [u8], sources: &[StringValue<'_>], combine: impl Fn(u8, u8) -> u8) {
     for source in sources {
-        result.iter_mut().zip(*source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        let mut at: usize = 0;
+        for piece in source.pieces(0..result.len()) {
+            result[at..].iter_mut().zip(piece).for_each(|(byte, other)| *byte = combine(*byte, *other));
+            at += piece.len();
+        }
     }
 }
 
@@ -305,8 +332,9 @@ fn bitop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     for &key in &keys {
         string_at(e.keys, key)?;
     }
-    let string = |key: &KeyRef<'_>| Some(e.keys.look(*key)?.value.as_string()?.bytes);
-    let sources: Vec<&[u8]> = keys.iter().map(|key| string(key).unwrap_or_default()).collect();
+    let string = |key: &KeyRef<'_>| e.keys.look(*key)?.value.as_string();
+    let sources: Vec<StringValue<'_>> =
+        keys.iter().map(|key| string(key).unwrap_or(StringValue::EMPTY)).collect();
     let len = sources.iter().map(|source| source.len()).max().unwrap_or_default();
     e.spend(sources.iter().map(|source| source.len() as u64).sum::<u64>() / 4 + len as u64)?;
     e.reserve(target, len)?;

@@ -8,7 +8,7 @@ use super::basic;
 use super::options::{Grammar, SetOptions};
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
-use crate::command::execution::{Execution, check_unguarded, string_at};
+use crate::command::execution::{Execution, check_unguarded, reply_range, string_at};
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
@@ -40,7 +40,7 @@ fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     match string_at(e.keys, key)? {
         Some(view) => {
             e.reply.array(2);
-            e.reply.bulk(view.value);
+            reply_range(&mut e.reply, &view.value, 0..view.value.len());
             e.reply.count(view.version.0);
         }
         None => e.reply.null(),
@@ -93,7 +93,7 @@ fn getsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     if let Some(view) = string_at(e.keys, key)? {
         e.reply.array(3);
-        e.reply.bulk(view.value);
+        reply_range(&mut e.reply, &view.value, 0..view.value.len());
         e.reply.count(view.version.0);
         e.reply.integer(0);
         return Ok(());

@@ -6,8 +6,9 @@ use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
 use crate::command::spec::{CommandSpec, Flags, Group};
-use crate::command::work::estimates;
-use xxhash_rust::xxh3::xxh3_64;
+use crate::command::work::{Work, estimates};
+use ringdove_store::value::string::StringValue;
+use xxhash_rust::xxh3::Xxh3Default;
 
 const DELETE: Flags = Flags::WRITE.and(Flags::FAST);
 const S: Group = Group::STRING;
@@ -15,7 +16,7 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "delex", -2, DELETE.and(Flags::METERED), delex, "8.4.0", "Delete a key, optionally only if its value or its digest meets a condition")
-        .with_work(estimates::READ_ALL)
+        .with_work(DIGEST_IF_ASKED)
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "delifeq", 3, DELETE, delifeq, "9.0.0", "Delete a key if it has the given value")
@@ -23,6 +24,13 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Get the XXH3 hash of the value of a key")
         .with_work(estimates::READ_ALL),
 ];
+
+/// DELEX reads the whole value only if its condition is about the digest.
+const DIGEST_IF_ASKED: Work =
+    Work::Custom(|e| match e.args.get(2).and_then(|option| Operator::parse(option)) {
+        Some(Operator { is_of_digest: true, .. }) => e.first().bytes,
+        _ => 0,
+    });
 
 /// The length of a digest, in hexadecimal digits.
 const DIGEST_LEN: usize = 16;
@@ -62,27 +70,29 @@ impl Comparison<'_> {
         let key = e.key(1);
         let is_equal = match string_at(e.keys, key)? {
             None => false,
-            Some(entry) if !self.operator.is_of_digest => entry.value == self.operand,
+            Some(entry) if !self.operator.is_of_digest => entry.value == *self.operand,
             Some(_) if self.operand.len() != DIGEST_LEN => {
                 return Err(CommandError::err(format_args!(
                     "must be exactly {DIGEST_LEN} hexadecimal characters"
                 )));
             }
-            Some(entry) => digest_of(entry.value, e.budget).as_bytes().eq_ignore_ascii_case(self.operand),
+            Some(entry) => digest_of(&entry.value, e.budget).as_bytes().eq_ignore_ascii_case(self.operand),
         };
         Ok(is_equal == self.operator.wants_equal)
     }
 }
 
-fn digest_of(value: &[u8], budget: &Budget<'_>) -> String {
+fn digest_of(value: &StringValue<'_>, budget: &Budget<'_>) -> String {
     budget.add(value.len() as u64 / 4);
-    format!("{:0DIGEST_LEN$x}", xxh3_64(value))
+    let mut hasher: Xxh3Default = Xxh3Default::new();
+    value.pieces(0..value.len()).for_each(|piece| hasher.update(piece));
+    format!("{:0DIGEST_LEN$x}", hasher.digest())
 }
 
 fn digest(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
-        Some(entry) => e.reply.bulk(digest_of(entry.value, e.budget).as_bytes()),
+        Some(entry) => e.reply.bulk(digest_of(&entry.value, e.budget).as_bytes()),
         None => e.reply.null(),
     }
     Ok(())

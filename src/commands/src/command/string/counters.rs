@@ -56,7 +56,9 @@ fn add(e: &mut Execution<'_, '_>, amount: i64) -> Result<(), CommandError> {
     let key = e.key(1);
     let default_expiry = e.default_expiry();
     let (old, expire_at_ms) = match string_at(e.keys, key)? {
-        Some(view) => (parse_integer(view.value).ok_or(CommandError::NotInteger)?, view.expire_at_ms),
+        Some(view) => {
+            (parse_integer(&view.number_text()).ok_or(CommandError::NotInteger)?, view.expire_at_ms)
+        }
         None => (0, default_expiry),
     };
     let sum = old.checked_add(amount).ok_or(CommandError::Overflow)?;
@@ -70,7 +72,7 @@ fn incrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
     let old = match view {
-        Some(view) => Extended::parse(view.value).ok_or(CommandError::NotFloat)?,
+        Some(view) => Extended::parse(&view.number_text()).ok_or(CommandError::NotFloat)?,
         None => Extended::ZERO,
     };
     let amount = Extended::parse(e.args[2]).ok_or(CommandError::NotFloat)?;

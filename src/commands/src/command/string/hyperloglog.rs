@@ -3,6 +3,7 @@
 //!
 //! Sketches are strings in Redis's format, so they can be moved between ringdove and Redis.
 
+use super::edit::Edit;
 use crate::command::budget::KEY_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
@@ -11,6 +12,7 @@ use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use crate::command::work::estimates;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_store::Value;
+use ringdove_store::value::string::StringValue;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const H: Group = Group::of_strings("hyperloglog", "@hyperloglog");
@@ -58,7 +60,11 @@ impl Registers {
         Registers(vec![0; REGISTERS])
     }
 
-    /// Reads a stored sketch.
+    /// Reads a stored sketch. No valid sketch has more than two bytes for each register, so the rest is not read.
+    fn of(sketch: &StringValue<'_>) -> Result<Registers, CommandError> {
+        Registers::parse(&sketch.read(0..HEADER + 2 * (REGISTERS + 1)))
+    }
+
     fn parse(bytes: &[u8]) -> Result<Registers, CommandError> {
         let invalid =
             || CommandError::Text("WRONGTYPE Key is not a valid HyperLogLog string value.".to_owned());
@@ -116,10 +122,7 @@ impl Registers {
         let mut bytes = Vec::with_capacity(HEADER + DENSE);
         bytes.extend_from_slice(b"HYLL\0\0\0\0\0\0\0\0\0\0\0");
         bytes.push(OUTDATED);
-        for four in self.0.as_chunks::<4>().0 {
-            let word = four.iter().rev().fold(0u32, |word, value| word << 6 | u32::from(*value));
-            bytes.extend_from_slice(&word.to_le_bytes()[..3]);
-        }
+        bytes.extend(self.0.as_chunks().0.iter().flat_map(packed));
         bytes
     }
 
@@ -160,13 +163,31 @@ fn register_of(element: &[u8]) -> (usize, u8) {
     (hash as usize % REGISTERS, ((hash >> INDEX_BITS) | 1 << VALUE_BITS).trailing_zeros() as u8 + 1)
 }
 
-/// True if a stored sketch is dense and adding this element would not change it. This is a fast path, because most
-/// elements don't change a large sketch.
-fn dense_contains(sketch: &[u8], element: &[u8]) -> bool {
-    let (index, value) = register_of(element);
-    sketch.starts_with(b"HYLL\0")
-        && sketch.len() == HEADER + DENSE
-        && unpacked(&sketch[HEADER..].as_chunks().0[index / 4])[index % 4] >= value
+fn is_dense(sketch: &StringValue<'_>) -> bool {
+    sketch.len() == HEADER + DENSE && sketch.bytes_at(0) == *b"HYLL\0"
+}
+
+/// The changes with which the elements are added to a dense sketch. Most elements don't change a large sketch.
+fn add_to_dense(sketch: &StringValue<'_>, elements: &[&[u8]]) -> Edit {
+    let mut edit: Edit = Edit::default();
+    for (index, value) in elements.iter().map(|element| register_of(element)) {
+        let at: usize = HEADER + index / 4 * 3;
+        let mut four: [u8; 4] = unpacked(&edit.read(sketch, at));
+        if four[index % 4] < value {
+            four[index % 4] = value;
+            edit.write(sketch, at, packed(&four));
+        }
+    }
+    if !edit.is_empty() {
+        edit.write(sketch, HEADER - 1, sketch.bytes_at::<1>(HEADER - 1).map(|byte| byte | OUTDATED));
+    }
+    edit
+}
+
+fn packed(four: &[u8; 4]) -> [u8; 3] {
+    let [low, middle, high, _] =
+        four.iter().rev().fold(0u32, |word, value| word << 6 | u32::from(*value)).to_le_bytes();
+    [low, middle, high]
 }
 
 /// Four registers take three bytes, the lowest bits first.
@@ -229,16 +250,15 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
-    let mut registers = match &view {
-        Some(view)
-            if e.args.len() > 2 && e.args[2..].iter().all(|element| dense_contains(view.value, element)) =>
-        {
-            e.reply.integer(0);
-            return Ok(());
+    if let Some(view) = view.filter(|view| is_dense(&view.value)) {
+        let (edit, expire_at_ms) = (add_to_dense(&view.value, &e.args[2..]), view.expire_at_ms);
+        if !edit.is_empty() {
+            edit.store(e, key, 0, expire_at_ms);
         }
-        Some(view) => Registers::parse(view.value)?,
-        None => Registers::new(),
-    };
+        e.reply.integer(i64::from(!edit.is_empty()));
+        return Ok(());
+    }
+    let mut registers = view.map_or_else(|| Ok(Registers::new()), |view| Registers::of(&view.value))?;
     // Add every element, even after an earlier one has changed a register.
     let changed = e.args[2..].iter().filter(|element| registers.add(element)).count();
     let is_changed = changed > 0 || view.is_none();
@@ -256,7 +276,7 @@ fn merged(e: &mut Execution<'_, '_>, first: usize) -> Result<Registers, CommandE
     for at in first..e.args.len() {
         let key = e.key(at);
         if let Some(view) = string_at(e.keys, key)? {
-            all.merge(&Registers::parse(view.value)?);
+            all.merge(&Registers::of(&view.value)?);
             if at > first {
                 e.spend(KEY_STEPS)?;
             }
@@ -298,7 +318,10 @@ mod tests {
             }
             let dense = registers.encode_densely();
             for element in (first.wrapping_sub(50)..first.saturating_add(50)).map(u32::to_le_bytes) {
-                prop_assert_eq!(dense_contains(&dense, &element), !Registers(registers.0.clone()).add(&element));
+                let (sketch, mut added) = (StringValue::Whole { bytes: &dense, large: None }, Registers(registers.0.clone()));
+                let edit = add_to_dense(&sketch, &[&element]);
+                prop_assert_eq!(edit.is_empty(), !added.add(&element));
+                prop_assert!(edit.is_empty() || edit.read::<{ HEADER + DENSE }>(&sketch, 0)[..] == added.encode_densely());
             }
             let error = (registers.count() as f64 - f64::from(elements)).abs() / f64::from(elements.max(100));
             prop_assert!(error < 0.05, "{} instead of {elements}", registers.count());

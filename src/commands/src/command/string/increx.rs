@@ -176,7 +176,7 @@ fn increment<N: Number>(e: &mut Execution<'_, '_>, options: &Options<'_>) -> Res
     let (given_ms, key, default_ms) = (given_ms.transpose()?, e.key(1), e.default_expiry());
 
     let entry = string_at(e.keys, key)?;
-    let old = entry.map_or(Ok(N::ZERO), |entry| parse(entry.value, "value"))?;
+    let old = entry.map_or(Ok(N::ZERO), |entry| parse(&entry.number_text(), "value"))?;
     if old.is_infinite() {
         return Err(CommandError::err("value cannot be Infinity"));
     }

@@ -6,6 +6,7 @@ use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use crate::command::work::estimates;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
+use ringdove_store::value::string::StringValue;
 
 const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
 
@@ -101,7 +102,7 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     let string = |at| {
         let entry = e.keys.look(e.key(at));
-        entry.and_then(|entry| entry.value.as_string()).map_or(&b""[..], |string| string.bytes)
+        entry.and_then(|entry| entry.value.as_string()).unwrap_or(StringValue::EMPTY)
     };
     let (a, b) = (string(1), string(2));
     // Limiting the size of the table also limits the running time.
@@ -112,6 +113,7 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         ));
     }
     e.spend(table_bytes as u64)?;
+    let (a, b) = (&a.read(0..a.len())[..], &b.read(0..b.len())[..]);
     let lengths = Lengths::of(a, b);
     let len = lengths.at(a.len(), b.len());
     if len_only {

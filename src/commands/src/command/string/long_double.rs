@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 /// Decimals printed, before trailing zeros are removed.
 const DECIMALS: u32 = 17;
 /// Longer texts are not parsed as numbers.
-const TEXT_BYTES_MAX: usize = 5 * 1024;
+pub(in crate::command) const TEXT_BYTES_MAX: usize = 5 * 1024;
 /// Numbers above 10 to this power are infinite, and numbers below its reciprocal are zero.
 const DECIMAL_EXPONENT_MAX: i64 = 5_000;
 /// Exponents in a text are capped at this value, at which no digits can make the number finite and nonzero.

@@ -3,13 +3,14 @@
 use super::events;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
-use crate::command::execution::{Execution, string_at};
+use crate::command::execution::{Execution, reply_range, string_at, string_or_empty};
 use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CommandSpec, Flags, Group};
-use crate::command::work::estimates;
+use crate::command::work::{Work, estimates};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
-use ringdove_store::Value;
+use ringdove_store::Patch;
+use std::ops::Range;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const S: Group = Group::STRING;
@@ -17,14 +18,14 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Append a value to a key")
-        .with_work(estimates::REWRITE)
+        .with_work(Work::Custom(|e| estimates::patch(e, 0)))
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::append)),
     CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key"),
     CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "setrange", 4, WRITE.and(Flags::METERED), setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
-        .with_work(estimates::REWRITE)
+        .with_work(Work::Custom(|e| estimates::patch(e, estimates::number(e.args[2]).unwrap_or(0))))
         .with_size(patched)
         .with_events(Events::Changed("setrange")),
 ];
@@ -39,15 +40,12 @@ fn patched(args: &[&[u8]], stored: usize) -> usize {
 }
 
 fn append(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, tail) = (e.key(1), e.args[2]);
-    let default_expiry = e.default_expiry();
-    let (value, expire_at_ms) = match string_at(e.keys, key)? {
-        Some(view) => ([view.value, tail].concat(), view.expire_at_ms),
-        None => (tail.to_vec(), default_expiry),
-    };
-    e.check_value_len(value.len())?;
-    e.put_string(key, Value::string(&value), expire_at_ms);
-    e.reply.integer(value.len() as i64);
+    let (key, tail, default_ms) = (e.key(1), e.args[2], e.default_expiry());
+    let (old, expire_at_ms) = string_or_empty(e.keys, key, default_ms)?;
+    let (at, len) = (old.len(), old.len() + tail.len());
+    e.check_value_len(len)?;
+    e.keys.patch(key, len, &[Patch { at, bytes: tail }], expire_at_ms);
+    e.reply.integer(len as i64);
     Ok(())
 }
 
@@ -62,46 +60,38 @@ fn getrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let start = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     let end = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
-    let value = string_at(e.keys, key)?.map_or(&b""[..], |view| view.value);
-    e.reply.bulk(range(value, start, end));
+    let (string, _) = string_or_empty(e.keys, key, 0)?;
+    reply_range(&mut e.reply, &string, range(string.len(), start, end));
     Ok(())
 }
 
-/// The bytes from `start` to `end`, both included; negative ones count from the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    let len = value.len() as i64;
+/// The offsets from `start` to `end`, both included, in a string of `len` bytes. Negative ones count from the end.
+fn range(len: usize, start: i64, end: i64) -> Range<usize> {
+    let len = len as i64;
     if start < 0 && end < 0 && start > end {
-        return b"";
+        return 0..0;
     }
     let from_front = |index: i64| if index < 0 { len.saturating_add(index).max(0) } else { index };
     let (start, end) = (from_front(start), from_front(end).min(len - 1));
-    if start > end { b"" } else { value.get(start as usize..=end as usize).unwrap_or_default() }
+    if start > end { 0..0 } else { start as usize..end as usize + 1 }
 }
 
 fn setrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, patch) = (e.key(1), e.args[3]);
+    let (key, bytes, default_ms) = (e.key(1), e.args[3], e.default_expiry());
     let offset = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
-    let offset = usize::try_from(offset).map_err(|_| CommandError::Offset)?;
-    let default_expiry = e.default_expiry();
+    let at = usize::try_from(offset).map_err(|_| CommandError::Offset)?;
     let bytes_max = e.keys.context().limits.value_bytes_max as usize;
-    if !patch.is_empty() && offset <= bytes_max {
-        e.reserve(key, offset + patch.len())?;
+    if !bytes.is_empty() && at <= bytes_max {
+        e.reserve(key, at + bytes.len())?;
     }
-    let view = string_at(e.keys, key)?;
-    let old = view.map_or(&b""[..], |view| view.value);
-    if patch.is_empty() {
-        e.reply.integer(old.len() as i64);
-        return Ok(());
+    let (old, expire_at_ms) = string_or_empty(e.keys, key, default_ms)?;
+    let mut len: usize = old.len();
+    if !bytes.is_empty() {
+        let end = at.checked_add(bytes.len()).filter(|&end| end <= bytes_max);
+        len = len.max(end.ok_or(CommandError::ValueTooLong)?);
+        e.keys.patch(key, len, &[Patch { at, bytes }], expire_at_ms);
     }
-    let end =
-        offset.checked_add(patch.len()).filter(|&end| end <= bytes_max).ok_or(CommandError::ValueTooLong)?;
-    let mut value = Vec::with_capacity(end.max(old.len()));
-    value.extend_from_slice(old);
-    value.resize(end.max(old.len()), 0);
-    value[offset..end].copy_from_slice(patch);
-    let expire_at_ms = view.map_or(default_expiry, |view| view.expire_at_ms);
-    e.put_string(key, Value::string(&value), expire_at_ms);
-    e.reply.integer(value.len() as i64);
+    e.reply.integer(len as i64);
     Ok(())
 }
 
@@ -111,7 +101,7 @@ mod tests {
 
     #[test]
     fn ranges_follow_redis() {
-        let check = |start, end, expected: &str| assert_eq!(range(b"hello", start, end), expected.as_bytes());
+        let check = |start, end, expected: &str| assert_eq!(&"hello"[range(5, start, end)], expected);
         check(0, -1, "hello");
         check(-3, -1, "llo");
         check(1, 2, "el");
@@ -122,6 +112,6 @@ mod tests {
         check(5, 100, "");
         check(0, -100, "h");
         check(i64::MIN, i64::MAX, "hello");
-        assert_eq!(range(b"", 0, -1), b"");
+        assert_eq!(range(0, 0, -1), 0..0);
     }
 }

@@ -5,9 +5,10 @@ use super::{Estimation, Extent, READ_STEPS, SKIP_STEPS, WRITE_STEPS, Work, sum};
 use crate::command::budget::KEY_STEPS;
 use crate::command::keys::scan::ScanArgs;
 use ringdove_core::glob::wildcard_len;
-use ringdove_core::limits::KEY_BYTES_MAX;
+use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use ringdove_core::number::parse_integer;
 use ringdove_store::EntryKind;
+use ringdove_store::value::string::StringValue;
 
 /// The steps for visiting a key in a scan of the partition.
 const SCANNED_KEY_STEPS: u64 = 256;
@@ -15,6 +16,8 @@ const SCANNED_KEY_STEPS: u64 = 256;
 const COMBINE_STEPS: u64 = 2 * WRITE_STEPS;
 /// The steps for one byte of a serialized value, which may hold a compressed element in every few bytes.
 const PAYLOAD_BYTE_STEPS: u64 = 64;
+/// The steps for copying, hashing and logging one byte of a string's pages.
+const PAGE_BYTE_STEPS: u64 = 2;
 
 /// LREM usually removes few items, even if it may remove all. If it may remove at least this many, and the search takes at
 /// most [`COUNTING_STEPS_MAX`], its estimate counts the matching items.
@@ -25,11 +28,6 @@ const COUNTING_STEPS_MAX: u64 = 4_000_000;
 pub const READ_ALL: Work = Work::Custom(|e| e.first().all(READ_STEPS));
 /// Writes the whole value at the first key to another key.
 pub const COPY_ALL: Work = Work::Custom(|e| e.first().all(WRITE_STEPS / 2));
-/// Rewrites the string at the first key, which may grow to the length that the row's `size` states.
-pub const REWRITE: Work = Work::Custom(|e| {
-    let stored = e.first().bytes;
-    stored.max((e.spec.size)(e.args, stored as usize) as u64)
-});
 /// Visits all bytes of all sources.
 pub const READ_SOURCES: Work = Work::Custom(|e| sum(e.sources().map(|source| source.all(READ_STEPS))));
 /// Merges the HyperLogLog sketches at all keys.
@@ -141,6 +139,15 @@ pub const UP_TO_BYTES: Work = Work::Custom(|e| {
     let (value, bytes) = (e.first(), number(e.args[e.spec.args_min() - 1]).unwrap_or(0));
     value.all(READ_STEPS).min(bytes.saturating_mul(SKIP_STEPS))
 });
+
+/// The steps for changing a part of the string at the first key, which is first padded with zeros up to `offset`. A whole
+/// string is copied, either to change it or to convert it to pages.
+pub fn patch(e: &Estimation<'_>, offset: u64) -> u64 {
+    let string: StringValue<'_> = e.string().unwrap_or(StringValue::EMPTY);
+    let len: u64 = string.len() as u64;
+    let padding: u64 = offset.min(VALUE_BYTES_MAX.into()).saturating_sub(len);
+    PAGE_BYTE_STEPS * (if string.is_paged() { 0 } else { len } + padding + bytes_of(e.args))
+}
 
 /// The steps for visiting up to `count` keys of the partition.
 fn keys(e: &Estimation<'_>, count: u64, pattern: Option<&[u8]>) -> u64 {

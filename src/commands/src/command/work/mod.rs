@@ -21,6 +21,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::Access;
 use ringdove_store::value::collection::Collection;
+use ringdove_store::value::string::StringValue;
 use ringdove_store::{Arena, Shard, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -56,7 +57,7 @@ pub struct Stored<'a> {
     pub arena: &'a Arena,
 }
 
-/// The size of a value. A string has no elements.
+/// The size of a value. A whole string has no elements.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Extent {
     pub len: u64,
@@ -121,6 +122,11 @@ impl<'a> Estimation<'a> {
     /// The size of the value at the command's first key.
     pub fn first(&self) -> Extent {
         self.spec.keys.of(self.args).next().map(|key| self.extent(key)).unwrap_or_default()
+    }
+
+    /// The string at the key that is the command's first argument.
+    pub fn string(&self) -> Option<StringValue<'a>> {
+        self.value(self.args[1])?.as_string()
     }
 
     /// The sizes of the values at the keys that the command reads without changing them.

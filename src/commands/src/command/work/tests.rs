@@ -30,7 +30,7 @@ const LONG: &str = "
     SADD new a*1000; DEL a*1000; HGETALL hash; HKEYS hash; HVALS hash; SMEMBERS set; DUMP list; RESTORE new 0 WIDE;
     RD.XRESTORE new WIDE; RD.PIECE hash 0 1000000; RD.RECORDS hash 1000000; RENAME set new; RENAMENX set new;
     RD.EXCERPT list 20000; COPY set new; MOVE set 1; APPEND text a; SETRANGE new 1000000 a; SETBIT new 8000000 1; SETBIT text 0 1;
-    BITFIELD new SET u8 8000000 1; BITCOUNT text; BITPOS text 0; BITOP NOT new text; DIGEST text; DELEX text IFDEQ 0;
+    BITFIELD new SET u8 8000000 1; BITCOUNT text; BITPOS zeros 1; BITOP NOT new text; DIGEST text; DELEX text IFDEQ 0;
     LCS page page; PFCOUNT a*100; PFMERGE a*100; SUNION few set; SUNIONSTORE new few set; SINTER set set;
     SINTERSTORE new set set; SINTERCARD 2 set set; SDIFF set few; SDIFFSTORE new set few; ZUNION 2 few zset;
     ZUNIONSTORE new 2 few zset; ZUNIONSTORE zset 1 zset; ZINTER 2 set zset; ZINTERSTORE new 2 set zset;
@@ -57,7 +57,8 @@ const LONG: &str = "
 
 /// Bounded uses of the same data.
 const SHORT: &str = "
-    GET text; SET text MIB; DEL set; HGET hash 1; HGETALL new; SMEMBERS few; LRANGE list 0 99; LRANGE list -10 -1;
+    APPEND zeros a; SETBIT zeros 9 1; SETRANGE zeros 9 a; BITFIELD zeros SET u8 9 1; BITFIELD text GET u8 9; DELEX text;
+    BITCOUNT text 0 9; BITPOS zeros 0; BITPOS zeros 1 0 9; GET text; SET text MIB; DEL set; HGET hash 1; HGETALL new; SMEMBERS few; LRANGE list 0 99; LRANGE list -10 -1;
     LTRIM list 0 19990; LPOP list; RPOP list 10; SPOP set; SRANDMEMBER set 10; LMPOP 1 list LEFT COUNT 10;
     LPOS list x MAXLEN 100; ZRANGE zset 0 9; ZREVRANGE zset 0 9 WITHSCORES; ZRANGEBYSCORE zset -inf +inf LIMIT 10000 10;
     ZRANGEBYSCORE zset 100 200; ZRANGEBYLEX names [100 (1001; ZREMRANGEBYSCORE zset 0 10; ZRANGESTORE new zset 0 9;
@@ -84,7 +85,7 @@ fn node_with_data() -> TestNode {
         each("ZADD names", |n| format!("0 {n}")),
     ];
     forms.extend((1..=LEN).map(|n| format!("XADD stream {n} f v")));
-    let fixed = "SET text MIB; SETRANGE page 1000 x; SADD few 1 2 3; XGROUP CREATE stream g 0; \
+    let fixed = "SET text MIB; SETBIT zeros 8000000 0; SETRANGE page 1000 x; SADD few 1 2 3; XGROUP CREATE stream g 0; \
                  XGROUP CREATE stream behind 0; XREADGROUP GROUP g ann STREAMS stream >";
     forms.extend(fixed.split(';').map(String::from));
     forms.extend((0..100).map(|n| format!("XGROUP CREATE stream {n} $")));

@@ -1,5 +1,5 @@
-//! Records that share a collection. When a collection is renamed, copied or stored under another key, the record refers
-//! to the source key instead of repeating what may be millions of elements.
+//! Records that share a value. When a large collection or string is renamed, copied or stored under another key, the record
+//! refers to the source key instead of repeating what may be millions of elements.
 //!
 //! Only a complete replica can apply such a record, because a learner may lack the source key. The record is therefore
 //! logged only while all followers have complete replicas.

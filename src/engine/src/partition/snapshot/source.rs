@@ -66,7 +66,7 @@ impl Reader {
         self.cursor == Shard::CURSOR_END && self.large.is_empty()
     }
 
-    /// Queues this key's large collection for reading, even if the cursor has already passed the key.
+    /// Queues this key's entry for reading, even if the cursor has already passed the key.
     pub fn add(&mut self, map: MapId, key: Box<[u8]>) {
         self.large.push(Unread::of(map, key));
     }
@@ -131,7 +131,7 @@ impl Reader {
         entries
     }
 
-    /// Appends a part of a large collection. Returns the sort key to continue from.
+    /// Appends a part of a large collection, or all of any other entry that was queued. Returns the sort key to continue from.
     fn read_part(
         &mut self,
         entry: &EntryView<'_>,
@@ -142,7 +142,12 @@ impl Reader {
         let EntryView { map, key, expire_at_ms, version, ref value, .. } = *entry;
         let (mut changes, kind) = (Vec::new(), value.kind());
         let limit = ScanLimit { count: self.elements_left.unwrap_or(usize::MAX), bytes: bytes_max };
-        let elements = value.large_collection()?;
+        let Some(elements) = value.large_collection() else {
+            if from.is_empty() {
+                record::encode(&whole(entry), out);
+            }
+            return None;
+        };
         if from.is_empty() {
             *last = elements.last_sort_key();
         }

@@ -13,6 +13,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_store::elements::{Change, Element, packed};
 use ringdove_store::record::{self, Effect};
+use ringdove_store::value::paged_string::packed_pages;
 use ringdove_store::{Arena, EntryKind};
 use std::collections::{HashMap, VecDeque};
 
@@ -59,7 +60,9 @@ struct EarlyChunk {
 
 #[derive(Clone, Copy, Debug)]
 enum Override {
+    /// No earlier value of the key counts. The staging replica has all of the key's present value, if there is one.
     Deleted(Version),
+    /// The key has a new version and expiry, and chunks supply what the records have not changed.
     Expires(Version, u64),
 }
 
@@ -432,10 +435,13 @@ impl Staging {
                 }
                 Effect::Change { map, key, kind, expire_at_ms, version, .. }
                 | Effect::RangeDelete { map, key, kind, expire_at_ms, version, .. } => {
+                    // If the record converts a whole string to pages, the learner has all of those pages.
+                    let converts: bool = kind == EntryKind::PagedString
+                        && (replica.shard.get(&lane.memory.arena, KeyRef::new(map, key)))
+                            .is_some_and(|held| held.value.kind() == EntryKind::String);
                     let key = (map, Box::from(key));
-                    if self.removed.get(&key).is_some_and(|removed| removed.kind != kind) {
-                        // The kind has changed, so earlier records removed all elements of the key's previous
-                        // collection.
+                    // If the kind has changed, earlier records removed all elements of the key's previous collection.
+                    if converts || self.removed.get(&key).is_some_and(|removed| removed.kind != kind) {
                         self.removed.remove(&key);
                         self.overrides.insert(key, Override::Deleted(version));
                     } else if !matches!(self.overrides.get(&key), Some(Override::Deleted(_))) {
@@ -562,6 +568,12 @@ impl Staging {
             }
             self.replica.hlc.observe(version);
             let (arena, now) = (&mut lane.memory.arena, lane.view.now);
+            // If records have changed pages of a string that the chunk has whole, the chunk supplies the other pages.
+            let has_pages =
+                || self.removed.get(&(map, key.into())).is_some_and(|it| it.kind == EntryKind::PagedString);
+            let pages: Option<Vec<u8>> =
+                (is_touched && kind == EntryKind::String && has_pages()).then(|| packed_pages(value));
+            let (kind, value) = pages.as_ref().map_or((kind, value), |pages| (EntryKind::PagedString, pages));
             if kind.is_collection() {
                 let key_ref = KeyRef::new(map, key);
                 let held = self.replica.shard.get(arena, key_ref);

@@ -12,6 +12,13 @@ const LEAF_BYTES: usize = LEAF_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
 const GROUP_LEN: usize = GROUP_LEN_MAX / 4 * 3;
 
 impl Elements {
+    /// Builds a collection that is ordered by name.
+    pub(crate) fn of_list(elements: Vec<Element<'_>>) -> Elements {
+        let mut list: Elements = Elements::of(Order::Name, &[]);
+        list.build(elements);
+        list
+    }
+
     /// Fills an empty collection. If several elements have the same name, the last one wins.
     pub(super) fn build(&mut self, elements: Vec<Element<'_>>) {
         let order = self.order;

@@ -41,14 +41,7 @@ fn key_of(kind: Kind, id: TransactionId) -> Vec<u8> {
 /// The value of an entry, if it exists.
 pub(super) fn get<'a>(cx: &'a Context<'_>, kind: Kind, id: TransactionId) -> Option<&'a [u8]> {
     let key: Vec<u8> = key_of(kind, id);
-    Some(
-        cx.replica
-            .shard
-            .get(&cx.lane.memory.arena, KeyRef::new(MapId::TRANSACTIONS, &key))?
-            .value
-            .as_string()?
-            .bytes,
-    )
+    cx.replica.shard.get(&cx.lane.memory.arena, KeyRef::new(MapId::TRANSACTIONS, &key))?.value.whole_string()
 }
 
 /// Stores an entry.
@@ -115,11 +108,10 @@ pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
     cx.replica.shard.each_transaction_entry(&cx.lane.memory.arena, |view| {
         let decoded = postcard::from_bytes::<(u8, TransactionId)>(view.key).ok().and_then(|(kind, id)| {
             Some(match kind == Kind::Prepared as u8 {
-                true => (
-                    id,
-                    Entry::Prepared(Held::new(&decode_prepared(view.value.as_string()?.bytes)?.0, now_us)),
-                ),
-                false => (id, Entry::Decided(decode_decided(view.value.as_string()?.bytes)?)),
+                true => {
+                    (id, Entry::Prepared(Held::new(&decode_prepared(view.value.whole_string()?)?.0, now_us)))
+                }
+                false => (id, Entry::Decided(decode_decided(view.value.whole_string()?)?)),
             })
         });
         invalid += u64::from(decoded.is_none());

@@ -1,0 +1,242 @@
+//! Tests long strings that commands change in place: what they cost, and that they survive the loss of their nodes.
+
+use crate::disks::{empty_cluster_with, node_spec};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::journal::Position;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::random::Random;
+use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::workload::Connections;
+use std::collections::BTreeMap;
+
+/// Three nodes with data directories.
+struct Stage {
+    cluster: Cluster,
+    connections: Connections,
+}
+
+impl Stage {
+    fn new(seed: u64, config: EngineConfig, level: Level) -> Stage {
+        let mut cluster = empty_cluster_with(seed, 2, EngineConfig { digest_period_us: SECOND_US, ..config });
+        cluster.level_max = level;
+        (0..3).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        assert!(cluster.run_until(60 * SECOND_US, |cluster| whole(cluster) && cluster.level() == level));
+        Stage { cluster, connections: Connections::default() }
+    }
+
+    /// Sends commands that are separated by `; `, and returns the last reply.
+    fn ask(&mut self, commands: &str) -> String {
+        let node: NodeId =
+            self.cluster.live().into_iter().find(|&node| self.cluster.engine(node).is_ready()).unwrap();
+        let id = self.connections.connect(&self.cluster, node);
+        commands.split("; ").for_each(|command| self.connections.send(&mut self.cluster, id, command));
+        let (count, mut replies) = (commands.split("; ").count(), Vec::new());
+        for _ in 0..20_000 {
+            self.connections.serve(&mut self.cluster);
+            replies.extend(self.connections.take(id));
+            if replies.len() == count {
+                self.connections.close(&mut self.cluster, id);
+                assert!(
+                    replies.iter().all(|reply| !reply.starts_with('-')),
+                    "{commands:.80}: {:.200}",
+                    replies.join(" ")
+                );
+                return replies.pop().unwrap();
+            }
+            self.connections.serve_for(&mut self.cluster, 1_000);
+        }
+        panic!("no reply to {commands:.80}");
+    }
+
+    /// The bytes that the commands add to the journals of all nodes.
+    fn journaled_by(&mut self, commands: &str) -> usize {
+        let total = |cluster: &Cluster| cluster.disks.values().map(|disk| disk.end()).sum::<usize>();
+        let before = total(&self.cluster);
+        self.ask(commands);
+        self.cluster.run(20_000);
+        total(&self.cluster) - before
+    }
+
+    fn settle(&mut self) {
+        assert!(self.cluster.run_until(90 * SECOND_US, whole), "{:?}", self.cluster.agreed());
+        self.cluster.run(2 * SECOND_US);
+        for stats in self.cluster.live().into_iter().map(|node| self.cluster.engine(node).stats()) {
+            assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0));
+        }
+    }
+
+    fn restart_all(&mut self) {
+        let machines: Vec<u16> =
+            self.cluster.live().iter().map(|node| self.cluster.nodes[node].disk.unwrap()).collect();
+        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
+        machines.into_iter().for_each(|machine| _ = self.cluster.start_on(node_spec(machine)));
+        self.settle();
+    }
+}
+
+/// Neither the first change nor a later one writes the string, alone, in a script or in a transaction on several slots.
+#[test]
+fn a_change_is_replicated_without_the_rest_of_its_string() {
+    let mut stage = Stage::new(1, EngineConfig::default(), Level::NEWEST);
+    let long = "x".repeat(300_000);
+    let script =
+        "EVAL for\ti=1,3000\tdo\tredis.call('SETBIT',KEYS[1],i,$bit)redis.call('APPEND',KEYS[1],'')end 1 k";
+    let changes = [
+        "SETBIT k 1000001 $bit",
+        "SETRANGE k 5000 changed",
+        "APPEND k more",
+        "BITFIELD k INCRBY u8 #70000 1",
+        "MULTI; SETBIT k 9 $bit; APPEND k more; EXEC",
+        "MULTI; SETBIT k 9 $bit; INCR elsewhere; EXEC",
+        script,
+        "COPY k {k}copy REPLACE; RENAME {k}copy k",
+    ];
+    for change in changes {
+        stage.ask(&format!("SET k {long}"));
+        for bit in ["0", "1"] {
+            // Each of the script's calls adds a short record.
+            let bytes_max = if change == script { 400_000 } else { 15_000 };
+            let bytes = stage.journaled_by(&change.replace("$bit", bit));
+            assert!((1..bytes_max).contains(&bytes), "{change}: {bytes} bytes");
+        }
+    }
+    let elements: String = (0..5_000).map(|element| format!(" {element}")).collect();
+    stage.ask(&format!("PFADD sketch{elements}"));
+    let bytes: Vec<usize> =
+        (0..20).map(|element| stage.journaled_by(&format!("PFADD sketch new{element}"))).collect();
+    assert!(
+        bytes.iter().all(|&bytes| bytes < 6_000) && bytes.iter().any(|&bytes| bytes > 1_000),
+        "{bytes:?}"
+    );
+    stage.settle();
+}
+
+/// A transaction on several slots may write 16 MiB in each partition.
+#[test]
+fn a_conversion_counts_against_no_limit() {
+    let mut stage = Stage::new(2, EngineConfig::default(), Level::NEWEST);
+    stage.ask(&format!("SET k {}", "x".repeat(17 << 20)));
+    assert_eq!(
+        stage.ask("MULTI; SETRANGE k 5 changed; APPEND k !; INCR elsewhere; EXEC"),
+        "*3 :17825792 :17825793 :1"
+    );
+    assert_eq!(stage.ask("GETRANGE k 4 12"), "$9 xchangedx");
+}
+
+#[test]
+fn strings_stay_whole_until_the_level_rises() {
+    let mut stage = Stage::new(3, EngineConfig::default(), Level::DURABLE);
+    stage.ask(&format!("SET k {}", "x".repeat(100_000)));
+    for command in ["SETRANGE k 1 a", "SETRANGE k 2 b", "COPY k {k}copy"] {
+        assert!(stage.journaled_by(command) > 200_000, "{command}");
+    }
+    stage.cluster.level_max = Level::NEWEST;
+    stage.restart_all();
+    assert!(stage.cluster.run_until(60 * SECOND_US, |cluster| cluster.level() == Level::NEWEST));
+    stage.settle();
+    assert!(stage.journaled_by("SETRANGE k 3 c") < 5_000);
+    stage.restart_all();
+    assert_eq!(stage.ask("GETRANGE k 0 4"), "$5 xabcx");
+}
+
+/// A cluster, and the strings that it must have.
+struct Run {
+    stage: Stage,
+    random: Random,
+    expected: BTreeMap<String, Vec<u8>>,
+}
+
+impl Run {
+    /// Changes a string of the model in a random way, and returns the command that does the same.
+    fn change(&mut self) -> String {
+        let [key, other] = [(); 2].map(|()| format!("{{{}}}{}", self.random.below(3), self.random.below(2)));
+        let len_max = [20, 3_000, 30_000][self.random.below(3) as usize];
+        let text = char::from(b'a' + self.random.below(26) as u8)
+            .to_string()
+            .repeat(self.random.between(1, len_max) as usize);
+        let held = self.expected.get(&key).cloned();
+        match (self.random.below(40), held) {
+            (0, _) => {
+                self.expected.remove(&key);
+                format!("DEL {key}")
+            }
+            (1..5, _) => {
+                self.expected.insert(key.clone(), text.clone().into_bytes());
+                format!("SET {key} {text}")
+            }
+            (choice @ 5..9, Some(held)) if key != other => {
+                self.expected.insert(other.clone(), held);
+                if choice < 7 {
+                    return format!("COPY {key} {other} REPLACE");
+                }
+                self.expected.remove(&key);
+                format!("RENAME {key} {other}")
+            }
+            (9..11, _) => format!("EXPIRE {key} 1000000"),
+            (choice, held) => {
+                let (mut string, text) = (held.unwrap_or_default(), &text[..text.len().min(2_500)]);
+                let at = if choice < 16 {
+                    string.len()
+                } else {
+                    self.random.below(90_000) as usize % (string.len() + 6_000)
+                };
+                string.resize(string.len().max(at + text.len()), 0);
+                string[at..at + text.len()].copy_from_slice(text.as_bytes());
+                self.expected.insert(key.clone(), string);
+                if choice < 16 {
+                    format!("APPEND {key} {text}")
+                } else {
+                    format!("SETRANGE {key} {at} {text}")
+                }
+            }
+        }
+    }
+
+    /// Sends changes, alone and in transactions, while the nodes compact their journals.
+    fn work(&mut self, count: usize) {
+        for _ in 0..count {
+            let changes: Vec<String> = (0..self.random.between(1, 4)).map(|_| self.change()).collect();
+            match self.random.below(2) {
+                0 => changes.iter().for_each(|change| _ = self.stage.ask(change)),
+                _ => _ = self.stage.ask(&format!("MULTI; {}; EXEC", changes.join("; "))),
+            }
+            let cluster = &mut self.stage.cluster;
+            for node in cluster.live() {
+                let end = Position(cluster.disks[&cluster.nodes[&node].disk.unwrap()].end() as u64);
+                cluster.input(node, |engine, _| engine.rewrite(end, 3_000));
+            }
+        }
+    }
+
+    fn check(&mut self, when: &str) {
+        for (key, expected) in &self.expected {
+            let expected = format!("${} {}", expected.len(), String::from_utf8_lossy(expected));
+            assert!(self.stage.ask(&format!("GET {key}")) == expected, "{when}: {key}");
+        }
+        assert_eq!(self.stage.ask("DBSIZE"), format!(":{}", self.expected.len()), "{when}");
+    }
+}
+
+#[test]
+fn strings_survive_the_nodes_that_had_them() {
+    for seed in 0..3 {
+        let config =
+            EngineConfig { chunk_bytes: 1_000, snapshot_window_bytes: 8_000, ..EngineConfig::default() };
+        let stage = Stage::new(seed, config, Level::NEWEST);
+        let mut run = Run { stage, random: Random::new(seed), expected: BTreeMap::new() };
+        run.work(30);
+        for round in 0..3 {
+            let oldest: NodeId = run.stage.cluster.live()[0];
+            run.stage.cluster.start_on(node_spec(3 + round));
+            run.work(120);
+            run.stage.settle();
+            run.stage.cluster.leave(oldest);
+            assert!(run.stage.cluster.run_until(60 * SECOND_US, |cluster| !cluster.live().contains(&oldest)));
+            run.stage.settle();
+            run.check(&format!("seed {seed}, round {round}"));
+            run.stage.restart_all();
+            run.check(&format!("seed {seed}, after restart {round}"));
+        }
+    }
+}
