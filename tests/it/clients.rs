@@ -163,9 +163,11 @@ fn the_rust_client_waits_for_items_longer_than_its_deadline() {
         let wait = Duration::from_secs(60);
         let push = async {
             tokio::time::sleep(DEADLINE * 3 / 2).await;
-            // Send more writes than the partition's deduplication table keeps for one client.
-            for number in 0..1_100u32 {
-                client.command(&[b"SET", b"{j}other", &number.to_le_bytes()]).await.expect("stored");
+            // Send more writes than the partition's deduplication table keeps for one client. They go in batches,
+            // because a thousand round trips can outlast the pops on a busy machine.
+            for _ in 0..11 {
+                let writes = (0..100).map(|_| client.command(&[b"SET", b"{j}other", b"v"]));
+                assert!(join_all(writes).await.iter().all(Result::is_ok));
             }
             jobs.push_back(&7).await.expect("stored");
             jobs.push_back(&8).await.expect("stored");

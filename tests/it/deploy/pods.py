@@ -6,7 +6,7 @@ from pathlib import Path
 
 import redis
 
-from kubelet import Release, eventually, run
+from kubelet import DEADLINE_S, Release, eventually, run
 
 HERE = Path(__file__).parent
 KEYS = {f"key{number}": str(number) for number in range(500)}
@@ -15,7 +15,7 @@ LEFT, STAYED = "left the cluster permanently", "all data is saved in the data di
 
 
 def client(pod, **options):
-    return redis.Redis(pod.ip, decode_responses=True, **options)
+    return redis.Redis(pod.ip, decode_responses=True, socket_timeout=DEADLINE_S, **options)
 
 
 def settle(release, members, **options):
@@ -62,8 +62,9 @@ def scaling(directory):
         sys.exit(f"the hook ended with {hook.wait(2)} instead of waiting")
     except subprocess.TimeoutExpired:
         pass
-    eventually("the member is forgotten", lambda: release.pods[0].spawn(["ringdove", "forget", stayed.name]).wait() == 0)
-    assert hook.wait() == 0
+    forget = lambda: release.pods[0].spawn(["ringdove", "forget", stayed.name]).wait(DEADLINE_S)
+    eventually("the member is forgotten", lambda: forget() == 0)
+    assert hook.wait(DEADLINE_S) == 0
     settle(release, 3)
 
 
