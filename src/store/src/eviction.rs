@@ -36,15 +36,22 @@ impl Shard {
     /// A random policy gives every key the same chance. The other policies search for cold memory, so they weigh the
     /// shards by size, and find a few large values even beside many small ones.
     pub fn eviction_weight(&self, policy: EvictionPolicy) -> u64 {
-        let count = match policy {
+        if policy.is_random() { self.evictable(policy) } else { self.evictable_bytes(policy) }
+    }
+
+    /// Estimates the bytes of the entries that the policy may evict, from the average size of an entry.
+    pub fn evictable_bytes(&self, policy: EvictionPolicy) -> u64 {
+        match self.evictable(policy) {
+            0 => 0,
+            count => count * (self.bytes() / self.len() as u64).max(1),
+        }
+    }
+
+    fn evictable(&self, policy: EvictionPolicy) -> u64 {
+        match policy {
             EvictionPolicy::NoEviction => 0,
             _ if policy.evicts_any_key() => self.len() as u64,
             _ => self.expiring() as u64,
-        };
-        if count == 0 || policy.is_random() {
-            count
-        } else {
-            count * (self.bytes() / self.len() as u64).max(1)
         }
     }
 

@@ -15,14 +15,13 @@ use crate::message::{Load, Message, Offer};
 use crate::partition::Partition;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_store::{Coldness, EvictionPolicy};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// How long an offer counts after it has arrived. Offers are repeated with every slow tick.
 const OFFER_VALID_US: u64 = 1_000_000;
 /// How long a primary waits for the offers of others after it has learned that a node is nearly full.
 const FIRST_OFFERS_US: u64 = 250_000;
-/// A node may exceed its memory limit by this fraction (1/16) while other primaries evict colder entries for it.
-const OVERDRAFT_PART: u64 = 16;
 /// Offers are ignored for a node that has exceeded even its overdraft for this long.
 const PATIENCE_US: u64 = 2_000_000;
 
@@ -88,13 +87,32 @@ fn held_by(node: NodeId, me: NodeId) -> impl Fn(&Partition) -> bool + Copy {
 }
 
 impl Engine {
+    /// Finds the peers on whose account writes are refused: those that would still be full if every primary evicted as
+    /// large a part of its entries there as the local node can.
+    pub(super) fn update_full_peers(&mut self) {
+        let view = &self.node.view;
+        let stays_full = |node: NodeId, Load { bytes, bytes_max, .. }: Load| {
+            if view.config.eviction.evicts_any_key() || !view.is_full(bytes, bytes_max) {
+                return false;
+            }
+            let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, view.me))).max(1);
+            let evictable =
+                self.lanes.sum(|lane| lane.evictable_bytes(held_by(node, view.me))).min(led_bytes);
+            let freed = u128::from(bytes) * u128::from(evictable) / u128::from(led_bytes);
+            view.is_full(bytes - freed as u64, bytes_max)
+        };
+        let full = self.node.peers.iter().filter(|(node, peer)| stays_full(*node, peer.load));
+        let full: SmallVec<[NodeId; 4]> = full.map(|(node, _)| node).collect();
+        self.node.view.set_full_peers(full);
+    }
+
     /// Exchanges offers, and evicts entries if the local node is nearly full.
     pub(super) fn tick_eviction(&mut self) {
         self.send_offers();
         let Load { bytes, bytes_max, .. } = *self.node.load();
         let view = &self.node.view;
         let division = self.offers.division(view.me, view.config.eviction, view.now.mono_us);
-        let overdraft_bytes = if division.has_colder { bytes_max / OVERDRAFT_PART } else { 0 };
+        let overdraft_bytes = if division.has_colder { view.overdraft_bytes_max(bytes_max) } else { 0 };
         for lane in self.lanes.lanes_mut() {
             lane.state.memory.overdraft_bytes = overdraft_bytes;
         }
@@ -152,7 +170,7 @@ impl Engine {
             let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, me)));
             let coldness = self.lanes().coldness_of_victims(held_by(node, me));
             let old = before.get(&node);
-            let is_overdrawn = bytes > limit + bytes_max / OVERDRAFT_PART;
+            let is_overdrawn = bytes > limit + self.node.view.overdraft_bytes_max(bytes_max);
             let need = Need {
                 since_us: old.map_or(now_us, |old| old.since_us),
                 overdrawn_since_us: is_overdrawn

@@ -32,7 +32,7 @@ impl Engine {
         self.survey_partitions();
         self.measure_databases();
         self.update_outages();
-        self.node.view.update_full_peers(&self.node.peers);
+        self.update_full_peers();
         self.tick_full_disks();
         self.tick_eviction();
         self.lanes().divide_memory();

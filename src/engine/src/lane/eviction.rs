@@ -117,6 +117,13 @@ impl Lane {
         self.nothing_due_at_s = now_s;
     }
 
+    /// Estimates the bytes that the eviction policy may free in the partitions that `which` selects.
+    pub fn evictable_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
+        let replicas =
+            self.partitions.iter().filter(|partition| which(partition)).flat_map(|led| &led.replica);
+        replicas.map(|replica| replica.shard.evictable_bytes(self.state.view.config.eviction)).sum()
+    }
+
     /// Bytes of the entries in the partitions that `which` selects. Memory of range deletes counts as free.
     pub fn led_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
         let led = self.partitions.iter().filter(|partition| which(partition));

@@ -249,6 +249,19 @@ impl NodeView {
         bytes_max - bytes_max / self.reserved_part
     }
 
+    /// How far a node with the limit `bytes_max` may exceed [`NodeView::bytes_writable`] while other primaries evict
+    /// colder entries for it.
+    pub fn overdraft_bytes_max(&self, bytes_max: u64) -> u64 {
+        if self.config.eviction == EvictionPolicy::NoEviction { 0 } else { bytes_max / 16 }
+    }
+
+    /// Whether a node that uses `bytes` of `bytes_max` is full, which means that it has more than its own writes may ever
+    /// take. The margin is for replicated writes that were in flight when the node reached that amount.
+    pub fn is_full(&self, bytes: u64, bytes_max: u64) -> bool {
+        let margin = self.overdraft_bytes_max(bytes_max) + bytes_max / 32;
+        bytes_max > 0 && bytes > self.bytes_writable(bytes_max).saturating_add(margin)
+    }
+
     /// Returns the error text, without the leading `-`, if a write of `bytes` does not fit on this node's disk or
     /// on the disk of one of the `followers`.
     pub fn out_of_disk(

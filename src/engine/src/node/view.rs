@@ -121,20 +121,9 @@ impl SharedView {
         };
     }
 
-    /// Updates the list of peers whose memory is too full for writes. Partitions with a replica on such a peer count as
-    /// full too.
-    pub(crate) fn update_full_peers(&mut self, peers: &Peers) {
+    /// Sets the peers whose memory is too full for writes. Partitions with a replica on such a peer count as full too.
+    pub(crate) fn set_full_peers(&mut self, full: SmallVec<[NodeId; 4]>) {
         let view = &mut self.view;
-        let is_full = |bytes: u64, bytes_max: u64| {
-            // Allow a margin, because writes that were in flight when the peer reached its memory limit may take it
-            // slightly past that limit.
-            bytes_max > 0 && bytes > view.bytes_writable(bytes_max) + bytes_max / 32
-        };
-        let full = peers.iter().filter(|(_, peer)| is_full(peer.load.bytes, peer.load.bytes_max));
-        let full: SmallVec<[NodeId; 4]> = match view.config.eviction.evicts_any_key() {
-            true => SmallVec::new(),
-            false => full.map(|(node, _)| node).collect(),
-        };
         if full != view.full {
             view.full = full;
             self.version += 1;

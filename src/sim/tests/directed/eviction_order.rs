@@ -170,6 +170,37 @@ fn volatile_policies_spare_keys_without_an_expiry() {
     }
 }
 
+/// Regression: a node that waited for the eviction of colder keys elsewhere counted as full at its peers.
+#[test]
+fn volatile_policies_refuse_no_write_while_every_key_expires() {
+    for policy in [EvictionPolicy::VolatileLru, EvictionPolicy::VolatileTtl] {
+        for database in [0, 1] {
+            let mut cache = Cache::new(policy, 3);
+            (0..150).for_each(|number| cache.write(database, &format!("old{number}"), 4_000, " EX 1000"));
+            cache.cluster.run(SECOND_US);
+            for number in 0..1_500 {
+                cache.write(number % 2 * database, &format!("new{number}"), 4_000, " EX 2000");
+                cache.cluster.run(1_000);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_few_expiring_keys_do_not_let_a_primary_overfill_a_smaller_backup() {
+    let mut cache = Cache::new(EvictionPolicy::VolatileLru, 2);
+    let table = cache.cluster.engine(cache.nodes[0]).table().clone();
+    let spread = Spread { map: table.places.map_of(1), partitions: table.settings.partitions };
+    let primary = table.partitions[spread.partition(b"k").index()].primary;
+    cache.cluster.input(primary, |engine, _| engine.configure(|config| config.bytes_max = 64 << 20));
+    let value = "v".repeat(4_000);
+    assert!((0..800).any(|number| {
+        cache.cluster.run(5_000);
+        cache.call(1, &format!("SET expiring{number} v EX 600"));
+        cache.call(1, &format!("SET lasting{number} {value}")).starts_with("-OOM")
+    }));
+}
+
 #[test]
 fn random_eviction_gives_every_key_the_same_chance() {
     let mut cache = Cache::new(EvictionPolicy::AllKeysRandom, 1);
