@@ -218,6 +218,45 @@ fn data_that_the_cluster_cannot_store_is_only_skipped_on_request() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_restore_creates_no_map() {
+    let (cluster, directory) = (Cluster::start(1), tempfile::tempdir().expect("a directory"));
+    let (node, file, mut client) = (&cluster.nodes[0], directory.path().join("maps.rdb"), cluster.connect(0));
+    let map = |database: u8, name: &str| {
+        let field = format!("{database} 0 0 0 {name}");
+        let head = [&b"\xfa\x0cringdove-map"[..], &[field.len() as u8], field.as_bytes()].concat();
+        [&head[..], &[0xfe, database], b"\0\x01k\x01v"].concat()
+    };
+    client.words("DM.PUT used k v").expect("a reply");
+    for (last, reason) in
+        [(map(17, "used"), "`used` in the cluster has keys"), (b"\xf5\x03bad".to_vec(), "libraries")]
+    {
+        fs::write(&file, [&b"REDIS0010"[..], &map(16, "fresh"), &last, &[0xff], &[0; 8]].concat())
+            .expect("it is written");
+        let (restored, said) = run("restore", &file, node, &[]);
+        assert!(!restored && said.contains(reason), "{said}");
+    }
+    // Maps are numbered in the order of their creation.
+    let client = Client::connect(ClientConfig::new([node.quic.to_string()])).await.expect("it is up");
+    let id = async |name: &str| client.open_map(name, Default::default()).await.expect("a map").0;
+    assert_eq!(id("used").await + 1, id("next").await);
+}
+
+#[test]
+fn a_restore_that_runs_out_of_memory_counts_the_keys_that_it_has_loaded() {
+    let cluster = Cluster::with_flags(1, &["--standalone", "--max-memory", "1mb"]);
+    let (file, mut client) = (tempfile::NamedTempFile::new().expect("a file"), cluster.connect(0));
+    let entry = |number: u32| [&b"\0\x04"[..], &number.to_le_bytes(), b"\x43\xe8", &[b'v'; 1_000]].concat();
+    let entries: Vec<u8> = (0..2_000).flat_map(entry).collect();
+    fs::write(&file, [&b"REDIS0010"[..], &entries, &[0xff], &[0; 8]].concat()).expect("it is written");
+    for flags in [&[][..], &["--skip-unsupported"]] {
+        client.words("FLUSHALL").expect("a reply");
+        let (restored, said) = run("restore", file.path(), &cluster.nodes[0], flags);
+        let Ok(Reply::Integer(keys @ 1..)) = client.words("DBSIZE") else { panic!("no keys: {said}") };
+        assert!(!restored && said.contains(&format!("At least {keys} of 2000 keys")), "{keys}: {said}");
+    }
+}
+
 #[test]
 fn restoring_an_invalid_file_changes_nothing() {
     let cluster = Cluster::start(1);

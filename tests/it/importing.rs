@@ -7,6 +7,7 @@ use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::ports::free_port;
 use ringdove_testkit::process::Process;
 use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::Resp;
 use ringdove_testkit::wait::eventually;
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use std::fs;
@@ -239,6 +240,70 @@ fn unsupported_data_is_refused_or_skipped() {
         import.child.lines.wait_for(reason);
     }
     assert_eq!(run(&mut cluster.connect(0), &["DBSIZE"]), Reply::Integer(1));
+}
+
+#[test]
+fn a_refused_write_costs_only_the_keys_that_depend_on_it() {
+    for layout in ["--standalone", "--partitions=16"] {
+        let Some(source) = Source::start("redis-server", &[]) else { return };
+        let cluster = Cluster::with_flags(1, &[layout, "--max-value-size", "1mb", "--max-memory", "4mb"]);
+        let mut client = source.connect();
+        // Writes a list that is larger than the cluster's memory.
+        let fill = |client: &mut Resp, key: &str| {
+            let script = "for i = 1, 100 do redis.call('rpush', KEYS[1], ('x'):rep(60000)) end";
+            assert_eq!(client.call(&["EVAL", script, "1", key]).expect("a reply"), Reply::Null);
+        };
+        fill(&mut client, "early");
+        (0..100).for_each(|number| drop(run(&mut client, &[&format!("SET small{number} {number:0999}")])));
+        let mut import = Import::follow(&source, &cluster.nodes[0], &["--skip-unsupported"]);
+        import.child.lines.wait_for("following");
+        // The import sends a whole transaction before it hears of the first refusal.
+        run(
+            &mut client,
+            &["MULTI", "SET grown 1", "SETBIT grown 9000000 1", "COPY grown copy", "COPY grown other DB 1"],
+        );
+        run(&mut client, &["BITOP AND masked grown grown", "SETRANGE replaced 2000000 x", "SET replaced 1"]);
+        run(
+            &mut client,
+            &[
+                "ZADD scores 0x10 m",
+                "ZADD scores 1 n",
+                "RPUSH ids own",
+                "SORT ids BY nosort GET gr* STORE sorted",
+            ],
+        );
+        run(&mut client, &["LMOVE sorted moved LEFT LEFT", "SWAPDB 1 2", "EXEC"]);
+        import.catches_up(&source);
+        fill(&mut client, "late");
+        import.catches_up(&source);
+        run(
+            &mut client,
+            &["APPEND copy x", "RPUSH late x", "INCR replaced", "DEL masked", "APPEND masked x"],
+        );
+        import.child.signal(Signal::TERM);
+        import.exits(0);
+        import.child.lines.wait_for("keys on which SETBIT failed");
+        run(&mut client, &["DEL early late grown copy scores sorted moved", "SELECT 2", "DEL other"]);
+        assert_same(source.address, cluster.nodes[0].resp, 104);
+    }
+}
+
+#[test]
+fn a_part_of_a_string_is_changed_without_copying_the_string() {
+    let Some(source) = Source::start("redis-server", &[]) else { return };
+    let (cluster, mut client) = (Cluster::start(1), source.connect());
+    let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
+    import.child.lines.wait_for("following");
+    run(&mut client, &["SETRANGE s 100000 x"]);
+    import.catches_up(&source);
+    let mut listener = cluster.connect(0);
+    run(&mut listener, &["CONFIG SET notify-keyspace-events KAm", "SUBSCRIBE __keyspace@0__:s"]);
+    run(&mut client, &["SETBIT s 7 1", "SETRANGE s 9 x", "APPEND s x", "BITFIELD s SET u8 99 1"]);
+    for event in ["setbit", "setrange", "append", "setbit"] {
+        let Ok(Reply::Array(message)) = listener.reply() else { panic!("no event") };
+        assert_eq!(message[2], Reply::Bulk(event.into()));
+    }
+    import.switch_over();
 }
 
 #[test]

@@ -117,3 +117,36 @@ fn the_limits_of_the_cluster_are_checked_before_anything_is_written() {
         assert_same(source.address, cluster.nodes[0].resp, 1);
     }
 }
+
+#[test]
+fn a_duplicate_of_an_idempotent_producer_adds_no_entry() {
+    let (cluster, file) = (Cluster::start(1), tempfile::NamedTempFile::new().expect("a file"));
+    let commands = ["xadd s IDMP p 1 5-0 a 1", "xadd s IDMP p 1 * a 1", "XADD s MAXLEN 0 IDMPAUTO p * a 1"];
+    fs::write(&file, log(&commands)).expect("it is written");
+    restore(&cluster, file.path(), &[], 0, "restored 1 keys");
+    assert_eq!(run(&mut cluster.connect(0), &["XLEN s"]), Reply::Integer(1));
+}
+
+#[test]
+fn the_additions_of_keydb_and_dragonfly_are_loaded_or_named() {
+    let (cluster, file) = (Cluster::start(1), tempfile::NamedTempFile::new().expect("a file"));
+    let write = |parts: &[&[u8]]| {
+        fs::write(&file, [b"REDIS0009", &parts.concat()[..], b"\xff", &[0; 8]].concat())
+            .expect("it is written")
+    };
+    let expiry = b"\xfa\x13keydb-subexpire-key\x01f\xfa\x14keydb-subexpire-when\x0d4102444800000";
+    let (hash, stamp) = (b"\x04\x01h\x02\x01f\x01v\x01g\x01v", b"\xfa\x0bmvcc-tstamp\x011");
+    let cron = [&b"\x40\x01c\x01s"[..], &[0; 16], b"\x01\x01k\0"].concat();
+    write(&[hash, expiry, stamp, b"\x02\x01s\x01\x01f", expiry, &cron]);
+    restore(&cluster, file.path(), &[], 1, "KeyDB's expiries of members (1)");
+    restore(&cluster, file.path(), &["--skip-unsupported"], 0, "cron jobs of KeyDB (1)");
+    let expiries = Reply::Array([4_102_444_800_000, -1].map(Reply::Integer).into());
+    assert_eq!(run(&mut cluster.connect(0), &["HPEXPIRETIME h FIELDS 2 f g"]), expiries);
+
+    let (version, sticky) = (b"\xfa\x06df-ver\x02v1", b"\xdc\x01\0\0\0");
+    write(&[version, b"\x1e\x01j\x02{}", b"\x20\x01s\x01\x01m\x02-1", sticky, hash]);
+    restore(&cluster, file.path(), &[], 1, "JSON documents of Dragonfly (1)");
+    restore(&cluster, file.path(), &["--skip-unsupported"], 0, "restored 1 keys");
+    write(&[version, b"\x21\x01b"]);
+    restore(&cluster, file.path(), &["--skip-unsupported"], 1, "only Dragonfly has");
+}

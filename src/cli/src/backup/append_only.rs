@@ -6,15 +6,15 @@
 use super::source::{Source, temporary_file, temporary_file_error};
 use crate::Failure;
 use crate::progress::Progress;
+use crate::transfer::footprint::operands;
 use crate::transfer::log::Log;
-use crate::transfer::replay::{Change, Replay, operands, supported};
+use crate::transfer::replay::{Change, Replay, supported};
 use crate::transfer::scratch::Scratch;
-use crate::transfer::skipped::Skipped;
+use crate::transfer::skipped::{Skipped, failed};
 use crate::transfer::snapshot::HIGH_DATABASES;
 use crate::transfer::target::Capabilities;
 use crate::transfer::value::Decoded;
 use crate::transfer::{Command, borrowed, shown};
-use ringdove_core::text::visible;
 use ringdove_store::rdb::file::{Entry, FileReader, FileWriter, Part};
 use ringdove_store::rdb::{self, functions};
 use std::collections::BTreeMap;
@@ -129,11 +129,11 @@ impl AppendOnly {
     /// Runs a command. If it fails, the keys that it should have changed are skipped.
     fn write(&mut self, database: u16, command: &Command) {
         let Err(error) = self.scratch.run(database, command) else { return };
-        let reason = format!("keys on which {} failed with `{}`", shown(&command[0]), visible(&error));
+        let reason = failed(&command[0], &error);
         for operand in operands(database.into(), command).into_iter().flatten() {
             if operand.is_written {
                 self.scratch.delete(operand.database as u16, &operand.key);
-                self.replay.skipped.add_key(operand.database, &operand.key, reason.clone().into());
+                self.replay.skipped.add_key(operand.database, &operand.key, reason.clone());
             }
         }
     }

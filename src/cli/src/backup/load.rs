@@ -113,20 +113,18 @@ pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
     let capabilities = with_client(connection, async |client| Capabilities::of(&client).await)?;
     // Validate everything before anything is loaded, so that a damaged file changes nothing.
     let (source, skipped) = input.into_snapshot(capabilities)?;
-    let contents = Contents::check(source.reader()?, capabilities, skipped)
+    let mut contents = Contents::check(source.reader()?, capabilities, skipped)
         .map_err(|error| failed(&args.file, error))?;
     if !args.skip_unsupported {
         contents.require_all(&name, capabilities)?;
     }
     let mut loaded = Loaded::default();
     let libraries = with_client(connection, async |client| {
-        let destinations = contents.destinations(&client, args.over).await?;
+        contents.check_destinations(&client, args.over).await?;
         let libraries =
             functions::restore(&client, &contents.libraries, args.over, args.skip_unsupported).await?;
-        let mut target = Target::new(client).await?;
-        if let Err(Failure(why)) =
-            contents.load(source.reader()?, &destinations, &mut target, &mut loaded).await
-        {
+        let mut target = Target::new(client, args.skip_unsupported).await?;
+        if let Err(Failure(why)) = contents.load(source.reader()?, &mut target, &mut loaded).await {
             let (why, keys, all) = (why.trim_end_matches('.'), loaded.keys, contents.keys);
             let remedy = "to continue, run the command again with --over";
             return Err(Failure(format!("{why}. At least {keys} of {all} keys are loaded; {remedy}")));
@@ -137,7 +135,7 @@ pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
         0 => String::new(),
         count => format!("; {count} more had expired"),
     };
-    eprintln!("ringdove: restored {} keys from {name}{expired}", loaded.keys - loaded.expired);
+    eprintln!("ringdove: restored {} keys from {name}{expired}", loaded.keys.saturating_sub(loaded.expired));
     if libraries > 0 {
         eprintln!("ringdove: restored {libraries} function libraries");
     }

@@ -10,7 +10,7 @@ mod save;
 pub mod source;
 
 pub use load::{LoadArgs, load};
-pub use save::{SaveArgs, save};
+pub use save::{SaveArgs, find_map_with_keys, save};
 
 use ringdove_client::Error;
 use std::time::{Duration, Instant};

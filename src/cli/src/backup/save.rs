@@ -11,8 +11,8 @@ use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
 use ringdove_engine::journal::export::Export;
 use ringdove_server::config::{ByteSize, path};
-use ringdove_store::rdb::file::{FileWriter, LARGE, is_map, map_of};
-use std::collections::HashSet;
+use ringdove_store::rdb::file::{FileWriter, LARGE, NamedMap, is_map, map_of};
+use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -199,6 +199,22 @@ async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), F
     }
     progress.clear();
     end_file(writer, keys)
+}
+
+/// Returns one of these named maps that has keys, if there is any. Asking for a map by its name would create the map, so
+/// this function scans the cluster instead.
+pub async fn find_map_with_keys(client: &Client, names: &BTreeSet<&str>) -> Result<Option<String>, Failure> {
+    let mut cursor = b"0".to_vec();
+    loop {
+        let (next, records) = page(client, &cursor).await?;
+        let mut maps =
+            records.iter().filter_map(|(_, record)| Some(NamedMap::of_record(record)?.definition.name));
+        let found = maps.find(|name| names.contains(name.as_str()));
+        if found.is_some() || next == b"0" {
+            return Ok(found);
+        }
+        cursor = next;
+    }
 }
 
 /// One page of a scan: the cursor of the next page, and the records, each with its database number.

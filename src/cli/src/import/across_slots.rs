@@ -5,14 +5,13 @@
 
 use super::expiry::{scan_page, strings};
 use crate::Failure;
-use crate::transfer::replay::Operand;
+use crate::transfer::footprint::{Operand, sort_patterns};
 use crate::transfer::scratch::Scratch;
 use crate::transfer::target::{Sink, Target};
 use crate::transfer::value::Decoded;
-use crate::transfer::{Command, borrowed, command, shown};
+use crate::transfer::{Command, borrowed, command};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
-use ringdove_core::text::visible;
 use ringdove_store::record::Limits;
 use std::collections::BTreeSet;
 
@@ -21,6 +20,19 @@ const SWAP_KEYS: usize = 128;
 
 /// A key in a database.
 type Place<'a> = (u16, &'a [u8]);
+
+/// Why a command was not applied.
+enum Stop {
+    /// The values of its keys cannot be read, or the command fails on them.
+    Refused(String),
+    Failed(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Failed(failure)
+    }
+}
 
 /// The replies to `DUMP` and `PEXPIRETIME` for a key.
 struct Stored([Reply; 2]);
@@ -31,15 +43,18 @@ impl Stored {
     }
 
     /// The commands that make `key` a copy of this key.
-    fn commands(&self, key: &[u8]) -> Result<Vec<Command>, Failure> {
+    fn commands(&self, key: &[u8]) -> Result<Vec<Command>, Stop> {
+        if let Some(why) = self.0.iter().find_map(Reply::error) {
+            return Err(Stop::Refused(why.to_owned()));
+        }
         let [Reply::Bulk(dump), Reply::Integer(expiry)] = &self.0 else {
             return Ok(vec![command!["DEL", key]]);
         };
         let decoded = Decoded::new(key, dump, u64::try_from(*expiry).unwrap_or(0));
-        Ok(decoded.map_err(|_| Failure(format!("cannot decode `{}`", shown(key))))?.commands().collect())
+        Ok(decoded.map_err(|_| Stop::Refused("the value cannot be decoded".to_owned()))?.commands().collect())
     }
 
-    async fn write(&self, target: &mut Target, (database, key): Place<'_>) -> Result<(), Failure> {
+    async fn write(&self, target: &mut Target, (database, key): Place<'_>) -> Result<(), Stop> {
         for command in self.commands(key)? {
             target.write(MapId::of_database(database), command).await?;
         }
@@ -50,25 +65,8 @@ impl Stored {
 async fn fetch(target: &mut Target, places: &[Place<'_>]) -> Result<Vec<Stored>, Failure> {
     let reads =
         |&(database, key): &Place<'_>| Stored::reads(key).map(|read| (MapId::of_database(database), read));
-    let mut replies = target.call_all(&places.iter().flat_map(reads).collect::<Vec<_>>()).await?.into_iter();
+    let mut replies = target.read_all(&places.iter().flat_map(reads).collect::<Vec<_>>()).await?.into_iter();
     Ok(std::iter::from_fn(|| Some(Stored([replies.next()?, replies.next()?]))).collect())
-}
-
-/// The patterns by which `SORT` looks up other keys.
-pub fn sort_patterns(command: &Command) -> impl Iterator<Item = &[u8]> {
-    let options = command.get(2..).filter(|_| command[0] == b"SORT").unwrap_or_default();
-    let is_lookup = |word: &[u8]| word.eq_ignore_ascii_case(b"BY") || word.eq_ignore_ascii_case(b"GET");
-    options
-        .windows(2)
-        .filter(move |pair| is_lookup(&pair[0]) && pair[1].contains(&b'*'))
-        .map(|pair| &pair[1][..])
-}
-
-/// The key that a pattern of `SORT` names for an element. A pattern may end with `->` and the name of a field.
-fn looked_up(pattern: &[u8], element: &[u8]) -> Vec<u8> {
-    let (prefix, rest) = pattern.split_at(pattern.iter().position(|&byte| byte == b'*').unwrap_or(0));
-    let arrow = rest.windows(3).position(|bytes| bytes.starts_with(b"->"));
-    [prefix, element, &rest[1..arrow.unwrap_or(rest.len())]].concat()
 }
 
 /// Applies a canonical command, whose keys are `operands`.
@@ -78,21 +76,36 @@ pub async fn write(
     command: &Command,
     operands: &[Operand],
 ) -> Result<(), Failure> {
+    match try_write(target, database, command, operands).await {
+        Ok(()) => Ok(()),
+        Err(Stop::Refused(why)) => target.refuse(MapId::of_database(database), command, why),
+        Err(Stop::Failed(failure)) => Err(failure),
+    }
+}
+
+async fn try_write(
+    target: &mut Target,
+    database: u16,
+    command: &Command,
+    operands: &[Operand],
+) -> Result<(), Stop> {
     let map = MapId::of_database(database);
     // Moving one element must not copy both collections.
     match borrowed(command)[..] {
         [b"SMOVE", from, to, member] => {
             target.write(map, command!["SREM", from, member]).await?;
-            target.write(map, command!["SADD", to, member]).await
+            Ok(target.write(map, command!["SADD", to, member]).await?)
         }
         [b"LMOVE", from, to, from_end, to_end] => {
             let is_left = |end: &[u8]| end.eq_ignore_ascii_case(b"LEFT");
             let (index, first, last) = if is_left(from_end) { ("0", "1", "-1") } else { ("-1", "0", "-2") };
-            let Reply::Bulk(element) = target.call(map, command!["LINDEX", from, index]).await? else {
-                return Err(Failure(format!("the list `{}` is missing in the cluster", shown(from))));
+            let Reply::Bulk(element) = target.read(map, command!["LINDEX", from, index]).await? else {
+                return Err(Stop::Refused("the list is missing in the cluster".to_owned()));
             };
             target.write(map, command!["LTRIM", from, first, last]).await?;
-            target.write(map, command![if is_left(to_end) { "LPUSH" } else { "RPUSH" }, to, element]).await
+            Ok(target
+                .write(map, command![if is_left(to_end) { "LPUSH" } else { "RPUSH" }, to, element])
+                .await?)
         }
         _ => compute(target, database, command, operands).await,
     }
@@ -103,24 +116,23 @@ async fn compute(
     database: u16,
     command: &Command,
     operands: &[Operand],
-) -> Result<(), Failure> {
+) -> Result<(), Stop> {
     let mut lookups = Vec::new();
     if sort_patterns(command).next().is_some() {
         let elements = target
-            .call(MapId::of_database(database), command!["SORT_RO", command[1], "BY", "nosort"])
+            .read(MapId::of_database(database), command!["SORT_RO", command[1], "BY", "nosort"])
             .await?;
-        for pattern in sort_patterns(command) {
-            lookups.extend(strings(&elements).map(|element| looked_up(pattern, element)));
+        if let Some(why) = elements.error() {
+            return Err(Stop::Refused(why.to_owned()));
+        }
+        for (prefix, suffix) in sort_patterns(command) {
+            lookups.extend(strings(&elements).map(|element| [prefix, element, suffix].concat()));
         }
     }
     let named = operands.iter().map(|operand| (operand.database as u16, &operand.key[..]));
     let places: Vec<Place<'_>> = named.chain(lookups.iter().map(|key| (database, &key[..]))).collect();
     let mut scratch = Scratch::new(Limits::default());
-    let mut run = |database: u16, step: &Command| {
-        let failed =
-            |error: String| Failure(format!("cannot apply {}: {}", shown(&command[0]), visible(&error)));
-        scratch.run(database, step).map_err(failed)
-    };
+    let mut run = |database: u16, step: &Command| scratch.run(database, step).map_err(Stop::Refused);
     for (&(database, key), stored) in places.iter().zip(fetch(target, &places).await?) {
         stored.commands(key)?.iter().try_for_each(|step| run(database, step).map(drop))?;
     }
@@ -150,7 +162,14 @@ pub async fn swap(target: &mut Target, [one, other]: [u16; 2]) -> Result<(), Fai
     let places: Vec<Place<'_>> = keys.iter().flat_map(|key| [(one, &key[..]), (other, &key[..])]).collect();
     for places in places.chunks(2 * SWAP_KEYS) {
         for (index, stored) in fetch(target, places).await?.iter().enumerate() {
-            stored.write(target, places[index ^ 1]).await?;
+            let (database, key) = places[index ^ 1];
+            match stored.write(target, (database, key)).await {
+                Ok(()) => {}
+                Err(Stop::Refused(why)) => {
+                    target.refuse(MapId::of_database(database), &command!["RESTORE", key, "0", ""], why)?;
+                }
+                Err(Stop::Failed(failure)) => return Err(failure),
+            }
         }
     }
     Ok(())

@@ -1,11 +1,14 @@
 //! Applies the changes in a replication stream to the cluster.
 
-use super::across_slots::{self, sort_patterns};
+use super::across_slots;
 use super::expiry::{Expiries, items};
+use super::history::History;
 use crate::Failure;
 use crate::backup::with_retries;
-use crate::transfer::replay::{Change, Operand, operands};
+use crate::transfer::footprint::{Operand, operands, sort_patterns};
+use crate::transfer::replay::Change;
 use crate::transfer::rewrite::field_options;
+use crate::transfer::skipped::Skipped;
 use crate::transfer::target::{Sink, Target};
 use crate::transfer::{Command, borrowed, command, number, shown};
 use ringdove_client::Error;
@@ -17,9 +20,10 @@ use ringdove_core::text::visible;
 pub struct Applier {
     pub target: Target,
     pub expiries: Expiries,
+    pub history: History,
     /// Whether the cluster may have data that does not come from this source.
     pub is_shared: bool,
-    /// Whether to skip function libraries that the cluster refuses.
+    /// Whether to skip the keys and function libraries that the cluster refuses.
     pub skips_unsupported: bool,
 }
 
@@ -38,14 +42,26 @@ impl Sink for Applier {
 }
 
 impl Applier {
-    /// Waits until the cluster has all changes so far.
-    pub async fn commit(&mut self) -> Result<(), Failure> {
+    /// Waits until the cluster has all changes so far. Deletes the keys that are wrong because the cluster has refused a
+    /// write, and adds them to `skipped`.
+    pub async fn commit(&mut self, skipped: &mut Skipped) -> Result<(), Failure> {
         self.target.flush().await?;
-        self.expiries.update(&mut self.target).await
+        self.expiries.update(&mut self.target).await?;
+        let (refusals, history) = (self.target.take_refusals().await?, std::mem::take(&mut self.history));
+        self.target.step = 0;
+        if refusals.is_empty() {
+            return Ok(());
+        }
+        let wrong = history.wrong_keys(refusals);
+        wrong.keys().for_each(|(database, key, reason)| skipped.add_key(database, key, reason.clone()));
+        self.discard(wrong.keys().map(|(database, key, _)| (MapId::of_database(database as u16), key))).await
     }
 
     /// Applies or queues a change.
     pub async fn apply(&mut self, change: Change) -> Result<(), Failure> {
+        if self.skips_unsupported {
+            self.target.step = self.history.push(&change);
+        }
         match change {
             Change::Write(database, command) => self.apply_write(database, command).await,
             Change::Flush(_) | Change::Swap(_) if self.is_shared => Err(Failure(
@@ -69,7 +85,7 @@ impl Applier {
     async fn apply_write(&mut self, database: u16, command: Command) -> Result<(), Failure> {
         let (map, operands) =
             (MapId::of_database(database), operands(database.into(), &command).unwrap_or_default());
-        if let (b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE", [from, to]) = (&command[0][..], &operands[..]) {
+        if let (b"RENAME" | b"COPY" | b"MOVE", [from, to]) = (&command[0][..], &operands[..]) {
             self.expiries.copy(from, to);
         }
         let is_here = |operand: &Operand| operand.database == u64::from(database);
@@ -106,7 +122,11 @@ impl Applier {
         let (key, new_ms) = (&command[1], number(&command[2]).unwrap_or(0));
         let fields = &command[2 + field_options(&command).count()..];
         let stored =
-            self.target.call(map, [command!["HPEXPIRETIME", key].as_slice(), fields].concat()).await?;
+            self.target.read(map, [command!["HPEXPIRETIME", key].as_slice(), fields].concat()).await?;
+        if stored.error().is_some() {
+            // The cluster will refuse the command itself.
+            return Ok(Some(command));
+        }
         let meets = |stored: &Reply| match *stored {
             Reply::Integer(ms @ 0..) if has(b"GT") => new_ms > self.expiries.original(ms as u64),
             Reply::Integer(ms @ 0..) => new_ms < self.expiries.original(ms as u64),

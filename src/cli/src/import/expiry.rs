@@ -10,7 +10,7 @@
 
 use crate::Failure;
 use crate::progress::Progress;
-use crate::transfer::replay::Operand;
+use crate::transfer::footprint::Operand;
 use crate::transfer::rewrite::expiry_of;
 use crate::transfer::target::{Sink, Target};
 use crate::transfer::{Command, command, now_ms, number, shown};
@@ -175,6 +175,7 @@ impl Expiries {
     /// Gives all held keys and fields their real expiries.
     pub async fn release(&mut self, target: &mut Target) -> Result<(), Failure> {
         self.is_released = true;
+        target.skips_refused = false;
         let (mut progress, mut released) = (Progress::new(), 0);
         for (database, schedule) in (0..).zip(std::mem::take(&mut self.schedules)) {
             let held: Vec<_> = schedule.keys.into_iter().filter(|(_, watched)| watched.is_held).collect();

@@ -118,7 +118,7 @@ impl Follower<'_> {
                 }
                 let what = self.replay.skipped.describe();
                 if !applier.skips_unsupported {
-                    applier.commit().await?;
+                    applier.commit(&mut self.replay.skipped).await?;
                     return Err(Failure(format!(
                         "the source wrote data that the cluster cannot store: {what}. --skip-unsupported leaves \
                          such data out"
@@ -130,7 +130,12 @@ impl Follower<'_> {
                 applier.apply(change).await?;
             }
         }
-        applier.commit().await
+        let had_skipped = !self.replay.skipped.is_empty();
+        applier.commit(&mut self.replay.skipped).await?;
+        if !had_skipped && !self.replay.skipped.is_empty() {
+            eprintln!("ringdove: skipping {}", self.replay.skipped.describe());
+        }
+        Ok(())
     }
 
     /// The offset up to which the stream must be applied before the import ends.

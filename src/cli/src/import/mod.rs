@@ -3,13 +3,15 @@
 //! [`address`], [`link`] and [`replication`] talk to the source. The source's snapshot is checked and loaded like the
 //! file of `ringdove restore`. With `--follow`, [`receiver`] meanwhile buffers the later writes, and [`follow`] then
 //! passes them to [`apply`]. [`expiry`] and [`across_slots`] cover the two ways in which a cluster differs from a
-//! replica: it removes expired keys by itself, and its keys may be in several partitions.
+//! replica: it removes expired keys by itself, and its keys may be in several partitions. [`history`] finds the keys to
+//! skip after the cluster has refused a write.
 
 mod across_slots;
 mod address;
 mod apply;
 mod expiry;
 mod follow;
+mod history;
 mod link;
 mod receiver;
 mod replication;
@@ -28,6 +30,7 @@ use apply::Applier;
 use clap::Args;
 use expiry::Expiries;
 use follow::Follower;
+use history::History;
 use link::{Link, Source};
 use receiver::{Receiver, Stream};
 use ringdove_client::Client;
@@ -123,13 +126,14 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
         contents.require_all(&name, capabilities)?;
     }
     with_client(connection, async |client| {
-        let destinations = contents.destinations(&client, args.allows_keys()).await?;
+        contents.check_destinations(&client, args.allows_keys()).await?;
         let mut signals = Signals::catch()?;
         let (replaces, skips) = (args.allows_keys(), args.skip_unsupported);
         let libraries = functions::restore(&client, &contents.libraries, replaces, skips).await?;
         let mut applier = Applier {
-            target: Target::new(client).await?,
+            target: Target::new(client, skips).await?,
             expiries: Expiries::default(),
+            history: History::default(),
             is_shared: had_keys || args.shard,
             skips_unsupported: skips,
         };
@@ -138,8 +142,8 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
             eprintln!("ringdove: loading {} keys", contents.keys);
             let load = async {
                 match args.follow {
-                    true => contents.load(input, &destinations, &mut applier, &mut loaded).await,
-                    false => contents.load(input, &destinations, &mut applier.target, &mut loaded).await,
+                    true => contents.load(input, &mut applier, &mut loaded).await,
+                    false => contents.load(input, &mut applier.target, &mut loaded).await,
                 }
             };
             tokio::select! {

@@ -5,8 +5,9 @@
 //! [`rewrite`] reduces its commands to a few canonical forms, and [`replay`] decides which changes they cause.
 //!
 //! [`target`] sends writes to the cluster. [`scratch`] runs commands in this process instead, and [`skipped`] records
-//! the data that the cluster cannot store.
+//! the data that the cluster cannot store. [`footprint`] finds the keys that depend on such data.
 
+pub mod footprint;
 pub mod log;
 pub mod replay;
 pub mod rewrite;

@@ -4,18 +4,17 @@
 //! recorded as [skipped](Skipped). It stays skipped until the source deletes or replaces it, and so does every key that
 //! is computed from it.
 
+use super::footprint::{DEPENDENT, Footprint, Operand};
 use super::rewrite::rewrite;
 use super::scratch::Scratch;
 use super::skipped::{Reason, Skipped};
 use super::snapshot::HIGH_DATABASES;
 use super::target::Capabilities;
 use super::value::{Decoded, OVERSIZED};
-use super::{Command, borrowed, command, now_ms, number, shown};
+use super::{Command, command, now_ms, number, shown};
 use crate::Failure;
 use ringdove_client::Error;
-use ringdove_commands::command::{Route, resolve};
 use ringdove_core::database::DATABASES;
-use ringdove_core::key_spec::Access;
 
 /// A change to the data.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,40 +27,6 @@ pub enum Change {
     Swap([u16; 2]),
     /// A subcommand of `FUNCTION`, whose name is in upper case.
     Function(Command),
-}
-
-/// A key that a command names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operand {
-    pub database: u64,
-    pub key: Vec<u8>,
-    pub is_written: bool,
-}
-
-/// The keys of a command in `database`, in the order of the arguments. Returns `None` unless the command is known and
-/// works on keys.
-pub fn operands(database: u64, command: &Command) -> Option<Vec<Operand>> {
-    let args = borrowed(command);
-    let spec =
-        resolve(&args).ok().filter(|spec| !matches!(spec.route, Route::Session(_) | Route::Script(_)))?;
-    let operand = |(key, access): (&[u8], Access)| Operand {
-        database,
-        key: key.to_vec(),
-        is_written: access == Access::Write,
-    };
-    let mut operands: Vec<Operand> = spec.accesses(&args).map(operand).collect();
-    match args[..] {
-        [b"MOVE", key, to] => {
-            operands.push(Operand { database: number(to)?, key: key.to_vec(), is_written: true })
-        }
-        [b"COPY", _, _, ref options @ ..] => {
-            if let Some(at) = options.iter().rposition(|option| option.eq_ignore_ascii_case(b"DB")) {
-                operands.get_mut(1)?.database = number(options.get(at + 1)?)?;
-            }
-        }
-        _ => {}
-    }
-    (!operands.is_empty()).then_some(operands)
 }
 
 /// Returns the number of a database if the cluster has that database.
@@ -113,38 +78,51 @@ impl Replay {
                         .to_owned(),
                 ));
             }
-            _ => {
-                for command in rewrite(command, now_ms()).ok_or_else(invalid)? {
-                    self.write(command, changes);
-                }
+            // These commands remove keys that they do not name.
+            (b"CLUSTER" | b"TRIMSLOTS" | b"SFLUSH", _) => {
+                return Err(Failure(format!(
+                    "the source has moved or emptied slots of a Redis Cluster with {name}, which cannot be applied"
+                )));
             }
+            _ => match rewrite(&mut command, now_ms()) {
+                Some(commands) => commands.into_iter().for_each(|command| self.write(command, changes)),
+                None => self.skip_written(
+                    &command,
+                    &format!("writes by {name} with unknown arguments").into(),
+                    changes,
+                ),
+            },
         }
         Ok(())
     }
 
     fn write(&mut self, command: Command, changes: &mut Vec<Change>) {
-        let Some(operands) = operands(self.database, &command) else {
-            let reason: Reason = format!("writes by the unsupported command {}", shown(&command[0])).into();
-            // The first argument is a key, except in the commands of the search module, which name an index.
-            let names_index = command[0].starts_with(b"FT.") || command[0].starts_with(b"_FT.");
-            match command.get(1).filter(|_| !names_index) {
-                Some(key) => self.skip(self.database, key, reason, changes),
-                None => self.skipped.add_other(reason),
-            }
-            return;
+        let Some(footprint) = Footprint::of(self.database, &command) else {
+            let reason = format!("writes by the unsupported command {}", shown(&command[0]));
+            return self.skip_written(&command, &reason.into(), changes);
         };
-        let keeps_expiry = command.get(3).is_some_and(|option| option == b"KEEPTTL");
-        if matches!(&command[0][..], b"DEL" | b"RESTORE") || (command[0] == b"SET" && !keeps_expiry) {
-            self.skipped.remove(self.database, &command[1]);
-        }
+        let is_dependent = footprint.meets(&mut self.skipped);
         let is_storable = |operand: &Operand| self.can_store(operand.database, &operand.key);
-        if command[0] == b"DEL" && !operands.iter().all(is_storable) {
+        if command[0] == b"DEL" && !footprint.operands.iter().all(is_storable) {
             return;
         }
-        if let Err(reason) = self.try_write(command, &operands, changes) {
-            for operand in operands.iter().filter(|operand| operand.is_written) {
-                self.skip(operand.database, &operand.key, reason.clone(), changes);
-            }
+        if let Err(reason) = self.try_write(command, &footprint.operands, is_dependent, changes) {
+            footprint.written().for_each(|it| self.skip(it.database, &it.key, reason.clone(), changes));
+        }
+    }
+
+    /// Skips the keys of a command that cannot be applied.
+    fn skip_written(&mut self, command: &Command, reason: &Reason, changes: &mut Vec<Change>) {
+        if let Some(footprint) = Footprint::of(self.database, command) {
+            return footprint
+                .written()
+                .for_each(|it| self.skip(it.database, &it.key, reason.clone(), changes));
+        }
+        // The first argument is a key, except in the commands of the search module, which name an index.
+        let names_index = command[0].starts_with(b"FT.") || command[0].starts_with(b"_FT.");
+        match command.get(1).filter(|_| !names_index) {
+            Some(key) => self.skip(self.database, key, reason.clone(), changes),
+            None => self.skipped.add_other(reason.clone()),
         }
     }
 
@@ -152,14 +130,15 @@ impl Replay {
         &self,
         command: Command,
         operands: &[Operand],
+        is_dependent: bool,
         changes: &mut Vec<Change>,
     ) -> Result<(), Reason> {
         let database = supported(self.database).ok_or(HIGH_DATABASES)?;
         for operand in operands {
             supported(operand.database).ok_or(HIGH_DATABASES)?;
-            if self.skipped.has(operand.database, &operand.key) {
-                return Err("keys that were changed together with a skipped key".into());
-            }
+        }
+        if is_dependent {
+            return Err(DEPENDENT.into());
         }
         if command[0] == b"RESTORE" {
             let decoded = Decoded::new(&command[1], &command[3], number(&command[2]).unwrap_or(0))?;
@@ -167,7 +146,8 @@ impl Replay {
             changes.extend(decoded.commands().map(|command| Change::Write(database, command)));
             return Ok(());
         }
-        if command.iter().any(|arg| arg.len() > self.capabilities.safe_bytes()) {
+        // Trying a SETRANGE would build the whole string up to its offset, so only the cluster checks that command.
+        if command[0] != b"SETRANGE" && command.iter().any(|arg| arg.len() > self.capabilities.safe_bytes()) {
             let tried = Scratch::new(self.capabilities.limits).run(database, &command);
             if tried.is_err_and(|text| matches!(Error::of_reply(&text), Error::TooLarge(_))) {
                 return Err(OVERSIZED.into());
@@ -206,6 +186,11 @@ mod tests {
             ("SADD set short", ""),
             ("SUNIONSTORE union set other", "0 DEL union"),
             ("SET union new", "0 SET union new"),
+            ("SORT list BY x* STORE union", "0 SORT list BY x* STORE union"),
+            ("SORT list GET s*t->f STORE union", "0 DEL union"),
+            ("DELEX union", "0 DEL union"),
+            ("SET union v NEW", "0 DEL union"),
+            ("DEL union", "0 DEL union"),
             ("SET 12345678901 v", ""),
             ("ARSET array 0 x", "0 DEL array"),
             ("SWAPDB 0 1", "Swap([0, 1])"),
@@ -229,5 +214,6 @@ mod tests {
         assert!(replay.skipped.describe().ends_with(keys), "{}", replay.skipped.describe());
         replay.translate(words("FLUSHALL"), &mut Vec::new()).unwrap();
         assert!(replay.skipped.is_empty());
+        assert!(replay.translate(words("CLUSTER FLUSHSLOT 7"), &mut Vec::new()).is_err());
     }
 }

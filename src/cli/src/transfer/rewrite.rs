@@ -2,10 +2,12 @@
 //!
 //! Versions of Redis and Valkey record the same write in different ways. They record only commands that changed
 //! something, so a condition on a whole command has held and can be dropped. After [`rewrite`], every expiry is an
-//! absolute time in milliseconds at a position that [`expiry_of`] finds, and `DEL` and `SET` name one key each.
+//! absolute time in milliseconds at a position that [`expiry_of`] finds, options precede the word `FIELDS`, and `DEL` and
+//! `SET` name one key each. The one exception is an idempotent `XADD`, which Redis also records if it was a duplicate.
 
 use super::{Command, command, number};
 use ringdove_core::number::parse_integer;
+use std::mem::take;
 
 /// The position of an expiry among the arguments of a canonical command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,14 +37,15 @@ pub fn field_options(command: &Command) -> impl Iterator<Item = usize> {
 }
 
 /// Returns the canonical commands with the same effect on the data as `command`, whose name must be in upper case.
-/// Relative times count from `now_ms`. Returns `None` if the arguments are invalid.
-pub fn rewrite(mut command: Command, now_ms: u64) -> Option<Vec<Command>> {
+/// Relative times count from `now_ms`. Returns `None` if the arguments are invalid; `command` then still has its keys.
+pub fn rewrite(command: &mut Command, now_ms: u64) -> Option<Vec<Command>> {
     let time = |unit: &[u8], amount: &[u8]| absolute(unit, amount, now_ms);
     let one = match (&command[0][..], &command[1..]) {
         // These commands change no data, or only the state of idempotent producers, which ringdove drops.
         (b"PING" | b"REPLCONF" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFDEBUG", _)
         | (b"XCFGSET" | b"XIDMPRECORD", _) => return Some(Vec::new()),
         (b"DEL" | b"UNLINK", keys) => return Some(keys.iter().map(|key| command!["DEL", key]).collect()),
+        (b"GETDEL" | b"DELEX" | b"DELIFEQ", [key, ..]) => command!["DEL", key],
         (b"MSET" | b"MSETNX", pairs) => return sets(pairs, &[]),
         (b"MSETEX", [count, rest @ ..]) => {
             let (pairs, options) =
@@ -53,7 +56,7 @@ pub fn rewrite(mut command: Command, now_ms: u64) -> Option<Vec<Command>> {
             let options = set_options(options, now_ms)?;
             command.truncate(3);
             command.extend(options);
-            command
+            take(command)
         }
         (b"SETNX" | b"GETSET", [key, value]) => command!["SET", key, value],
         (b"SETEX", [key, amount, value]) => command!["SET", key, value, "PXAT", time(b"EX", amount)?],
@@ -63,17 +66,21 @@ pub fn rewrite(mut command: Command, now_ms: u64) -> Option<Vec<Command>> {
         }
         // A condition on fields is kept, because Valkey also lists the fields for which it did not hold.
         (name @ (b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT"), [key, amount, rest @ ..]) => {
-            [command!["HPEXPIREAT", key, time(&name[1..], amount)?].as_slice(), rest].concat()
+            let mut command =
+                [command!["HPEXPIREAT", key, time(&name[1..], amount)?].as_slice(), rest].concat();
+            move_options_before_fields(&mut command)?;
+            command
         }
         (b"HSETEX" | b"HGETEX", _) => {
-            for at in field_options(&command).collect::<Vec<usize>>() {
+            move_options_before_fields(command)?;
+            for at in field_options(command).collect::<Vec<usize>>() {
                 command[at].make_ascii_uppercase();
                 if matches!(&command[at][..], b"EX" | b"PX" | b"EXAT" | b"PXAT") {
                     command[at + 1] = time(&command[at], command.get(at + 1)?)?;
                     command[at] = b"PXAT".to_vec();
                 }
             }
-            command
+            take(command)
         }
         (b"RESTORE" | b"RESTORE-ASKING", [key, ttl, dump, options @ ..]) => {
             let is_absolute = options.iter().any(|option| option.eq_ignore_ascii_case(b"ABSTTL"));
@@ -87,8 +94,9 @@ pub fn rewrite(mut command: Command, now_ms: u64) -> Option<Vec<Command>> {
             command!["LTRIM", key, first.to_string(), last.to_string()]
         }
         (b"RPOPLPUSH", [from, to]) => command!["LMOVE", from, to, "RIGHT", "LEFT"],
-        (b"XADD" | b"XTRIM", _) => without_stream_options(command),
-        _ => command,
+        (b"RENAMENX", [from, to]) => command!["RENAME", from, to],
+        (b"XADD" | b"XTRIM", _) => return Some(without_stream_options(take(command)).into_iter().collect()),
+        _ => take(command),
     };
     Some(vec![one])
 }
@@ -98,6 +106,16 @@ fn absolute(unit: &[u8], amount: &[u8], now_ms: u64) -> Option<Vec<u8>> {
     let ms = parse_integer(amount)?.saturating_mul(if unit.starts_with(b"P") { 1 } else { 1_000 });
     let at_ms = if unit.ends_with(b"AT") { ms } else { ms.saturating_add_unsigned(now_ms) };
     Some(at_ms.max(1).to_string().into_bytes())
+}
+
+/// Redis also accepts options after the fields of a hash command, and records them in that place.
+fn move_options_before_fields(command: &mut Command) -> Option<()> {
+    let at = 2 + field_options(command).count();
+    let words_per_field = if command[0] == b"HSETEX" { 2 } else { 1 };
+    let words = usize::try_from(number(command.get(at + 1)?)?).ok()?.checked_mul(words_per_field)?;
+    let options = (command.len() - at - 2).checked_sub(words)?;
+    command[at..].rotate_right(options);
+    Some(())
 }
 
 /// Reduces the options of `SET` or `MSETEX` to those about the expiry.
@@ -124,11 +142,17 @@ fn sets(pairs: &[Vec<u8>], options: &[Vec<u8>]) -> Option<Vec<Command>> {
 
 /// Removes the options of idempotent producers, and `LIMIT`. Redis records trimming with its exact result, but keeps
 /// the `LIMIT`, which is only valid for approximate trimming.
-fn without_stream_options(mut command: Command) -> Command {
-    let mut at = 2;
+///
+/// Returns `None` for a duplicate of an idempotent `XADD`. Redis records the id of every entry that it adds, so such a
+/// command that still has the id `*` has changed nothing.
+fn without_stream_options(mut command: Command) -> Option<Command> {
+    let (mut at, mut is_idempotent) = (2, false);
     while let Some(option) = command.get(at) {
         let end = |count: usize| command.len().min(at + count);
-        match &option.to_ascii_uppercase()[..] {
+        let option = option.to_ascii_uppercase();
+        is_idempotent |= option.starts_with(b"IDMP");
+        match &option[..] {
+            b"*" if is_idempotent => return None,
             b"IDMP" => drop(command.drain(at..end(3))),
             b"IDMPAUTO" | b"LIMIT" => drop(command.drain(at..end(2))),
             b"MAXLEN" | b"MINID" => {
@@ -139,7 +163,7 @@ fn without_stream_options(mut command: Command) -> Command {
             _ => break,
         }
     }
-    command
+    Some(command)
 }
 
 #[cfg(test)]
@@ -165,13 +189,21 @@ mod tests {
             ("RPOP k 2", "LTRIM k 0 -3"),
             ("XADD k IDMP p i MAXLEN = 5 LIMIT 9 1-1 LIMIT 2", "XADD k MAXLEN = 5 1-1 LIMIT 2"),
             ("XTRIM k MINID = 5-0 LIMIT 9 ACKED", "XTRIM k MINID = 5-0 ACKED"),
+            ("XADD k MAXLEN 1 IDMP p i * f v", ""),
+            ("XADD k idmpauto p * f v", ""),
+            ("XADD k IDMP * * 1-1 * *", "XADD k 1-1 * *"),
+            ("HSETEX k FIELDS 1 ex 3 FXX px 5", "HSETEX k FXX PXAT 105 FIELDS 1 ex 3"),
+            ("HPEXPIREAT k 7 FIELDS 2 f LT GT", "HPEXPIREAT k 7 GT FIELDS 2 f LT"),
+            ("DELEX k IFEQ v", "DEL k"),
+            ("RENAMENX a b", "RENAME a b"),
             ("PUBLISH channel message", ""),
         ] {
-            let commands: Vec<String> = rewrite(words(recorded), 100).unwrap().iter().map(text).collect();
+            let commands: Vec<String> =
+                rewrite(&mut words(recorded), 100).unwrap().iter().map(text).collect();
             assert_eq!(commands.join("; "), expected);
         }
         for invalid in ["MSET a", "MSETEX 9 a 1", "SET k v PX", "SET k v NEW", "HSETEX k EX", "LPOP k -1"] {
-            assert_eq!(rewrite(words(invalid), 100), None, "{invalid}");
+            assert_eq!(rewrite(&mut words(invalid), 100), None, "{invalid}");
         }
     }
 

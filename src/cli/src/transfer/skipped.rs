@@ -1,6 +1,7 @@
 //! The data of a source that the cluster cannot store.
 
 use super::shown;
+use ringdove_core::text::visible;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -9,6 +10,11 @@ const EXAMPLES_MAX: usize = 10;
 
 /// A kind of unsupported data, as a noun in the plural.
 pub type Reason = Cow<'static, str>;
+
+/// The reason for the keys of a command that has failed.
+pub fn failed(name: &[u8], error: &str) -> Reason {
+    format!("keys on which {} failed with `{}`", shown(name), visible(error)).into()
+}
 
 /// The keys and other items that have been left out.
 #[derive(Default)]
@@ -34,6 +40,19 @@ impl Skipped {
 
     pub fn has(&self, database: u64, key: &[u8]) -> bool {
         self.keys.get(&database).is_some_and(|keys| keys.contains_key(key))
+    }
+
+    /// Whether a key begins with `prefix` and ends with `suffix`.
+    pub fn has_like(&self, database: u64, prefix: &[u8], suffix: &[u8]) -> bool {
+        let later = self.keys.get(&database).into_iter().flat_map(|keys| keys.range(prefix.to_vec()..));
+        later.map_while(|(key, _)| key.strip_prefix(prefix)).any(|rest| rest.ends_with(suffix))
+    }
+
+    /// The keys with their databases and reasons.
+    pub fn keys(&self) -> impl Iterator<Item = (u64, &[u8], &Reason)> {
+        self.keys
+            .iter()
+            .flat_map(|(&database, keys)| keys.iter().map(move |(key, why)| (database, &key[..], why)))
     }
 
     /// Forgets a key that the source has deleted or replaced.

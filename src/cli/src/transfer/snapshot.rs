@@ -1,11 +1,11 @@
 //! Loads an RDB file into a cluster. The file is read twice: once to check all of it, and once to write its keys.
 
 use super::skipped::Skipped;
-use super::target::{Capabilities, Sink, has_keys};
+use super::target::{Capabilities, Refusal, Sink, has_keys};
 use super::value::Decoded;
-use super::{command, now_ms};
+use super::{command, now_ms, shown};
 use crate::Failure;
-use crate::backup::with_retries;
+use crate::backup::{find_map_with_keys, with_retries};
 use crate::progress::Progress;
 use ringdove_client::Client;
 use ringdove_core::database::DATABASES;
@@ -16,6 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 pub const HIGH_DATABASES: &str = "keys in databases above 15";
+const HAS_KEYS: &str =
+    "the cluster has keys already. To load the data anyway, replacing keys of the same name, add --over";
+/// If refused keys are skipped, a value of this many bytes is sent apart from other keys. It may fill the cluster's memory,
+/// and must then be deleted before it makes the cluster refuse other keys.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// A summary of a file that has been checked.
 #[derive(Default)]
@@ -35,7 +40,7 @@ pub struct Contents {
 /// The progress of a load.
 #[derive(Default)]
 pub struct Loaded {
-    /// The number of keys that the cluster has acknowledged.
+    /// The number of keys that the cluster has acknowledged, once the load has ended.
     pub keys: u64,
     /// How many of the keys had already expired.
     pub expired: u64,
@@ -43,7 +48,7 @@ pub struct Loaded {
 
 /// The map of the cluster that receives a database of the file.
 #[derive(Clone, Copy)]
-pub struct Destination {
+struct Destination {
     map: MapId,
     /// True if the map has a default time to live, which has to be removed from keys that should not expire.
     expires: bool,
@@ -108,13 +113,36 @@ impl Contents {
         )))
     }
 
-    /// Finds the map for each database of the file, and creates named maps with their defaults. Fails if one of the
-    /// maps has keys, unless `allows_keys` is set.
-    pub async fn destinations(
-        &self,
-        client: &Client,
-        allows_keys: bool,
-    ) -> Result<BTreeMap<u64, Destination>, Failure> {
+    /// Fails if the cluster lacks a database of the file, or if one of the file's databases or named maps has keys in the
+    /// cluster, unless `allows_keys` is set. Changes nothing.
+    pub async fn check_destinations(&self, client: &Client, allows_keys: bool) -> Result<(), Failure> {
+        let mut names = BTreeSet::new();
+        for &number in &self.databases {
+            if let Some(map) = self.maps.get(&number) {
+                names.insert(map.definition.name.as_str());
+                continue;
+            }
+            match has_keys(client, MapId::of_database(number as u16)).await? {
+                None => {
+                    return Err(Failure(format!(
+                        "database {number} can be used once all nodes have been upgraded"
+                    )));
+                }
+                Some(true) if !allows_keys => return Err(Failure(HAS_KEYS.to_owned())),
+                Some(_) => {}
+            }
+        }
+        if allows_keys || names.is_empty() {
+            return Ok(());
+        }
+        match find_map_with_keys(client, &names).await? {
+            Some(name) => Err(Failure(format!("the map `{}` in {HAS_KEYS}", shown(name.as_bytes())))),
+            None => Ok(()),
+        }
+    }
+
+    /// Finds the map for each database of the file, and creates named maps with their defaults.
+    async fn destinations(&self, client: &Client) -> Result<BTreeMap<u64, Destination>, Failure> {
         let mut destinations = BTreeMap::new();
         for &number in &self.databases {
             let destination = match self.maps.get(&number) {
@@ -124,35 +152,38 @@ impl Contents {
                 }
                 None => Destination { map: MapId::of_database(number as u16), expires: false },
             };
-            match has_keys(client, destination.map).await? {
-                None => {
-                    return Err(Failure(format!(
-                        "database {number} can be used once all nodes have been upgraded"
-                    )));
-                }
-                Some(true) if !allows_keys => {
-                    return Err(Failure(
-                        "the cluster has keys already. To load the data anyway, replacing keys of the same name, \
-                         add --over"
-                            .to_owned(),
-                    ));
-                }
-                Some(_) => destinations.insert(number, destination),
-            };
+            destinations.insert(number, destination);
         }
         Ok(destinations)
     }
 
-    /// Writes the keys of the file that was checked.
+    /// Writes the keys of the file that was checked. `loaded` is also valid after a failure.
     pub async fn load(
-        &self,
+        &mut self,
         input: impl Read,
-        destinations: &BTreeMap<u64, Destination>,
+        sink: &mut impl Sink,
+        loaded: &mut Loaded,
+    ) -> Result<(), Failure> {
+        let result = self.write_keys(input, sink, loaded).await;
+        if result.is_err() {
+            // The keys that are still queued have been counted too. A second failure would say nothing new.
+            let target = sink.target();
+            let _failed_before = target.flush().await;
+            loaded.keys -= target.incomplete_steps.range(..target.step).count() as u64;
+        }
+        result
+    }
+
+    /// Writes each key as one step of the target, and counts the keys that are completely queued and not skipped.
+    async fn write_keys(
+        &mut self,
+        input: impl Read,
         sink: &mut impl Sink,
         loaded: &mut Loaded,
     ) -> Result<(), Failure> {
         let changed = || Failure("the file has changed".to_owned());
-        let (mut reader, mut progress, mut queued_keys) = (FileReader::new(input)?, Progress::new(), 0);
+        let destinations = self.destinations(&sink.target().client).await?;
+        let (mut reader, mut progress) = (FileReader::new(input)?, Progress::new());
         while let Some(part) = reader.next_part()? {
             let Part::Entry(entry) = part else { continue };
             if self.skipped.has(entry.database, &entry.key) {
@@ -162,14 +193,20 @@ impl Contents {
             let dump = rdb::seal(&entry.value);
             let decoded = Decoded::new(&entry.key, &dump, entry.expire_at_ms).map_err(|_| changed())?;
             let persist = (expires && entry.expire_at_ms == 0).then(|| command!["PERSIST", entry.key]);
+            let is_sent_alone = sink.target().skips_refused && decoded.bytes() >= LARGE_BYTES;
+            if is_sent_alone {
+                sink.target().flush().await?;
+            }
             for command in decoded.commands().chain(persist) {
                 sink.write(map, command).await?;
-                if sink.target().queued() == 0 {
-                    loaded.keys = queued_keys;
-                }
             }
-            queued_keys += 1;
+            let target = sink.target();
+            target.step += 1;
+            loaded.keys += 1;
             loaded.expired += u64::from(entry.expire_at_ms != 0 && entry.expire_at_ms <= now_ms());
+            if target.has_refusals() || is_sent_alone {
+                self.skip_refused(&destinations, sink, loaded).await?;
+            }
             progress.state(|| {
                 format!(
                     "loaded {} of {} keys, {} %",
@@ -179,9 +216,27 @@ impl Contents {
                 )
             });
         }
-        sink.target().flush().await?;
-        loaded.keys = queued_keys;
+        self.skip_refused(&destinations, sink, loaded).await?;
         progress.clear();
         Ok(())
+    }
+
+    /// Sends the queued writes, and then skips the keys of which the cluster has refused a part.
+    async fn skip_refused(
+        &mut self,
+        destinations: &BTreeMap<u64, Destination>,
+        sink: &mut impl Sink,
+        loaded: &mut Loaded,
+    ) -> Result<(), Failure> {
+        let mut keys = Vec::new();
+        for Refusal { map, key, reason, .. } in sink.target().take_refusals().await? {
+            let found = destinations.iter().find(|(_, destination)| destination.map == map);
+            if let Some((&database, _)) = found.filter(|(database, _)| !self.skipped.has(**database, &key)) {
+                self.skipped.add_key(database, &key, reason);
+                loaded.keys -= 1;
+                keys.push((map, key));
+            }
+        }
+        sink.discard(keys.iter().map(|(map, key)| (*map, &key[..]))).await
     }
 }

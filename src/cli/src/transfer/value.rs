@@ -48,11 +48,17 @@ impl<'a> Decoded<'a> {
         Ok(())
     }
 
+    /// The size of the value's contents.
+    pub fn bytes(&self) -> usize {
+        self.dump.len().max(self.dumped.items.iter().map(<[u8]>::len).sum())
+    }
+
     /// The canonical commands that replace the key. Every expiry is an argument of one of them.
     pub fn commands(&self) -> Box<dyn Iterator<Item = Command> + '_> {
         let (items, expiry) = (&self.dumped.items, self.expire_at_ms.to_string());
-        let is_small = self.dump.len().max(items.iter().map(<[u8]>::len).sum()) <= RESTORE_BYTES_MAX;
-        if is_small && (0..items.len()).all(|element| items.expire_at_ms(element) == 0) {
+        if self.bytes() <= RESTORE_BYTES_MAX
+            && (0..items.len()).all(|element| items.expire_at_ms(element) == 0)
+        {
             let restore = command!["RESTORE", self.key, expiry, self.dump, "REPLACE", "ABSTTL"];
             return Box::new(std::iter::once(restore));
         }

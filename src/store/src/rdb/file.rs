@@ -5,13 +5,17 @@
 //! their database or the next entry's expiry. A backup describes each [named map](NamedMap) in an auxiliary field,
 //! which Redis ignores, and stores the map's entries in a database numbered 16 or higher.
 
-use super::{CHECKSUM, Chunk, Scanner, VALKEY_VERSION, VERSION, VERSION_MAX, codec, push_len, push_string};
+use super::{
+    CHECKSUM, Chunk, Scan, Scanner, VALKEY_VERSION, VERSION, VERSION_MAX, codec, forks, push_len, push_string,
+};
 use crate::value::unsupported;
 use crate::{EntryKind, EntryView};
 use crc::{Digest, Table};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
+use ringdove_core::number::parse_integer;
 use ringdove_core::table::{MapDefaults, MapDefinition};
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use thiserror::Error;
 
@@ -68,6 +72,13 @@ impl NamedMap {
         let text = format!("{} {ttl_ms} {idle_ms} {bytes_max} {name}", self.database);
         push_string(text.as_bytes(), &mut record);
         record
+    }
+
+    /// The map that a record of RD.BACKUP defines, if any. The record is given without its database number.
+    pub fn of_record(record: &[u8]) -> Option<NamedMap> {
+        let mut input = Scanner::new(record.strip_prefix(&[codes::FIELD])?);
+        input.string().ok()?;
+        NamedMap::parse(&input.text().ok()?)
     }
 
     fn parse(text: &[u8]) -> Option<NamedMap> {
@@ -222,8 +233,20 @@ pub enum FileError {
     /// The checksum doesn't match the contents.
     #[error("it is damaged: its checksum is wrong")]
     Checksum,
-    /// A value has an unknown type, presumably from a later version of Redis.
-    #[error("at byte {at} there is a value of type {number}, which only a later version of Redis has")]
+    /// A file of Dragonfly has a part whose length is unknown, so that the part cannot even be skipped.
+    #[error(
+        "at byte {at} there is a part of type {number}, which only Dragonfly has. In Dragonfly, delete the keys of types that Redis lacks, such as Bloom filters, and write the file with `SAVE RDB`"
+    )]
+    Dragonfly {
+        /// The byte offset of the part.
+        at: u64,
+        /// The opcode or the type byte.
+        number: u8,
+    },
+    /// A value has an unknown type.
+    #[error(
+        "at byte {at} there is a value of the unknown type {number}: the file is damaged, or was written by a server that ringdove does not know"
+    )]
     Type {
         /// The byte offset of the entry.
         at: u64,
@@ -303,6 +326,10 @@ pub struct FileReader<R> {
     database: u64,
     /// The expiry of the next entry.
     expire_at_ms: u64,
+    is_of_dragonfly: bool,
+    /// The opcode or the part that was found while looking for the end of the last entry.
+    next_code: Option<u8>,
+    next_part: Option<Part>,
 }
 
 impl<R: Read> FileReader<R> {
@@ -320,6 +347,9 @@ impl<R: Read> FileReader<R> {
             version: 0,
             database: 0,
             expire_at_ms: 0,
+            is_of_dragonfly: false,
+            next_code: None,
+            next_part: None,
         };
         let head = match reader.input.take(9) {
             Ok(()) => &reader.input.part,
@@ -349,10 +379,14 @@ impl<R: Read> FileReader<R> {
     }
 
     fn read_part(&mut self) -> Result<Option<Part>, FileError> {
+        if let Some(part) = self.next_part.take() {
+            return Ok(Some(part));
+        }
         loop {
             self.input.part.clear();
-            let at = self.input.at;
-            match self.input.byte()? {
+            let code = self.next_code.take().map_or_else(|| self.input.byte(), Ok)?;
+            let at = self.input.at - 1;
+            match code {
                 codes::END => return self.end().map(|()| None),
                 codes::DATABASE => self.database = self.input.count()?,
                 codes::SIZES => self.input.counts(2)?,
@@ -365,18 +399,8 @@ impl<R: Read> FileReader<R> {
                 codes::EXPIRY_MS => self.expire_at_ms = u64::from_le_bytes(self.input.array()?),
                 codes::FIELD => {
                     let (name, value) = (self.input.text()?, self.input.text()?);
-                    match (&name[..], &value[..]) {
-                        (MAP_FIELD, _) => {
-                            return Ok(Some(Part::Map(
-                                NamedMap::parse(&value).ok_or(FileError::Damaged(at))?,
-                            )));
-                        }
-                        (b"aof-preamble", b"1") => self.purpose = Purpose::Aof,
-                        (b"aof-base", b"1") => self.purpose = Purpose::AofBase,
-                        (b"repl-stream-db", _) => {
-                            self.stream_database = String::from_utf8_lossy(&value).parse().unwrap_or(0);
-                        }
-                        _ => {}
+                    if let Some(part) = self.field(&name, &value, at)? {
+                        return Ok(Some(part));
                     }
                 }
                 codes::EXTENSION if self.version == VALKEY_VERSION.into() => {
@@ -397,23 +421,68 @@ impl<R: Read> FileReader<R> {
                     self.input.module()?;
                     return Ok(Some(Part::Other("data of modules")));
                 }
+                forks::DRAGONFLY_FLAGS if self.is_of_dragonfly => {
+                    if u32::from_le_bytes(self.input.array()?) & forks::HAS_MEMCACHED_FLAGS != 0 {
+                        self.input.take(4)?;
+                        return Ok(Some(Part::Other("flags of Memcached")));
+                    }
+                }
                 number => {
+                    let (scan, unsupported) = self.layout(number, at)?;
                     let (key, expire_at_ms) = (self.input.text()?, std::mem::take(&mut self.expire_at_ms));
                     self.input.part.clear();
                     self.input.part.push(number);
-                    if let Some(what) = self.value(number, at)? {
+                    scan(&mut self.input)?;
+                    if let Some(what) = unsupported {
                         return Ok(Some(Part::Unsupported { database: self.database, key, what }));
                     }
                     let value = std::mem::take(&mut self.input.part);
-                    return Ok(Some(Part::Entry(Entry {
-                        database: self.database,
-                        key,
-                        expire_at_ms,
-                        value,
-                    })));
+                    let entry = Entry { database: self.database, key, expire_at_ms, value };
+                    return Ok(Some(forks::with_member_expiries(entry, &self.member_expiries()?)));
                 }
             }
         }
+    }
+
+    /// Takes note of an auxiliary field that begins at the offset `at`. Returns the part that it describes, if any.
+    fn field(&mut self, name: &[u8], value: &[u8], at: u64) -> Result<Option<Part>, FileError> {
+        match (name, value) {
+            (MAP_FIELD, _) => {
+                return Ok(Some(Part::Map(NamedMap::parse(value).ok_or(FileError::Damaged(at))?)));
+            }
+            (b"aof-preamble", b"1") => self.purpose = Purpose::Aof,
+            (b"aof-base", b"1") => self.purpose = Purpose::AofBase,
+            (b"repl-stream-db", _) => {
+                self.stream_database = String::from_utf8_lossy(value).parse().unwrap_or(0)
+            }
+            (forks::DRAGONFLY_VERSION, _) => self.is_of_dragonfly = true,
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// Reads the auxiliary fields that follow an entry, and returns the expiries that KeyDB has stored in them.
+    fn member_expiries(&mut self) -> Result<BTreeMap<Vec<u8>, i64>, FileError> {
+        let (mut expiries, mut member) = (BTreeMap::new(), None);
+        while self.next_part.is_none() {
+            self.input.part.clear();
+            let (at, code) = (self.input.at, self.input.byte()?);
+            if code != codes::FIELD {
+                self.next_code = Some(code);
+                break;
+            }
+            let (name, value) = (self.input.text()?, self.input.text()?);
+            match &name[..] {
+                forks::KEYDB_MEMBER => member = Some(value),
+                forks::KEYDB_EXPIRY => {
+                    let (member, ms) =
+                        member.take().zip(parse_integer(&value)).ok_or(FileError::Damaged(at))?;
+                    expiries.insert(member, ms);
+                }
+                _ => self.next_part = self.field(&name, &value, at)?,
+            }
+        }
+        Ok(expiries)
     }
 
     /// Verifies the checksum, and that nothing follows it.
@@ -436,13 +505,16 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// Reads a value with the type byte `number` into `part`. If ringdove doesn't support the type, returns its
-    /// description.
-    fn value(&mut self, number: u8, at: u64) -> Result<Option<&'static str>, FileError> {
+    /// Returns the function that reads a value with the type byte `number`. If ringdove doesn't support the type, also
+    /// returns its description.
+    fn layout(&self, number: u8, at: u64) -> Result<(Scan, Option<&'static str>), FileError> {
         if let Some((_, _, rdb_type)) = codec::find(number) {
-            return (rdb_type.scan)(&mut self.input).map(|()| None);
+            return Ok((rdb_type.scan, None));
         }
-        let (description, scan) = unsupported::find(number).ok_or(FileError::Type { at, number })?;
-        scan(&mut self.input).map(|()| Some(description))
+        match unsupported::find(number).or_else(|| forks::find(number, self.is_of_dragonfly)) {
+            Some((description, scan)) => Ok((scan, Some(description))),
+            None if self.is_of_dragonfly => Err(FileError::Dragonfly { at, number }),
+            None => Err(FileError::Type { at, number }),
+        }
     }
 }

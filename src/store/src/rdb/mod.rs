@@ -15,6 +15,7 @@ mod codec;
 pub mod file;
 #[cfg(test)]
 mod file_tests;
+mod forks;
 pub mod functions;
 mod listpack;
 mod packs;

@@ -134,6 +134,18 @@ fn decode_of_valkey(dump: &mut Reader<'_>, items: &mut Items) -> Result<(), Dump
     Ok(())
 }
 
+/// Encodes the fields and values in `items` as Valkey does, each with the expiry that `expiry_of` returns for the field.
+pub(crate) fn with_expiries(items: &Items, expiry_of: impl Fn(&[u8]) -> Option<i64>) -> Vec<u8> {
+    let mut out = vec![RDB_HASH_OF_VALKEY];
+    push_len(items.len() / 2, &mut out);
+    for (field, value) in items.pairs() {
+        push_string(field, &mut out);
+        push_string(value, &mut out);
+        out.extend_from_slice(&expiry_of(field).map_or(-1, |ms| ms.max(1)).to_le_bytes());
+    }
+    out
+}
+
 fn scan_of_valkey(file: &mut Scanner<dyn Read + '_>) -> Result<(), FileError> {
     for _ in 0..file.count()? {
         file.string()?;
