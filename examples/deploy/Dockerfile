@@ -7,8 +7,8 @@ COPY . .
 RUN cargo build --release --locked --bin ringdove
 
 FROM debian:trixie-slim
-# The hook that stops a Kubernetes pod uses curl.
-RUN apt-get update && apt-get install --yes --no-install-recommends curl && rm -rf /var/lib/apt/lists/*
+# The hook that stops a Kubernetes pod uses curl, and `ringdove import rediss://` needs the certificate authorities.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/target/release/ringdove /usr/local/bin/ringdove
 # The mount point for a data volume. Use it with --data /var/lib/ringdove.
 RUN install --directory --owner 7379 --group 7379 --mode 700 /var/lib/ringdove

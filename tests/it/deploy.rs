@@ -100,3 +100,14 @@ fn the_package_depends_on_the_programs_that_it_calls() {
         assert_eq!(read(file).contains(program), is_declared, "{file} calls {program} of {package}");
     }
 }
+
+#[test]
+fn the_package_and_the_image_have_the_authorities_that_an_import_trusts() {
+    for (file, start) in [("../../Cargo.toml", "depends = "), ("Dockerfile", "RUN ")] {
+        let text = std::fs::read_to_string(directory().join(file)).expect("a file");
+        assert!(
+            text.lines().any(|line| line.starts_with(start) && line.contains(" ca-certificates")),
+            "{file}"
+        );
+    }
+}
