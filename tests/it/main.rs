@@ -61,6 +61,7 @@ mod returning;
 mod security;
 mod service_manager;
 mod set_aside;
+mod settings_for_clients;
 mod slow_disk;
 mod standalone;
 mod threads;

@@ -26,7 +26,7 @@ use crate::command::{CommandError, CommandSpec, Plan, Route, SessionOp, has_many
 use crate::op::LargeArgs;
 use ringdove_core::database::Spread;
 use ringdove_core::forget::Forgetting;
-use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Kind, Publication};
@@ -111,6 +111,24 @@ pub(super) fn begin(
         }
         Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
     })
+}
+
+/// Like [`begin`], for DBSIZE, KEYS or SCAN on only those partitions of which `node` is the primary.
+///
+/// # Errors
+/// If the arguments are invalid.
+pub(super) fn begin_at_primaries(
+    node: NodeId,
+    command: &Command<'_>,
+    first: OpId,
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Result<Dispatch, CommandError> {
+    let spread = Spread { map: command.map, partitions: backend.partition_count() };
+    let Plan::Gather(gather) = plan(command.spec, command.args, command.proto, spread, 0)? else {
+        return begin(command, first, backend, out);
+    };
+    Ok(FanOut::Scatter(Scatter::new(gather, command, first).at_primaries(node)).resume(backend, out))
 }
 
 /// Whether a command such as MOVE writes to another database, and needs a distributed transaction for that.

@@ -141,6 +141,7 @@ impl Connection {
                 is_held: false,
                 has_pushes: false,
                 unblocking: None,
+                blocked: None,
                 awaited: 0,
                 has_run: false,
                 prefixes: CommandPrefixes::default(),
@@ -536,6 +537,8 @@ struct Pipeline {
     /// Whether the node may have invalidations or lines of MONITOR for the connection.
     has_pushes: bool,
     unblocking: Option<Box<oversight::Unblocking>>,
+    /// The last command in `pending`, if it may wait for a key.
+    blocked: Option<Box<users::Blocked>>,
     /// Number of commands so far that didn't reply at once.
     awaited: u64,
     /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.

@@ -124,6 +124,10 @@ pub trait NodeInfo {
     fn redirects(&self) -> bool {
         false
     }
+    /// Whether DBSIZE, KEYS and SCAN cover only the partitions of which this node is the primary.
+    fn has_local_keyspace(&self) -> bool {
+        false
+    }
     /// Whether the node can serve clients.
     fn condition(&self) -> Condition {
         Condition::Serving

@@ -26,8 +26,8 @@ impl AclFile {
     ///
     /// # Errors
     ///
-    /// Returns a message if the file can't be read, is too long, or has an invalid line. The message quotes nothing from
-    /// the file.
+    /// Returns a message if the file can't be read, is too long, or has an invalid line. The message quotes nothing that
+    /// may be a password.
     pub fn read(path: &Path) -> Result<AclFile, String> {
         let shown = shown_path(path);
         let shown = shown.display();

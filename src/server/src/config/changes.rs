@@ -33,6 +33,7 @@ pub fn change_of(key: &str) -> Change {
         "tcp_keepalive" => Change::AtNode("tcp-keepalive"),
         "sentinel_name" => Change::AtNode("sentinel-name"),
         "resp_redirect" => Change::AtNode("ringdove-redirect"),
+        "local_keyspace" => Change::AtNode("local-keyspace"),
         "split_transactions" => Change::AtNode("split-transactions"),
         "hold_level" => Change::AtNode("hold-level"),
         _ => Change::Restart,

@@ -3,7 +3,7 @@
 
 use super::names::{known, misspelt, place_of_secret, spelled, unknown};
 use super::sources::Origin;
-use super::{ConfigError, Settings};
+use super::{ConfigError, Settings, redis_conf};
 use ringdove_core::text::{cleaned, utf8};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,9 +42,11 @@ pub(super) fn read(
         let at = error.span().map_or(0, |span| span.start).min(text.len());
         let start = text[..at].rfind('\n').map_or(0, |newline| newline + 1);
         let name = name_in(text[start..].lines().next().unwrap_or_default());
-        match name.filter(|name| place_of_secret(name).is_some()) {
+        match name.filter(|name| place_of_secret(name).or(redis_conf::advice(name)).is_some()) {
             Some(name) => refused(at, Some(name), unknown("key", name)),
-            None => refused(at, None, error.message().to_owned()),
+            None => {
+                refused(at, None, redis_conf::explain(text).unwrap_or_else(|| error.message().to_owned()))
+            }
         }
     })?;
 

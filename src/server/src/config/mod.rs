@@ -12,6 +12,7 @@
 //! - `sources`: the precedence of the sources, and the origin of each value;
 //! - `variables` and `file`: the parsers for the environment and the configuration file;
 //! - `names`: the names of settings, and suggestions for misspelt names;
+//! - `redis_conf`: the settings that correspond to the directives of Redis;
 //! - `log_filter`: aliases of log levels, and the log targets of earlier versions;
 //! - `changes`: how each setting can be changed in a running cluster.
 
@@ -23,6 +24,7 @@ mod eviction;
 mod file;
 pub(crate) mod log_filter;
 mod names;
+mod redis_conf;
 mod settings;
 mod sources;
 mod threads;
@@ -132,6 +134,8 @@ pub struct NodeConfig {
     pub announce_mode: ServerMode,
     /// Whether to answer RESP clients with `MOVED` instead of forwarding their commands.
     pub resp_redirect: bool,
+    /// Whether `DBSIZE`, `KEYS` and `SCAN` of RESP clients cover only the keys of which this node is the primary.
+    pub local_keyspace: bool,
     /// Whether transactions that span several slots run as pipelines, which is faster but not atomic.
     pub split_transactions: bool,
     /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
@@ -253,6 +257,7 @@ impl Default for NodeConfig {
             resp_tls: RespTls::Off,
             announce_mode: ServerMode::Cluster,
             resp_redirect: false,
+            local_keyspace: false,
             split_transactions: false,
             hold_level: false,
             enable_debug_command: false,
@@ -399,6 +404,7 @@ impl NodeConfig {
                 _ => default.announce_mode,
             }),
             resp_redirect: given.resp_redirect.is_some_and(|on| on.0),
+            local_keyspace: given.local_keyspace.is_some_and(|on| on.0),
             split_transactions: given.split_transactions.is_some_and(|on| on.0),
             hold_level: given.hold_level.is_some_and(|on| on.0),
             enable_debug_command: given.enable_debug_command.is_some_and(|on| on.0),
@@ -447,6 +453,20 @@ impl NodeConfig {
     ///
     /// Returns the first [`Conflict`] that is found.
     pub fn check(&self) -> Result<(), Conflict> {
+        self.check_at_runtime()?;
+        self.tiny_memory_limit().map_or(Ok(()), |reason| conflict("max_memory", reason))
+    }
+
+    /// Describes a memory limit that is too low to be of use.
+    fn tiny_memory_limit(&self) -> Option<String> {
+        let bytes = self.memory_bytes_max;
+        (1..MEMORY_BYTES_MIN)
+            .contains(&bytes)
+            .then(|| format!("{bytes} bytes is less than 1 MiB; was a unit forgotten?"))
+    }
+
+    /// Like [`NodeConfig::check`], for `CONFIG SET`. It accepts a tiny memory limit, with which test suites provoke `OOM`.
+    pub(crate) fn check_at_runtime(&self) -> Result<(), Conflict> {
         let ClusterSettings { partitions, replicas, min_copies, .. } = self.cluster;
         if !partitions.is_power_of_two() || partitions > ringdove_core::ids::PARTITION_COUNT_MAX {
             return conflict("partitions", "must be a power of two from 1 to 16384");
@@ -512,12 +532,6 @@ impl NodeConfig {
             return conflict(
                 "max_pipeline_size",
                 format!("{bytes} bytes is less than 1 MiB; was a unit forgotten?"),
-            );
-        }
-        if self.memory_bytes_max != 0 && self.memory_bytes_max < MEMORY_BYTES_MIN {
-            return conflict(
-                "max_memory",
-                format!("{} bytes is less than 1 MiB; was a unit forgotten?", self.memory_bytes_max),
             );
         }
         if self.memory_bytes_max > ARENA_BYTES_MAX {
@@ -606,6 +620,11 @@ impl NodeConfig {
             warnings.push(format!(
                 "--max-memory {wanted} is more than this machine or container has, {available}: the \
                  operating system may kill the node before it reaches the limit"
+            ));
+        }
+        if let Some(reason) = self.tiny_memory_limit() {
+            warnings.push(format!(
+                "maxmemory: {reason} The node will refuse writes or evict keys until the limit is raised"
             ));
         }
         if self.eviction_policy() != EvictionPolicy::NoEviction && self.memory_bytes_max == 0 {

@@ -1,6 +1,6 @@
 //! The names of settings, and suggestions for misspelt ones.
 
-use super::Settings;
+use super::{Settings, redis_conf};
 
 /// The prefix of the environment variables.
 pub const PREFIX: &str = "RINGDOVE_";
@@ -75,7 +75,11 @@ pub fn unknown(what: &str, name: &str) -> String {
     let nearest = Settings::KEYS.iter().map(|key| (edit_distance(&spelled(name), &spelled(key)), *key)).min();
     let nearest = nearest.filter(|(edit_distance, _)| *edit_distance <= 3).map(|(_, key)| key);
     let name = spelled(name);
-    match misspelt(&name).or(nearest) {
+    let misspelt = misspelt(&name);
+    if let Some(advice) = redis_conf::advice(&name).filter(|_| misspelt.is_none()) {
+        return format!("unknown {what} `{name}`, which is a directive of Redis: {advice}");
+    }
+    match misspelt.or(nearest) {
         Some(key) => format!("unknown {what} `{name}`; did you mean `{}`?", spelled(key)),
         None => format!("unknown {what} `{name}`; `ringdove node --help` lists them all"),
     }

@@ -324,6 +324,11 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         resp_redirect: Switch,
+        /// Make DBSIZE, KEYS and SCAN cover only the keys of which this node is the primary, for cluster-aware Redis
+        /// clients that ask every node and add up the replies
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Clients")]
+        local_keyspace: Switch,
         /// Run transactions whose keys are in different slots as pipelines, which is faster but not atomic
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]

@@ -148,6 +148,7 @@ fn every_setting_can_come_from_every_source() {
         ("max-clients", "9"),
         ("op-timeout", "2s"),
         ("resp-redirect", "true"),
+        ("local-keyspace", "true"),
         ("split-transactions", "true"),
         ("enable-debug-command", "true"),
         ("unbatched-replication", "1"),
@@ -225,6 +226,23 @@ fn the_file_is_refused_with_line_and_reason() {
     assert!(
         refusal("replicas = 2\nmin-copies = 3").starts_with("FILE, line 2: a write would need 3 replicas")
     );
+}
+
+#[test]
+fn directives_of_redis_lead_to_their_settings() {
+    let said = refusal("# cache\nmaxmemory 256mb\nhz 10\nrequirepass a=hunter2\nsave 1 1\nSAVE 2 2\n");
+    for part in
+        ["line 2: ", "Redis", "TOML", "maxmemory: use `max-memory`", "requirepass: ", "require-pass-file"]
+    {
+        assert!(said.contains(part), "{said}");
+    }
+    assert!(!said.contains("hunter2") && said.matches("save: ").count() == 1, "{said}");
+    assert!(refusal("sentinel monitor shop 127.0.0.1 7001 2").contains("`sentinel-name`"));
+    assert!(refusal("name = 'a'\nappendonly yes").contains("appendonly: use `data`"));
+    assert!(refusal("maxmemory-policy = 'allkeys-lru'").contains("use `eviction`"));
+    assert!(refusal("appendonly = yes").contains("use `data`"));
+    assert!(refusal("appendonly = true").contains("use `data`"));
+    assert!(!refusal("max-memory 256mb").contains("Redis"));
 }
 
 #[test]

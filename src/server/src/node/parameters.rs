@@ -1,4 +1,5 @@
-//! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup.
+//! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup, except that a tiny
+//! memory limit causes only a warning.
 
 use crate::config::tuning::{Tuning, integer};
 use crate::config::{
@@ -23,6 +24,7 @@ pub fn pinned(config: &NodeConfig) -> BTreeSet<String> {
         ("eviction", config.eviction_policy() != default.eviction_policy()),
         ("announce_mode", config.announce_mode != default.announce_mode),
         ("resp_redirect", config.resp_redirect),
+        ("local_keyspace", config.local_keyspace),
         ("split_transactions", config.split_transactions),
         ("idle_timeout", config.idle_timeout != default.idle_timeout),
         ("tcp_keepalive", config.tcp_keepalive != default.tcp_keepalive),
@@ -52,7 +54,7 @@ pub fn change(
         change_one(config, tuning, name, value).map_err(|refusal| (index, refusal))?;
         // Remember a conflict instead of failing at once, because a later parameter may resolve it.
         let since = conflict.map_or(index, |(since, _)| since);
-        conflict = config.check().err().map(|Conflict { reason, .. }| (since, reason));
+        conflict = config.check_at_runtime().err().map(|Conflict { reason, .. }| (since, reason));
     }
     conflict.map_or(Ok(()), |(index, reason)| Err((index, ConfigSetError::Invalid(reason))))
 }
@@ -92,6 +94,7 @@ fn change_one(
                 value.parse().map_err(|_| invalid("argument must be one of: cluster, standalone"))?;
         }
         "ringdove-redirect" => config.resp_redirect = is_on()?,
+        "local-keyspace" => config.local_keyspace = is_on()?,
         "split-transactions" => config.split_transactions = is_on()?,
         "replicas" => {
             let replicas = copies()?;
@@ -145,7 +148,6 @@ mod tests {
             other => panic!("{name} {value}: {other:?}"),
         };
         assert!(refusal("maxmemory", "128gb").contains("127 GiB at most"));
-        assert!(refusal("maxmemory", "512").contains("was a unit forgotten?"));
         assert!(refusal("maxmemory", "lots").contains("memory value"));
         assert!(refusal("maxmemory-policy", "random").contains("volatile-ttl"));
         assert!(refusal("requirepass", "p\u{fffd}").contains("UTF-8"));

@@ -78,6 +78,7 @@ pub struct RespServer {
     clients_max: u32,
     password: Published<Option<Password>>,
     redirect: AtomicBool,
+    has_local_keyspace: AtomicBool,
     splits_transactions: AtomicBool,
     /// `None`: connections are plain TCP.
     tls: Mutex<Option<TlsAcceptor>>,
@@ -165,6 +166,7 @@ impl RespServer {
             clients_max,
             password: Published::new(config.require_pass.clone()),
             redirect: AtomicBool::new(config.resp_redirect),
+            has_local_keyspace: AtomicBool::new(config.local_keyspace),
             splits_transactions: AtomicBool::new(config.split_transactions),
             tls: Mutex::default(),
             handshakes: Handshakes::default(),

@@ -124,6 +124,13 @@ impl Connections {
         }
     }
 
+    /// Lets every connection compare its login with its node's users, as the server does when the users change.
+    pub fn follow_users(&mut self, cluster: &mut Cluster) {
+        for id in self.clients.keys().copied().collect::<Vec<_>>() {
+            self.run(cluster, id, |connection, host| connection.process(host));
+        }
+    }
+
     /// Runs the cluster for `us` microseconds, and serves the connections after each event.
     pub fn serve_for(&mut self, cluster: &mut Cluster, us: u64) {
         let end_us: u64 = cluster.now().mono_us + us;

@@ -189,3 +189,43 @@ fn a_node_without_a_leader_does_not_report_a_user_as_missing() {
     let reply = ask(&mut cluster, nodes[1], &["ACL DELUSER guest"]);
     assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-INDOUBT"), "{reply}");
 }
+
+#[test]
+fn a_blocked_command_ends_when_its_user_may_no_longer_run_it() {
+    let (mut cluster, nodes) = cluster(8, 3);
+    cluster.run(3 * SECOND_US);
+    let commands = [
+        "BLPOP a 0",
+        "BLPOP a b c 0",
+        "BLMOVE a b LEFT LEFT 0",
+        "XREAD BLOCK 0 STREAMS s $",
+        "XREAD BLOCK 0 STREAMS s t $ $",
+    ];
+    for rule in ["-@all", "resetkeys"] {
+        assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~* +@all (~kept +blpop)"]), "+OK");
+        let mut connections = Connections::default();
+        let mut block = |node: NodeId, command: &str| {
+            let id = connections.connect(&cluster, node);
+            ["AUTH u x", command].iter().for_each(|command| connections.send(&mut cluster, id, command));
+            id
+        };
+        let denied: Vec<_> =
+            nodes.iter().flat_map(|&node| commands.map(|command| block(node, command))).collect();
+        let kept = block(nodes[1], "BLPOP kept 0");
+        let admin = connections.connect(&cluster, nodes[0]);
+        for command in
+            ["PING", &format!("ACL SETUSER u {rule}"), "RPUSH a 1", "XADD s * f v", "RPUSH kept 1", "LPOP a"]
+        {
+            connections.send(&mut cluster, admin, command);
+            connections.serve_for(&mut cluster, SECOND_US / 2);
+            connections.follow_users(&mut cluster);
+            connections.serve_for(&mut cluster, SECOND_US / 2);
+        }
+        for id in denied {
+            let replies = connections.take(id);
+            assert!(replies.len() == 2 && replies[1].starts_with("-NOPERM"), "{rule}: {replies:?}");
+        }
+        assert_eq!(connections.take(kept), ["+OK", "*2 $4 kept $1 1"]);
+        assert_eq!(connections.take(admin).last().map(String::as_str), Some("$1 1"));
+    }
+}

@@ -8,7 +8,7 @@ use super::budget::{REPEATED_BYTES_MAX, Repeats};
 use super::cross_slot::Copies;
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::keys::scan::ScanArgs;
-use super::spec::{CommandSpec, Flags, Gathering};
+use super::spec::{CommandSpec, Flags, Gathering, Route};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{MapId, PartitionId, Slot};
@@ -36,6 +36,17 @@ pub struct PartRequest<'g> {
     pub partition: PartitionId,
     /// The command's name and arguments.
     pub args: SmallVec<[&'g [u8]; 8]>,
+}
+
+impl PartRequest<'_> {
+    /// The reply of an empty partition to this part of DBSIZE, KEYS or SCAN.
+    pub(crate) fn reply_without_keys(&self) -> &'static [u8] {
+        match self.spec.route {
+            Route::PerPartition(Gathering::Sum) => b":0\r\n",
+            Route::PerPartition(Gathering::Scan) => b"*3\r\n$1\r\n0\r\n:0\r\n*0\r\n",
+            _ => b"*0\r\n",
+        }
+    }
 }
 
 /// The last step of a command, which takes long but needs nothing from the node. It returns the command's reply.

@@ -6,7 +6,7 @@ use ringdove_core::text::utf8;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Why an ACL file is invalid. The error quotes nothing from the file, which may contain passwords.
+/// Why an ACL file is invalid. The error quotes nothing that may be a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {reason}")]
 pub struct AclFileError {
@@ -48,7 +48,7 @@ fn parse_line(text: &[u8]) -> Result<Option<User>, String> {
     };
     // A `#` with a space after it begins a comment. Without the space, it begins the hash of a password.
     let rules = &rules[..rules.iter().position(|word| *word == b"#").unwrap_or(rules.len())];
-    let rules = parse_rules(rules).map_err(|error| error.without_text())?;
+    let rules = parse_rules(rules).map_err(|error| error.for_file())?;
     User::new(name).with(&rules).map(Some).map_err(|(_, error)| error.to_string())
 }
 

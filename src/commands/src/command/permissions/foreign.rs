@@ -1,4 +1,4 @@
-//! The commands of Redis and Valkey that ringdove may lack. Rules may name them, so that existing ACL files load.
+//! The commands of Redis, Valkey and KeyDB that ringdove may lack. Rules may name them, so that existing ACL files load.
 
 /// Commands and subcommands, separated by spaces.
 const NAMES: &str = "\
@@ -12,10 +12,24 @@ const NAMES: &str = "\
     failover hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop lolwut migrate module|load \
     module|loadex module|unload pfdebug pfselftest psync replconf replicaof restore-asking script|show shutdown \
     slaveof sync trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
-    xcfgset xidmprecord";
-/// The prefixes of the commands of the modules that come with Redis 8, and of the subcommands that Redis does not list.
-const PREFIXES: [&str; 10] =
-    ["bf.", "cf.", "cms.", "ft.", "json.", "tdigest.", "topk.", "ts.", "debug|", "sentinel|"];
+    xcfgset xidmprecord host: post sflush stralgo \
+    expiremember expirememberat pexpirememberat replping rreplay";
+/// The prefixes of the commands of the modules that come with Redis 8, of KeyDB's commands, and of the subcommands that
+/// Redis does not list.
+const PREFIXES: [&str; 12] = [
+    "bf.",
+    "cf.",
+    "cms.",
+    "ft.",
+    "json.",
+    "tdigest.",
+    "topk.",
+    "ts.",
+    "keydb.",
+    "debug|",
+    "sentinel|",
+    "stralgo|",
+];
 
 /// Whether `name`, which is in lower case, is such a command.
 pub(super) fn is_foreign(name: &str) -> bool {

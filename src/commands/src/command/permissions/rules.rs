@@ -6,9 +6,11 @@ use ringdove_core::acl::{
     Category, CommandRule, KeyAccess, NAME_BYTES_MAX, PasswordHash, Permission, RULES_MAX, Rule, Selector,
     Target, USER_BYTES_MAX,
 };
+use ringdove_core::text::visible;
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
+const DATABASES: &str = "A user cannot be restricted to some databases. Restrict its keys instead";
 const BAD_HASH: &str =
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
 /// The maximum number of bytes of a rule that an error quotes.
@@ -35,13 +37,19 @@ impl ParseError {
             ParseError::Unmatched(text) => {
                 format!("Unmatched parenthesis in acl selector starting at '{text}'.")
             }
-            ParseError::TooLarge => self.without_text(),
+            ParseError::TooLarge => self.for_file(),
         }
     }
 
-    /// The error without any of the rules' text, which may be a mistyped password.
-    pub fn without_text(&self) -> String {
+    /// The error for a line of an ACL file. It quotes only a rule that has the form of a permission, because any other
+    /// word may be a mistyped password.
+    pub fn for_file(&self) -> String {
         match self {
+            ParseError::Rule { index, text, reason }
+                if text.starts_with(['+', '-', '~', '%', '&', '(']) || reason == DATABASES =>
+            {
+                format!("rule {}, `{}`: {reason}", index + 1, visible(text))
+            }
             ParseError::Rule { index, reason, .. } => format!("rule {}: {reason}", index + 1),
             ParseError::Unmatched(_) => "a selector has no closing parenthesis".to_owned(),
             ParseError::TooLarge => {
@@ -160,6 +168,7 @@ fn parse_permission(text: &[u8]) -> Result<Option<Permission>, &'static str> {
         b"nocommands" | b"-@all" => Permission::AllCommands(false),
         // Valkey can restrict a user to some databases, and writes this rule for a user that is not restricted.
         b"alldbs" => return Ok(None),
+        b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(DATABASES),
         [b'~', ..] => Permission::Keys(text[1..].to_vec(), KeyAccess::BOTH),
         [b'&', ..] => Permission::Channels(text[1..].to_vec()),
         [b'%', rest @ ..] => {

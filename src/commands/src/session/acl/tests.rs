@@ -397,6 +397,15 @@ fn acl_files_are_read_as_editors_save_them() {
     assert_eq!(parse_acl_file(&utf16).unwrap(), expected);
     for (text, error) in [
         ("user a\r\n\r\nuser b on >open sesame", "line 3: rule 3: Syntax error"),
+        (
+            "user a +post +host: -stralgo +gte",
+            "line 1: rule 4, `+gte`: Unknown command or category name in ACL",
+        ),
+        ("user a (+get >sesame)", "line 1: rule 1, `(+get >(redacted)`: Syntax error"),
+        (
+            "user a on db=1",
+            "line 1: rule 2, `db=1`: A user cannot be restricted to some databases. Restrict its keys instead",
+        ),
         ("requirepass sesame", "line 1: expected `user`, followed by a name and rules"),
         ("user a\nuser a", "line 2: line 1 defines the same user"),
         ("user a (>sesame", "line 1: a selector has no closing parenthesis"),

@@ -8,7 +8,7 @@ use crate::session::backend::Backend;
 use crate::session::batch::{Key, locate};
 use crate::session::host::OpId;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::Proto;
@@ -36,6 +36,8 @@ pub(in crate::session) struct Scatter {
     may_have_run: bool,
     /// Whether all parts have replied, and the backend is computing the reply to the whole command.
     is_computing: bool,
+    /// If set, the partitions with another primary count as empty.
+    primary: Option<NodeId>,
 }
 
 impl Scatter {
@@ -53,7 +55,13 @@ impl Scatter {
             outcome: OpOutcome::Answered,
             may_have_run: false,
             is_computing: false,
+            primary: None,
         }
+    }
+
+    /// Limits a command without keys to the partitions of which `node` is the primary.
+    pub(super) fn at_primaries(self, node: NodeId) -> Scatter {
+        Scatter { primary: Some(node), ..self }
     }
 
     /// Runs one part per key, in order. As long as the parts reply at once, their replies go straight to `out`, and no
@@ -150,8 +158,19 @@ impl Scatter {
         loop {
             let (index, submitted) = {
                 let Some(part) = self.gather.next_request() else { break };
-                let op = Op::new(part.spec, part.partition, self.map, self.proto, &part.args);
-                (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
+                let is_left_out = self.primary.is_some_and(|node| {
+                    backend
+                        .partition_table()
+                        .assignment(part.partition)
+                        .is_none_or(|held| held.primary != node)
+                });
+                if is_left_out {
+                    out.extend_from_slice(part.reply_without_keys());
+                    (part.index, Submitted::Done)
+                } else {
+                    let op = Op::new(part.spec, part.partition, self.map, self.proto, &part.args);
+                    (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
+                }
             };
             if let Some(outcome) = submitted.outcome() {
                 self.note(index, outcome, &out[start..], backend);

@@ -18,6 +18,11 @@ impl Pending {
     }
 }
 
+/// Whether the reply to a blocking command says that the command has found nothing.
+fn is_cancellation(reply: &[u8]) -> bool {
+    reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
 impl Pipeline {
     pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
         match self.scripts.follow(op_id, reply, host.backend()) {
@@ -26,6 +31,9 @@ impl Pipeline {
             Followed::Replied(reply) => return self.complete(op_id, reply.outcome(), &reply, host),
         }
         self.note_script_reply(reply, host);
+        if self.blocked.is_some() {
+            self.follow_users(host);
+        }
         let now = host.now();
         let number = op_id.0 >> PART_BITS;
         let first = self.next - self.pending.len() as u64;
@@ -115,16 +123,21 @@ impl Pipeline {
     }
 
     /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
-    pub(super) fn store_reply(&mut self, at: usize, mut reply: &[u8], now: Now) {
+    pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
+        let denial: Option<Vec<u8>>;
+        let mut reply = reply;
         let was_interrupted = self.has_given_up || self.unblocking.is_some();
         if was_interrupted && at + 1 == self.pending.len() && self.pending[at].waits_for_key() {
-            let is_cancelled =
-                reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
+            let is_cancelled = is_cancellation(reply);
             reply = self.unblocked_reply(reply, is_cancelled);
             if is_cancelled && self.has_given_up {
                 // Clients such as ioredis still read after closing their side, and would report the cancellation.
                 return self.close_without_reply(at);
             }
+        }
+        if self.blocked.is_some() && at + 1 == self.pending.len() {
+            denial = self.blocked.take().and_then(|blocked| blocked.into_denial(is_cancellation(reply)));
+            reply = denial.as_deref().unwrap_or(reply);
         }
         self.end_wait(at, reply, now);
         if at + 1 == self.pending.len() {

@@ -98,7 +98,11 @@ impl Pipeline {
         let out = if direct { &mut self.output } else { &mut self.scratch };
         let before = out.len();
         let command = Command { spec, map: self.session.info.map, proto, large: Some(&self.large), args };
-        match calls::begin(&command, first, host.backend(), out)? {
+        let dispatch = match matches!(spec.name, "dbsize" | "keys" | "scan") && host.has_local_keyspace() {
+            true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
+            false => calls::begin(&command, first, host.backend(), out)?,
+        };
+        match dispatch {
             Dispatch::One { .. } if spec.flags.has(crate::command::Flags::SCRIPT) => {
                 return Err(CommandError::err("RD.EVAL is only for use between nodes"));
             }
@@ -119,6 +123,9 @@ impl Pipeline {
                 self.barrier = fan_out.has_more();
                 self.push(State::Gathering(fan_out), wants_reply);
             }
+        }
+        if self.barrier && self.blocked.is_none() && spec.flags.has(crate::command::Flags::BLOCKING) {
+            self.note_blocked(spec, args);
         }
         Ok(())
     }
@@ -173,6 +180,9 @@ impl Pipeline {
                 self.pending_bytes += bytes;
                 // As in Redis, later commands wait until a blocking command has finished.
                 self.barrier = op.wait_us() > 0;
+                if self.barrier {
+                    self.note_blocked(spec, args);
+                }
                 self.push(State::Waiting(bytes), wants_reply);
             }
             _ if direct => {

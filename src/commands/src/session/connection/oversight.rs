@@ -58,17 +58,22 @@ impl Connection {
             return false;
         }
         self.pipeline.unblocking = Some(Box::new(Unblocking { query: query.clone(), was_cancelled: None }));
-        if let Some(State::Gathering(fan_out) | State::Deferred(fan_out)) =
-            self.pipeline.pending.back_mut().map(|pending| &mut pending.state)
-        {
-            fan_out.give_up();
-        }
-        backend.stop_waiting();
+        self.pipeline.cancel_blocked(backend);
         true
     }
 }
 
 impl Pipeline {
+    /// Makes the last command stop waiting for its keys.
+    pub(super) fn cancel_blocked(&mut self, backend: &mut impl Backend) {
+        if let Some(State::Gathering(fan_out) | State::Deferred(fan_out)) =
+            self.pending.back_mut().map(|pending| &mut pending.state)
+        {
+            fan_out.give_up();
+        }
+        backend.stop_waiting();
+    }
+
     /// Enables the hooks of MONITOR and CLIENT PAUSE if they are in use.
     #[inline]
     pub(super) fn follow_oversight(&mut self, host: &mut impl Host) {

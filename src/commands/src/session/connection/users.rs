@@ -1,10 +1,29 @@
-//! Applies changes of the users to a connection, and closes the connection if its user has lost access.
+//! Applies changes of the users to a connection. The connection is closed if its user has lost access, and a blocked
+//! command is cancelled if its user may no longer run it.
 
 use super::{Connection, Pipeline};
-use crate::command::{CommandError, CommandSpec};
+use crate::command::{CommandError, CommandList, CommandSpec};
 use crate::session::Host;
 use crate::session::acl::Revoked;
 use crate::session::hooks::Hooks;
+use ringdove_core::resp::ReplyWriter;
+
+/// A command that waits for a key, kept so that its permissions can be checked again.
+#[derive(Debug)]
+pub(super) struct Blocked {
+    spec: &'static CommandSpec,
+    command: CommandList,
+    /// The encoded error, once the user has lost the permission.
+    denial: Option<Vec<u8>>,
+}
+
+impl Blocked {
+    /// The error that replaces the command's reply, if any. An element that was popped before the cancellation reached its
+    /// primary is still delivered, because it would otherwise be lost.
+    pub(super) fn into_denial(self, is_cancelled: bool) -> Option<Vec<u8>> {
+        self.denial.filter(|_| is_cancelled || !self.spec.is_write())
+    }
+}
 
 impl Connection {
     /// Adopts the current permissions of the client's user. [`process`](Connection::process) does so itself. A driver
@@ -29,6 +48,29 @@ impl Pipeline {
         // The commands of a client that now has to authenticate must not continue.
         if self.session.follow_users(host) == Err(Revoked) || (is_busy && !self.session.is_authenticated()) {
             self.revoke(host);
+        } else {
+            self.check_blocked(host);
+        }
+    }
+
+    /// Notes that the command that has just begun may wait for a key.
+    #[cold]
+    pub(super) fn note_blocked(&mut self, spec: &'static CommandSpec, args: &[&[u8]]) {
+        let mut command = CommandList::default();
+        command.push(args);
+        self.blocked = Some(Box::new(Blocked { spec, command, denial: None }));
+    }
+
+    /// Cancels the blocked command if its user may no longer run it.
+    fn check_blocked(&mut self, host: &mut impl Host) {
+        let Some(blocked) = self.blocked.as_mut().filter(|blocked| blocked.denial.is_none()) else { return };
+        let args = blocked.command.next(&mut 0).unwrap_or_default();
+        let checked = self.session.check_user(blocked.spec, &args, &self.telemetry, host);
+        drop(args);
+        if let Err(error) = checked {
+            let denial = blocked.denial.insert(Vec::new());
+            ReplyWriter::new(denial, self.session.proto()).error(&error.to_string());
+            self.cancel_blocked(host.backend());
         }
     }
 

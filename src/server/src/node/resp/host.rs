@@ -212,6 +212,7 @@ impl NodeInfo for RespHost<'_> {
         visit("cluster-enabled", yes_or_no(config.mode == ServerMode::Cluster));
         visit("announce-mode", config.mode.as_str());
         visit("ringdove-redirect", yes_or_no(self.front.redirect.load(Relaxed)));
+        visit("local-keyspace", yes_or_no(self.has_local_keyspace()));
         visit("split-transactions", yes_or_no(self.splits_transactions()));
         let settings = self.cluster_settings();
         visit("replicas", &settings.replicas.to_string());
@@ -264,6 +265,10 @@ impl NodeInfo for RespHost<'_> {
 
     fn redirects(&self) -> bool {
         self.front.redirect.load(Relaxed)
+    }
+
+    fn has_local_keyspace(&self) -> bool {
+        self.front.has_local_keyspace.load(Relaxed)
     }
 
     fn condition(&self) -> Condition {
@@ -379,6 +384,7 @@ impl Host for RespHost<'_> {
             self.access.with(|engine, _| engine.hold_level(config.hold_level));
         }
         self.front.redirect.store(config.resp_redirect, Relaxed);
+        self.front.has_local_keyspace.store(config.local_keyspace, Relaxed);
         self.front.splits_transactions.store(config.split_transactions, Relaxed);
         if parameters.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
             self.front.password.publish(config.require_pass.clone());
