@@ -59,6 +59,7 @@ mod resizing;
 mod resp_tls;
 mod returning;
 mod security;
+mod sentinel;
 mod service_manager;
 mod set_aside;
 mod settings_for_clients;

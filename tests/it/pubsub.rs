@@ -56,6 +56,26 @@ fn messages_reach_subscribers_on_every_node() {
             assert_eq!(texts(subscriber.reply().expect("a message"))[2], number.to_string());
         }
     }
+    // Scripts and transactions count without asking. A node that has stalled counts once until it is heard again.
+    for publisher in &mut publishers {
+        eventually("the exact counts", HEAL_DEADLINE, || {
+            let mut subscribers = [0, 1, 1, 2].map(|node| cluster.connect(node));
+            for subscriber in &mut subscribers {
+                subscriber.words("SUBSCRIBE counted").expect("a confirmation");
+            }
+            let in_script = publisher.call(&["EVAL", "return redis.call('PUBLISH', 'counted', 'x')", "0"]);
+            publisher.words("MULTI").and_then(|_| publisher.words("PUBLISH counted x")).expect("queued");
+            let counts = [in_script, publisher.words("EXEC")].map(|reply| reply.expect("a reply"));
+            for subscriber in &mut subscribers {
+                let mut reply = subscriber.words("UNSUBSCRIBE");
+                while texts(reply.expect("a reply"))[0] != "unsubscribe" {
+                    reply = subscriber.reply();
+                }
+            }
+            let is_exact = counts == [Reply::Integer(4), Reply::Array(vec![Reply::Integer(4)])];
+            if is_exact { Ok(()) } else { Err(format!("{counts:?}")) }
+        });
+    }
     // A dead node delays a publisher by a second or so at most.
     cluster.nodes[2].kill();
     let start = Instant::now();

@@ -50,6 +50,8 @@ impl Level {
     pub const DIGEST_MANIFESTS: Level = Level(4);
     /// From this level on, members tell each other about a second cluster, and an empty cluster gives way to it.
     pub const RIVALS: Level = Level(5);
+    /// From this level on, nodes keep copies of each other's channels and patterns.
+    pub const TOPICS: Level = Level(5);
     /// From this level on, the Raft leader removes a member that is down when an operator asks for that.
     pub const FORGET: Level = Level(5);
     /// From this level on, the partition table forgets no copy of a partition before that copy is replaced.

@@ -23,6 +23,8 @@ pub enum Mutant {
     UndoForgetsElement,
     /// The messages of a script are published before its writes are committed.
     PublishBeforeCommit,
+    /// A subscription is confirmed before the other nodes have noted it.
+    ConfirmSubscriptionAtOnce,
     /// A primary looks a script up in a partition table that is older than the table of the client's node.
     ScriptOnOldTable,
     /// A new segment of the journal lacks the catalog of scripts and functions.
@@ -198,7 +200,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 43] = [
+    pub const ALL: [Mutant; 44] = [
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -235,6 +237,7 @@ impl Mutant {
         Mutant::AcknowledgeForBusyLane,
         Mutant::ScriptOnOldTable,
         Mutant::ExecSkipsChecks,
+        Mutant::ConfirmSubscriptionAtOnce,
         Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
         Mutant::ForgetLocks,

@@ -1,14 +1,19 @@
 //! Publish and subscribe: the subscriptions at this node, and the publications in progress.
 //!
-//! Messages are not stored, so publishing needs neither a partition nor a quorum. The publishing node sends a message
-//! to every member to which it has a link. Each member delivers the message to its own subscribers and reports how many
-//! there are, and the publisher receives the sum. The engine's `node/pubsub.rs` implements this exchange.
+//! Messages are not stored, so publishing needs neither a partition nor a quorum. Each node has a copy of the other
+//! nodes' [`Topics`], and sends a message to the linked nodes that may have subscribers for it. Those nodes deliver the
+//! message and report how many subscribers there are, and the publisher receives the sum. Scripts and transactions take
+//! the number from the copies instead. The engine's `node/pubsub.rs` implements this exchange.
 
+mod census;
 mod in_flight;
 mod registry;
+mod topics;
 
+pub use census::{COPY_LEASE_US, Census, Subscribers, TopicsCopy};
 pub use in_flight::{InFlight, Requester, Waiting};
 pub use registry::{Counts, Registry, SubscribeError};
+pub use topics::{InvalidTopics, TOPICS_BYTES_MAX, Topic, Topics};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +23,12 @@ use serde::{Deserialize, Serialize};
 pub const NAME_BYTES_MAX: usize = 1 << 10;
 /// Maximum number of subscriptions of one connection.
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
+/// Maximum number of subscriptions of a connection that may only use the node as a sentinel.
+pub const SENTINEL_SUBSCRIPTIONS_MAX: usize = 256;
+
+/// The number of times that the [`Topics`] of a node have changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TopicsVersion(pub u64);
 
 /// The kinds of names that clients subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -301,6 +301,7 @@ impl Engine {
         node.directories.announce(&mut node.peers, peer);
         send_build(&node.view, &mut node.peers, peer);
         node.clock.request_time(&node.view, &mut node.peers, peer);
+        node.pubsub.sharing.link_up(&mut node.peers, now.mono_us, peer);
         node.controller.link(now, peer, true);
         if node.joining.settled_incarnation(&node.view).0 == 0 || incarnation > node.view.table.incarnation {
             node.queues.pull_table(peer);
@@ -468,6 +469,7 @@ impl Engine {
         self.node.tick_parked();
         self.node.catalog.tick(&self.node.view, &mut self.node.peers, &mut self.node.queues);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
+        self.node.pubsub.sharing.tick(&mut self.node.view, &mut self.node.peers, &mut self.node.queues);
         self.node.tick_clients();
         if self.node.voting.is_leader() {
             if self.node.controller.awaits_answers() {
@@ -516,6 +518,7 @@ impl Engine {
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
         self.node.view.set_now(now);
+        self.node.share_topics();
         self.lanes.active().for_each(|id| self.lane(id).into_iter().for_each(Lane::flush));
         self.settle();
         if self.node.view.config.keeps_journal {

@@ -17,6 +17,7 @@ use ringdove_core::catalog::TableDelta;
 use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::outcome::Unavailable;
+use ringdove_core::pubsub::TopicsVersion;
 use ringdove_core::table::{Assignment, Member, Past, Table};
 use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
@@ -403,6 +404,19 @@ pub enum Message<'a> {
     Rival(RivalNotice),
     /// Like [`Message::TableStep`], with the [`Past`] of each changed assignment, which that message doesn't encode.
     TableStepWithPasts(TableStep, Vec<Past>),
+    /// Asks for a lease on the sender's copy of the receiver's channels and patterns.
+    TopicsPull {
+        /// When the request was sent, on the sender's boot-time clock. The lease begins then.
+        asked_us: u64,
+        /// The version of the copy.
+        version: TopicsVersion,
+        /// True if the copy may have missed a change.
+        has_gap: bool,
+    },
+    /// A change of the sender's channels and patterns, or the answer to a [`Message::TopicsPull`].
+    Topics(#[serde(borrow)] TopicsUpdate<'a>),
+    /// The sender's copy of the receiver's channels and patterns has reached this version.
+    TopicsNoted(TopicsVersion),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -434,6 +448,7 @@ impl Message<'_> {
             Message::Store(_) | Message::DiskFull(_) | Message::VotersChanging => Level(4),
             Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,
             Message::Rival(_) => Level::RIVALS,
+            Message::TopicsPull { .. } | Message::Topics(_) | Message::TopicsNoted(_) => Level::TOPICS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,
@@ -453,6 +468,22 @@ impl Message<'_> {
 
 /// `Message` values are moved in memory for every write, so the type must stay small.
 const _: () = assert!(size_of::<Message<'_>>() <= 88);
+
+/// The changes from one version of a node's channels and patterns to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicsUpdate<'a> {
+    /// The version to which the changes apply. Version 0 is empty, so changes after it replace any copy.
+    pub after: TopicsVersion,
+    /// The resulting version.
+    pub version: TopicsVersion,
+    /// If the update grants a lease, the `asked_us` of the [`Message::TopicsPull`].
+    pub asked_us: Option<u64>,
+    /// Whether a client has used any node of the cluster as a sentinel.
+    pub has_sentinel_clients: bool,
+    /// The new counts, as [`Topics::encode`](ringdove_core::pubsub::Topics::encode) writes them.
+    #[serde(serialize_with = "at_once")]
+    pub counts: &'a [u8],
+}
 
 /// Says what a primary could evict to free memory on a node that is nearly full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

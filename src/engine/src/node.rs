@@ -264,6 +264,6 @@ impl Node {
 
     /// Whether there is output for the driver, or queued work.
     pub(crate) fn wants_flush(&self) -> bool {
-        !self.queues.is_empty() || self.peers.wants_flush()
+        !self.queues.is_empty() || self.peers.wants_flush() || self.pubsub.registry().has_changes()
     }
 }

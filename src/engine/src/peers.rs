@@ -656,6 +656,11 @@ impl Peers {
         self.peers.get(&node).map_or(0, |peer| peer.answered_us)
     }
 
+    /// Whether a flush at this time sends `node` a heartbeat.
+    pub fn is_heartbeat_due(&self, node: NodeId, now_us: u64) -> bool {
+        self.peers.get(&node).is_some_and(|peer| now_us >= peer.batch_sent_us + self.config.heartbeat_us)
+    }
+
     /// Sends a heartbeat with the next flush: its ack reports the version of the peer's partition table.
     pub fn send_heartbeat_now(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {

@@ -18,7 +18,7 @@ use ringdove_commands::session::{self, Backend, Calls, ClientRequest};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::MapId;
-use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, MemberStatus};
@@ -29,7 +29,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// Capacity of the queue of calls from handles to the node's thread.
 const CALLS_MAX: usize = 4_096;
@@ -409,19 +409,25 @@ struct Listener {
 
 /// The reply sink that passes messages to a subscription's `Feed`. It holds a weak reference, so that the `Feed` is
 /// dropped when the subscription's task ends, even if the sink is still referenced elsewhere.
-struct FeedSink(Weak<Feed>);
+struct FeedSink {
+    feed: Weak<Feed>,
+    /// Signals that the other nodes have noted the subscription.
+    noted: Notify,
+}
 
 impl ReplySink for FeedSink {
-    fn complete(&self, _: u64, _: ReplyBytes) {}
+    fn complete(&self, _: u64, _: ReplyBytes) {
+        self.noted.notify_one();
+    }
 
     fn deliver(&self, message: Arc<Delivery>) {
-        if let Some(feed) = self.0.upgrade() {
+        if let Some(feed) = self.feed.upgrade() {
             feed.put(Message::from(&*message));
         }
     }
 
     fn may_have_missed(&self) {
-        if let Some(feed) = self.0.upgrade() {
+        if let Some(feed) = self.feed.upgrade() {
             feed.miss();
         }
     }
@@ -673,16 +679,20 @@ async fn take_calls(
 async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Result<(), Error>>) {
     let Listener { kind, names, feed, ended } = listener;
     let feed = Arc::new(feed);
-    let number = core.open_sink(Arc::new(FeedSink(Arc::downgrade(&feed))));
+    let sink = Arc::new(FeedSink { feed: Arc::downgrade(&feed), noted: Notify::new() });
+    let number = core.open_sink(sink.clone());
     let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
-    let admitted = core.with(|engine, _| {
+    let waits = core.with(|engine, now| {
         let registry = engine.registry_mut();
         registry.admit(number, &names)?;
         names.iter().for_each(|name| registry.subscribe(number, kind, name));
-        Ok(())
+        Ok(engine.share_subscriptions(now, RequestId { sink: number, number: 0 }))
     });
+    if matches!(waits, Ok(true)) {
+        sink.noted.notified().await;
+    }
     let _gave_up =
-        reply.send(admitted.map_err(|refusal: CommandError| Error::of_reply(&refusal.to_string())));
+        reply.send(waits.map(drop).map_err(|refusal: CommandError| Error::of_reply(&refusal.to_string())));
     let _dropped = ended.await;
     core.close_sink(number);
 }

@@ -484,6 +484,7 @@ impl Run {
                     self.workload.observe(&self.cluster);
                     self.workload.catalog.step(&mut self.cluster)?;
                     self.workload.caches.step(&mut self.cluster)?;
+                    self.workload.subscribers.step(&mut self.cluster)?;
                     self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }

@@ -371,8 +371,8 @@ impl ClientHost for Host {
         self.done.push((call_id, done));
     }
 
-    fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {
-        Err("ERR nobody publishes here".to_owned())
+    fn subscribe(&mut self, _: CallId, _: bool, _: &[u8]) -> std::task::Poll<Result<(), String>> {
+        Err("ERR nobody publishes here".to_owned()).into()
     }
 
     fn view(&mut self) -> Arc<[u8]> {

@@ -72,7 +72,10 @@ pub(super) fn answer(
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
     use SessionOp as Op;
+    session.sentinel_use.note(op);
     match op {
+        Op::Info if sentinel::is_sentinel_connection(session) => info::sentinel_info(&args[1..], host, reply),
+        Op::Role if sentinel::is_sentinel_connection(session) => sentinel::role(host, reply),
         Op::Ping if pubsub::is_resp2_subscriber(session) && args.len() <= 2 => {
             pubsub::pong(args.get(1).copied().unwrap_or_default(), reply);
         }

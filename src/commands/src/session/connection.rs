@@ -575,6 +575,8 @@ enum State {
     Publishing(usize, Box<CommandList>),
     /// Waits for a reply to the translation of an Olric command. The node already holds this many bytes of the reply.
     Translating(usize, Box<Translated>),
+    /// Waits until the other nodes have noted a change of subscriptions, and then sends this reply.
+    Confirming(Vec<u8>),
     /// Waits for the answers of all nodes.
     Asking(Box<ClusterRequest>),
     /// Waits for all earlier commands, and then for the reply of each step.

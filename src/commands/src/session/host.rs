@@ -10,7 +10,7 @@ pub use ringdove_core::clients::ConnectionId;
 use ringdove_core::clients::{TrackingCounts, TrackingOptions};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
-use ringdove_core::pubsub::{Counts, Registry};
+use ringdove_core::pubsub::{Counts, Publication, Registry};
 use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -168,6 +168,15 @@ pub trait Host: NodeInfo {
     fn backend(&mut self) -> &mut impl Backend;
     /// The subscriptions at this node. Connections are identified by their [`ConnectionId`].
     fn registry(&mut self) -> &mut Registry;
+    /// Sends the changes of the subscriptions to the other nodes. Returns true if the changes may only be confirmed once
+    /// the host has completed the operation `op_id`.
+    fn share_subscriptions(&mut self, _op_id: OpId) -> bool {
+        false
+    }
+    /// The number of subscriptions in the cluster that match a message, without asking other nodes.
+    fn count_subscribers(&mut self, publication: &Publication<'_>) -> u64 {
+        self.registry().topics().count(publication)
+    }
     /// The address to redirect a client to, if the node is configured to send redirects and the partition's primary
     /// is another node.
     fn redirect(&self, partition: PartitionId) -> Option<SocketAddr>;
@@ -210,8 +219,6 @@ pub trait Host: NodeInfo {
     }
     /// Makes the node's next job wait for `us` microseconds before it begins.
     fn stall_next_job(&mut self, _us: u64) {}
-    /// Records that a client uses this node as a sentinel.
-    fn note_sentinel_client(&mut self) {}
     /// Exchanges the keys of two databases. Completes the operation `op_id` with `+OK` once that is done, or with an
     /// error.
     fn swap(&mut self, op_id: OpId, databases: [u8; 2]);

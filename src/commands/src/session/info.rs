@@ -81,6 +81,30 @@ pub(crate) fn write_static_info(names: &[&[u8]], mode: ServerMode, reply: &mut R
     reply.verbatim(text_of(names, sections, |text, section| section(text, mode)).as_bytes());
 }
 
+/// INFO on a connection that takes the node for a sentinel. The client may not have authenticated.
+pub(super) fn sentinel_info(names: &[&[u8]], node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let server = |text: &mut Text| {
+        text.line("redis_version", REDIS_VERSION);
+        text.line("redis_mode", "sentinel");
+        text.line("run_id", super::cluster::redis_id(node_info.me()));
+    };
+    let sentinel = |text: &mut Text| {
+        let (table, master_names) = (node_info.table(), node_info.master_names());
+        let master = super::sentinel::master(table, node_info.me(), node_info.condition());
+        text.line("sentinel_masters", master.map_or(0, |_| master_names.len()));
+        let Some([ip, port]) = master.map(super::sentinel::address) else { return };
+        let sentinels = table.members.len();
+        for (index, name) in master_names.iter().enumerate() {
+            text.line(
+                &format!("master{index}"),
+                format_args!("name={name},status=ok,address={ip}:{port},slaves=0,sentinels={sentinels}"),
+            );
+        }
+    };
+    let sections = [("server", true, &server as &dyn Fn(&mut Text)), ("sentinel", true, &sentinel)];
+    reply.verbatim(text_of(names, sections, |text, section| section(text)).as_bytes());
+}
+
 fn text_of<S>(
     names: &[&[u8]],
     sections: impl IntoIterator<Item = (&'static str, bool, S)>,
@@ -256,7 +280,15 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
 
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
     text.line("role", "master");
-    text.line("connected_slaves", super::cluster::replicas_in_sync(node_info.table()));
+    let (table, me) = (node_info.table(), node_info.me());
+    let count = super::cluster::replicas_in_sync(table);
+    text.line("connected_slaves", count);
+    // Every partition has that many other replicas, so those of the first partition stand for all.
+    let in_sync = table.partitions.iter().take(1).flat_map(|assignment| &assignment.isr);
+    let others = in_sync.filter(|&&node| node != me).filter_map(|node| table.members.get(node));
+    for (index, [ip, port]) in others.take(count).map(super::sentinel::address).enumerate() {
+        text.line(&format!("slave{index}"), format_args!("ip={ip},port={port},state=online,offset=0,lag=0"));
+    }
     text.line("master_failover_state", "no-failover");
     text.line("master_replid", super::cluster::redis_id(node_info.me()));
     text.line("master_repl_offset", 0);

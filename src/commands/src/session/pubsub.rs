@@ -27,14 +27,19 @@ pub(super) fn subscribe(
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
-    let sink = session.info.id.0;
-    host.registry().admit(sink, names)?;
+    let (sink, registry) = (session.info.id.0, host.registry());
+    // A client that has not authenticated only gets here as a client of Sentinel.
+    let is_for_sentinel = !session.is_authenticated();
+    if is_for_sentinel { registry.admit_to_sentinel(sink, names) } else { registry.admit(sink, names) }?;
     if kind == Kind::Pattern && names.iter().any(|name| super::sentinel::is_event(name)) {
-        host.note_sentinel_client();
+        registry.note_sentinel_client();
     }
     for name in names {
-        host.registry().subscribe(sink, kind, name);
-        confirm(session, kind, confirmations(kind)[0], Some(name), host.registry(), reply);
+        match is_for_sentinel {
+            true => registry.subscribe_to_sentinel(sink, kind, name),
+            false => registry.subscribe(sink, kind, name),
+        }
+        confirm(session, kind, confirmations(kind)[0], Some(name), registry, reply);
     }
     update_access(session);
     Ok(Answer::Confirmed)

@@ -7,7 +7,6 @@
 use super::answer::Answer;
 use super::cluster::redis_id;
 use super::host::{Host, NodeInfo, NodeTask};
-use super::mode::ServerMode;
 use super::state::Session;
 use crate::command::{CommandError, CommandSpec, Route, SentinelOp, SessionOp};
 use ringdove_core::ids::NodeId;
@@ -63,11 +62,17 @@ impl fmt::Display for Condition {
 
 /// The member that node `me` names as the master; `None` if it can name none.
 ///
-/// In standalone mode all nodes name the primary of the first partition, which usually holds all keys. Clients then
-/// save a hop, and don't notice the failure of any other node. In cluster mode a node names itself.
-pub fn master(table: &Table, me: NodeId, mode: ServerMode, condition: Condition) -> Option<&Member> {
+/// All nodes name the same member, because some clients change their master whenever two sentinels disagree. That member
+/// is the primary of the first partition, which holds all keys in a standalone cluster. While the primary is down, it is
+/// the first member that is not.
+pub fn master(table: &Table, me: NodeId, condition: Condition) -> Option<&Member> {
     let primary = table.partitions.first().map(|assignment| assignment.primary);
-    let named = primary.filter(|&node| mode == ServerMode::Standalone && table.is_live(node)).unwrap_or(me);
+    let first_live = || table.live_members().next().map(|member| member.node);
+    vouch_for(primary.filter(|&node| table.is_live(node)).or_else(first_live)?, table, me, condition)
+}
+
+/// Returns the member `named`, unless the condition of node `me` forbids naming it.
+fn vouch_for(named: NodeId, table: &Table, me: NodeId, condition: Condition) -> Option<&Member> {
     match condition {
         Condition::Starting | Condition::CutOff => None,
         Condition::Stopping if named == me => None,
@@ -76,7 +81,7 @@ pub fn master(table: &Table, me: NodeId, mode: ServerMode, condition: Condition)
 }
 
 /// The host and the port of a member's data port.
-fn address(member: &Member) -> [String; 2] {
+pub(super) fn address(member: &Member) -> [String; 2] {
     [member.resp.ip().to_canonical().to_string(), member.resp.port().to_string()]
 }
 
@@ -98,14 +103,14 @@ pub(super) fn sentinel(
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
-    host.note_sentinel_client();
-    let named_in = |mode| master(host.table(), host.me(), mode, host.condition());
-    let named = named_in(host.mode());
+    host.registry().note_sentinel_client();
+    let (table, me, condition) = (host.table(), host.me(), host.condition());
+    let named = master(table, me, condition);
     let names_master = matches!(op, SentinelOp::MasterAddress | SentinelOp::Master | SentinelOp::Masters);
-    let Some(other) = named.filter(|member| names_master && member.node != host.me()) else {
+    let Some(other) = named.filter(|member| names_master && member.node != me) else {
         return write_reply(op, args, named, host, reply).map(|()| Answer::Written);
     };
-    let [if_alive, otherwise] = [named, named_in(ServerMode::Cluster)].map(|master| {
+    let [if_alive, otherwise] = [named, vouch_for(me, table, me, condition)].map(|master| {
         let mut encoded = Vec::new();
         let mut writer = ReplyWriter::new(&mut encoded, reply.proto);
         if let Err(error) = write_reply(op, args, master, host, &mut writer) {
@@ -190,22 +195,58 @@ pub(super) fn is_admitted(session: &Session, node_info: &impl NodeInfo) -> bool 
     session.has_sentinel_password || node_info.is_sentinel_open()
 }
 
-/// Whether a client that has not authenticated may run this command, because it only uses the node as a sentinel.
-pub(super) fn admits(
-    session: &Session,
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    node_info: &impl NodeInfo,
-) -> bool {
+/// Whether a client that has not authenticated may run this command, because it only uses the node as a sentinel. Its
+/// subscriptions receive nothing but the events of Sentinel.
+pub(super) fn admits(session: &Session, spec: &CommandSpec, node_info: &impl NodeInfo) -> bool {
     use SessionOp as Op;
     let is_of_sentinel = match spec.route {
-        Route::Session(Op::Subscribe(Kind::Channel | Kind::Pattern)) => {
-            args[1..].iter().all(|name| is_event(name))
-        }
+        // The current command has not been noted yet.
+        Route::Session(Op::Info | Op::Role) => session.sentinel_use.covers(session.info.commands - 1),
+        Route::Session(Op::Subscribe(kind)) => kind != Kind::Shard,
         Route::Session(Op::Sentinel(_) | Op::Unsubscribe(_) | Op::Ping) => true,
         _ => matches!(spec.name, "client|setname" | "client|setinfo" | "client|id"),
     };
     is_of_sentinel && !session.is_authenticated() && is_admitted(session, node_info)
+}
+
+/// Recognises the connections that StackExchange.Redis opens to its sentinels, on which it requires `redis_mode:sentinel`.
+///
+/// That client sends `SENTINEL MASTERS` and then `INFO` on every connection. On a connection to a master, `CLIENT` and
+/// `CONFIG` precede them. On a connection to a sentinel, the client sends neither, and no command on data.
+#[derive(Debug, Default)]
+pub(super) struct SentinelUse {
+    /// The number of the connection's commands that StackExchange.Redis would send to a sentinel.
+    commands: u64,
+    has_listed_masters: bool,
+}
+
+impl SentinelUse {
+    /// Notes a command that the session answers.
+    pub(super) fn note(&mut self, op: SessionOp) {
+        use SessionOp as Op;
+        let is_greeting = matches!(op, Op::Auth | Op::Hello | Op::Ping | Op::Info | Op::Role);
+        let is_use = matches!(op, Op::Sentinel(_) | Op::Subscribe(_) | Op::Unsubscribe(_));
+        self.commands += u64::from(is_greeting || is_use);
+        self.has_listed_masters |= op == Op::Sentinel(SentinelOp::Masters);
+    }
+
+    fn covers(&self, commands: u64) -> bool {
+        self.has_listed_masters && self.commands == commands
+    }
+}
+
+/// Whether INFO and ROLE describe a sentinel on this connection.
+pub(super) fn is_sentinel_connection(session: &Session) -> bool {
+    session.sentinel_use.covers(session.info.commands)
+}
+
+/// ROLE of a sentinel.
+pub(super) fn role(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let names = node_info.master_names();
+    reply.array(2);
+    reply.bulk(b"sentinel");
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
 }
 
 /// Whether a channel or a pattern matches only events of Sentinel, and none of the application's channels.
@@ -220,6 +261,7 @@ pub(super) fn is_event(name: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::ServerMode;
     use crate::session::testing::{TestNode, script_on, sent};
     use std::sync::Arc;
 
@@ -265,8 +307,8 @@ mod tests {
             (Standalone, 2, Starting, None),
             // The primary is no longer a member.
             (Standalone, 3, Serving, Some(1)),
-            (Cluster, 2, Serving, Some(1)),
-            (Cluster, 2, Stopping, None),
+            (Cluster, 2, Serving, Some(2)),
+            (Cluster, 1, Stopping, None),
         ] {
             let mut node = TestNode::new(1);
             (node.mode, node.condition) = (mode, condition);
@@ -312,8 +354,7 @@ mod tests {
                 SENTINEL REPLICAS mymaster => *0
                 SUBSCRIBE +switch-master => *3 $9 subscribe $14 +switch-master :1
                 PING => *2 $4 pong $0
-                SUBSCRIBE +sdown +4930123 => -NOAUTH Authentication required.
-                PSUBSCRIBE * => -NOAUTH Authentication required.
+                SSUBSCRIBE +sdown => -NOAUTH Authentication required.
                 UNSUBSCRIBE => *3 $11 unsubscribe $14 +switch-master :0
                 GET k => -NOAUTH Authentication required.
                 PUBLISH +switch-master x => -NOAUTH Authentication required.

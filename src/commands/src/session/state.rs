@@ -51,6 +51,7 @@ pub struct Session {
     pub(super) hooks: Hooks,
     /// Whether the client has sent the password for sentinels, which gives no access to data.
     pub(super) has_sentinel_password: bool,
+    pub(super) sentinel_use: super::sentinel::SentinelUse,
     pub(super) login: Login,
     pub(super) replies: ReplyMode,
     /// Created by the first WATCH, or by the first command after MULTI.
@@ -103,6 +104,7 @@ impl Session {
             info,
             access: Access::initial(password),
             has_sentinel_password: false,
+            sentinel_use: Default::default(),
             hooks: Hooks::RESTRICTED,
             login: Login::default(),
             replies: ReplyMode::On,

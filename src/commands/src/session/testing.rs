@@ -216,6 +216,7 @@ impl TestNode {
         let mut env = Environment {
             interpreter: Some(&mut self.interpreter),
             table: &self.table,
+            census: Default::default(),
             mode: self.mode,
             stopwatch: &*stopwatch,
             pause_at_us: u64::MAX,

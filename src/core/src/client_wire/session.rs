@@ -21,6 +21,7 @@ use crate::pubsub::Delivery;
 use crate::table::MapDefaults;
 use arrayvec::ArrayVec;
 use std::sync::Arc;
+use std::task::Poll;
 
 /// A buffer that has grown beyond this many bytes is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 256 << 10;
@@ -69,11 +70,12 @@ pub trait ClientHost {
     /// [`ClientSession::complete`] on failure.
     fn open_map(&mut self, call_id: CallId, name: &str, defaults: MapDefaults);
     /// Subscribes the connection to a channel or a pattern. From then on, the host calls [`ClientSession::put_message`]
-    /// for each message.
+    /// for each message. The result is [`Poll::Pending`] if other nodes have yet to note the subscription. The host
+    /// then confirms it with [`ClientSession::complete`].
     ///
     /// # Errors
     /// Returns the RESP error, without the leading `-`.
-    fn subscribe(&mut self, is_pattern: bool, name: &[u8]) -> Result<(), String>;
+    fn subscribe(&mut self, call_id: CallId, is_pattern: bool, name: &[u8]) -> Poll<Result<(), String>>;
     /// The encoded [`ClusterView`](super::view::ClusterView) of the current partition table.
     fn view(&mut self) -> Arc<[u8]>;
 }
@@ -91,6 +93,8 @@ pub struct ClientSession {
     in_flight: HashedMap<InFlight>,
     in_flight_bytes: usize,
     next_call_id: u64,
+    /// The latest subscription that had to wait for its confirmation. Subscriptions are confirmed in order.
+    last_unconfirmed: Option<CallId>,
     /// Whether the last call of [`ClientSession::receive`] stopped because a limit was reached.
     held_back: bool,
     /// After a request was refused as too long, the number of its bytes that have yet to arrive and be skipped.
@@ -114,6 +118,7 @@ impl ClientSession {
             in_flight: HashedMap::default(),
             in_flight_bytes: 0,
             next_call_id: 0,
+            last_unconfirmed: None,
             held_back: false,
             refused_bytes: 0,
         }
@@ -168,9 +173,10 @@ impl ClientSession {
         }
     }
 
-    /// Whether the output has room for a published message. There is always room after [`ClientSession::take_output`].
+    /// Whether a published message may be sent now. That needs room in the output, and no unconfirmed subscription.
     pub fn takes_messages(&self) -> bool {
         self.output.len() < RETAINED_BYTES_MAX
+            && self.last_unconfirmed.is_none_or(|call_id| !self.in_flight.contains_key(&call_id.0))
     }
 
     /// Sends the client a message that it subscribed to.
@@ -259,9 +265,15 @@ impl ClientSession {
                 ToNode::TableRequest => self.view = Some(host.view()),
                 ToNode::Ping { id } => FromNode::Pong { id }.encode(&mut self.output),
                 ToNode::Subscribe { id, is_pattern, name } => {
-                    let reply = match host.subscribe(is_pattern, name) {
-                        Ok(()) => "+OK\r\n".to_owned(),
-                        Err(error) => format!("-{error}\r\n"),
+                    let call_id = self.call_id();
+                    let reply = match host.subscribe(call_id, is_pattern, name) {
+                        Poll::Ready(Ok(())) => "+OK\r\n".to_owned(),
+                        Poll::Ready(Err(error)) => format!("-{error}\r\n"),
+                        Poll::Pending => {
+                            self.begin(call_id, id, bytes);
+                            self.last_unconfirmed = Some(call_id);
+                            continue;
+                        }
                     };
                     FromNode::Response { id, outcome: Outcome::Ok, reply: reply.as_bytes() }
                         .encode(&mut self.output);
@@ -361,8 +373,8 @@ mod tests {
         fn open_map(&mut self, call_id: CallId, name: &str, _defaults: MapDefaults) {
             self.opened.push((call_id, name.to_owned()));
         }
-        fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {
-            Ok(())
+        fn subscribe(&mut self, _: CallId, _: bool, _: &[u8]) -> Poll<Result<(), String>> {
+            Poll::Ready(Ok(()))
         }
         fn view(&mut self) -> Arc<[u8]> {
             Arc::from(*b"asked")

@@ -24,6 +24,8 @@ pub struct Waiting {
     pub requester: Requester,
     /// The number of receivers reported so far.
     pub receivers: u64,
+    /// Whether a node that may have subscribers has not answered, and is not awaited any more.
+    pub is_incomplete: bool,
     /// The nodes that have yet to answer.
     pub awaited: SmallVec<[NodeId; 8]>,
     /// The time after which the publication completes without waiting for the remaining nodes.
@@ -72,7 +74,9 @@ impl InFlight {
     /// returns the publications that are now complete, in the order in which they were published.
     pub fn give_up(&mut self, now_us: u64, gone: impl Fn(NodeId) -> bool) -> Vec<Waiting> {
         let given_up = self.0.extract_if(.., |_, waiting| {
+            let before = waiting.awaited.len();
             waiting.awaited.retain(|node| !gone(*node));
+            waiting.is_incomplete |= waiting.awaited.len() < before || now_us >= waiting.deadline_us;
             waiting.awaited.is_empty() || now_us >= waiting.deadline_us
         });
         given_up.map(|(_, waiting)| waiting).collect()
@@ -94,7 +98,8 @@ mod tests {
         for number in [1, 2, 3] {
             let requester = Requester::Publisher(RequestId { sink: 1, number });
             let awaited = SmallVec::from_slice(&[a, b]);
-            in_flight.begin(number, Waiting { requester, receivers: 1, awaited, deadline_us: number * 100 });
+            let (is_incomplete, deadline_us) = (false, number * 100);
+            in_flight.begin(number, Waiting { requester, receivers: 1, is_incomplete, awaited, deadline_us });
         }
         assert!(in_flight.answered(a, 1, 5).expect("owed").is_none());
         assert_eq!(in_flight.answered(a, 1, 5).unwrap_err(), UnexpectedAnswer, "once is enough");

@@ -1,6 +1,8 @@
 //! The subscriptions at this node.
 
-use super::{Delivery, Kind, NAME_BYTES_MAX, Publication, SUBSCRIPTIONS_MAX};
+use super::{
+    Delivery, Kind, NAME_BYTES_MAX, Publication, SENTINEL_SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_MAX, Topic, Topics,
+};
 
 use crate::glob::glob_matches;
 use bytes::Bytes;
@@ -16,6 +18,11 @@ pub enum SubscribeError {
     /// The connection would have more than [`SUBSCRIPTIONS_MAX`] subscriptions.
     #[error("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions")]
     TooMany,
+    /// A client of Sentinel would have more than [`SENTINEL_SUBSCRIPTIONS_MAX`] subscriptions.
+    #[error(
+        "ERR a connection that has not authenticated has at most {SENTINEL_SUBSCRIPTIONS_MAX} subscriptions"
+    )]
+    TooManyForSentinel,
 }
 
 /// The subscriptions of this node's connections. A connection is identified by the id that the server's I/O code
@@ -23,10 +30,19 @@ pub enum SubscribeError {
 #[derive(Debug, Default)]
 pub struct Registry {
     /// The connections that subscribe to a name, for each kind.
-    listeners: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
+    listeners: Listeners,
+    /// Like `listeners`, for the subscriptions that receive only the events of Sentinel.
+    sentinel_listeners: Listeners,
     /// The names that a connection subscribes to, for each kind. Connections without subscriptions have no entry.
     sinks: BTreeMap<u64, [BTreeSet<Bytes>; 3]>,
+    /// The counts of `listeners`.
+    topics: Topics,
+    /// The topics whose counts have changed since [`Registry::take_changes`]; `None` if nothing has changed.
+    changed: Option<BTreeSet<Topic>>,
+    has_sentinel_clients: bool,
 }
+
+type Listeners = [BTreeMap<Bytes, BTreeSet<u64>>; 3];
 
 /// How many subscriptions a connection has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,48 +77,105 @@ impl Registry {
     /// # Errors
     /// Fails if a name is too long, or the connection would have too many subscriptions.
     pub fn admit(&self, sink: u64, names: &[&[u8]]) -> Result<(), SubscribeError> {
+        self.admit_up_to(sink, names, SUBSCRIPTIONS_MAX, SubscribeError::TooMany)
+    }
+
+    /// Like [`Registry::admit`], for [`Registry::subscribe_to_sentinel`].
+    ///
+    /// # Errors
+    /// Fails if a name is too long, or the connection would have too many subscriptions.
+    pub fn admit_to_sentinel(&self, sink: u64, names: &[&[u8]]) -> Result<(), SubscribeError> {
+        self.admit_up_to(sink, names, SENTINEL_SUBSCRIPTIONS_MAX, SubscribeError::TooManyForSentinel)
+    }
+
+    fn admit_up_to(
+        &self,
+        sink: u64,
+        names: &[&[u8]],
+        count_max: usize,
+        too_many: SubscribeError,
+    ) -> Result<(), SubscribeError> {
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(SubscribeError::NameTooLong);
         }
         let own = self.sinks.get(&sink).map_or(0, |own| own.iter().map(BTreeSet::len).sum());
-        if own + names.len() > SUBSCRIPTIONS_MAX {
-            return Err(SubscribeError::TooMany);
-        }
-        Ok(())
+        if own + names.len() > count_max { Err(too_many) } else { Ok(()) }
     }
 
     /// Subscribes a connection to a name. Does nothing if the subscription already exists.
     pub fn subscribe(&mut self, sink: u64, kind: Kind, name: &[u8]) {
-        let own = self.sinks.entry(sink).or_default();
-        if own[kind as usize].contains(name) {
-            return;
+        remove(&mut self.sentinel_listeners[kind as usize], name, sink);
+        if let Some(name) = add(&mut self.listeners[kind as usize], name, sink) {
+            self.recount(kind, &name, 1);
+            self.sinks.entry(sink).or_default()[kind as usize].insert(name);
         }
-        let listeners = &mut self.listeners[kind as usize];
-        // Connections that subscribe to the same name share its bytes.
-        let name = match listeners.get_key_value(name) {
-            Some((name, _)) => name.clone(),
-            None => Bytes::copy_from_slice(name),
-        };
-        listeners.entry(name.clone()).or_default().insert(sink);
-        own[kind as usize].insert(name);
+    }
+
+    /// Like [`Registry::subscribe`], but the subscription receives only the messages of [`Registry::announce`], and no
+    /// count of subscribers includes it.
+    pub fn subscribe_to_sentinel(&mut self, sink: u64, kind: Kind, name: &[u8]) {
+        let own = &mut self.sinks.entry(sink).or_default()[kind as usize];
+        if !own.contains(name) {
+            own.extend(add(&mut self.sentinel_listeners[kind as usize], name, sink));
+        }
     }
 
     /// Ends a subscription, if there is one.
     pub fn unsubscribe(&mut self, sink: u64, kind: Kind, name: &[u8]) {
         let Some(own) = self.sinks.get_mut(&sink) else { return };
-        if own[kind as usize].remove(name) {
-            remove(&mut self.listeners[kind as usize], name, sink);
-        }
+        own[kind as usize].remove(name);
         if own.iter().all(BTreeSet::is_empty) {
             self.sinks.remove(&sink);
         }
+        self.remove_listener(sink, kind, name);
     }
 
     /// Ends all subscriptions of a connection.
     pub fn close(&mut self, sink: u64) {
         let own = self.sinks.remove(&sink).unwrap_or_default();
-        for (names, listeners) in own.iter().zip(&mut self.listeners) {
-            names.iter().for_each(|name| remove(listeners, name, sink));
+        for (names, kind) in own.iter().zip([Kind::Channel, Kind::Pattern, Kind::Shard]) {
+            names.iter().for_each(|name| self.remove_listener(sink, kind, name));
+        }
+    }
+
+    fn remove_listener(&mut self, sink: u64, kind: Kind, name: &[u8]) {
+        remove(&mut self.sentinel_listeners[kind as usize], name, sink);
+        if remove(&mut self.listeners[kind as usize], name, sink) {
+            self.recount(kind, name, -1);
+        }
+    }
+
+    fn recount(&mut self, kind: Kind, name: &[u8], change: i32) {
+        let topic = Topic::of(kind, name);
+        self.topics.set(topic.clone(), self.topics.get(&topic).saturating_add_signed(change));
+        self.changed.get_or_insert_default().insert(topic);
+    }
+
+    /// The number of subscribers of each channel and pattern.
+    pub fn topics(&self) -> &Topics {
+        &self.topics
+    }
+
+    /// Whether [`Registry::take_changes`] would return anything.
+    #[inline]
+    pub fn has_changes(&self) -> bool {
+        self.changed.is_some()
+    }
+
+    /// Returns the topics whose counts have changed since the last call, or `None` if other nodes need no update.
+    pub fn take_changes(&mut self) -> Option<BTreeSet<Topic>> {
+        self.changed.take()
+    }
+
+    /// Whether a client has used any node of the cluster as a sentinel.
+    pub fn has_sentinel_clients(&self) -> bool {
+        self.has_sentinel_clients
+    }
+
+    /// Records that a client uses a node of the cluster as a sentinel.
+    pub fn note_sentinel_client(&mut self) {
+        if !std::mem::replace(&mut self.has_sentinel_clients, true) {
+            self.changed.get_or_insert_default();
         }
     }
 
@@ -150,44 +223,70 @@ impl Registry {
     /// Calls `deliver` with the connection's id for every subscription that matches the message, and returns the number
     /// of deliveries. As in Redis, a connection receives the message once for its channel subscription and once for
     /// each matching pattern.
-    pub fn publish(&self, publication: &Publication<'_>, mut deliver: impl FnMut(u64, Arc<Delivery>)) -> u64 {
-        if self.is_empty() {
-            return 0;
-        }
-        let &Publication { sharded, channel, payload } = publication;
-        let mut receivers = 0;
-        // Copy the channel and the payload at most once, and only if there is a subscriber.
-        let mut shared = None;
-        let mut hand = |kind, pattern: Option<&Bytes>, sinks: &BTreeSet<u64>| {
-            let (channel, payload) = shared
-                .get_or_insert_with(|| (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload)))
-                .clone();
-            let delivery = Arc::new(Delivery { kind, pattern: pattern.cloned(), channel, payload });
-            sinks.iter().for_each(|&sink| deliver(sink, delivery.clone()));
-            receivers += sinks.len() as u64;
-        };
-        let kind = if sharded { Kind::Shard } else { Kind::Channel };
-        if let Some(sinks) = self.listeners[kind as usize].get(channel) {
-            hand(kind, None, sinks);
-        }
-        if !sharded {
-            for (pattern, sinks) in &self.listeners[Kind::Pattern as usize] {
-                if glob_matches(pattern, channel) {
-                    hand(Kind::Pattern, Some(pattern), sinks);
-                }
+    pub fn publish(&self, publication: &Publication<'_>, deliver: impl FnMut(u64, Arc<Delivery>)) -> u64 {
+        if self.is_empty() { 0 } else { deliver_to(&self.listeners, publication, deliver) }
+    }
+
+    /// Like [`Registry::publish`], for an event of Sentinel. An application that subscribes to `*` expects only its own
+    /// messages, so its patterns match such an event only if the cluster has clients of Sentinel.
+    pub fn announce(&self, event: &Publication<'_>, mut deliver: impl FnMut(u64, Arc<Delivery>)) {
+        deliver_to(&self.sentinel_listeners, event, &mut deliver);
+        deliver_to(&self.listeners, event, |sink, delivery| {
+            if delivery.kind == Kind::Channel || self.has_sentinel_clients {
+                deliver(sink, delivery);
             }
-        }
-        receivers
+        });
     }
 }
 
-fn remove(listeners: &mut BTreeMap<Bytes, BTreeSet<u64>>, name: &[u8], sink: u64) {
-    if let Some(sinks) = listeners.get_mut(name) {
-        sinks.remove(&sink);
-        if sinks.is_empty() {
-            listeners.remove(name);
+fn deliver_to(
+    listeners: &Listeners,
+    publication: &Publication<'_>,
+    mut deliver: impl FnMut(u64, Arc<Delivery>),
+) -> u64 {
+    let &Publication { sharded, channel, payload } = publication;
+    let mut receivers = 0;
+    // Copy the channel and the payload at most once, and only if there is a subscriber.
+    let mut shared = None;
+    let mut hand = |kind, pattern: Option<&Bytes>, sinks: &BTreeSet<u64>| {
+        let (channel, payload) = shared
+            .get_or_insert_with(|| (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload)))
+            .clone();
+        let delivery = Arc::new(Delivery { kind, pattern: pattern.cloned(), channel, payload });
+        sinks.iter().for_each(|&sink| deliver(sink, delivery.clone()));
+        receivers += sinks.len() as u64;
+    };
+    let kind = if sharded { Kind::Shard } else { Kind::Channel };
+    if let Some(sinks) = listeners[kind as usize].get(channel) {
+        hand(kind, None, sinks);
+    }
+    if !sharded {
+        for (pattern, sinks) in &listeners[Kind::Pattern as usize] {
+            if glob_matches(pattern, channel) {
+                hand(Kind::Pattern, Some(pattern), sinks);
+            }
         }
     }
+    receivers
+}
+
+/// Adds a listener. Returns the name, whose bytes all its listeners share, unless the listener was already there.
+fn add(listeners: &mut BTreeMap<Bytes, BTreeSet<u64>>, name: &[u8], sink: u64) -> Option<Bytes> {
+    let name = match listeners.get_key_value(name) {
+        Some((name, _)) => name.clone(),
+        None => Bytes::copy_from_slice(name),
+    };
+    listeners.entry(name.clone()).or_default().insert(sink).then_some(name)
+}
+
+/// Removes a listener, and returns whether it was there.
+fn remove(listeners: &mut BTreeMap<Bytes, BTreeSet<u64>>, name: &[u8], sink: u64) -> bool {
+    let Some(sinks) = listeners.get_mut(name) else { return false };
+    let was_there = sinks.remove(&sink);
+    if sinks.is_empty() {
+        listeners.remove(name);
+    }
+    was_there
 }
 
 #[cfg(test)]
@@ -202,6 +301,7 @@ mod tests {
             heard.push(format!("{sink}:{}", String::from_utf8_lossy(delivery.name())));
         });
         assert_eq!(receivers as usize, heard.len());
+        assert_eq!(receivers, registry.topics().count(&publication));
         heard.join(" ")
     }
 

@@ -85,6 +85,11 @@ impl Engine {
                     &Publication { sharded, channel, payload },
                 );
             }
+            Message::TopicsPull { asked_us, version, has_gap } => {
+                self.node.handle_topics_pull(from, asked_us, version, has_gap)
+            }
+            Message::Topics(update) => self.node.handle_topics(from, &update),
+            Message::TopicsNoted(version) => self.node.handle_topics_noted(from, version),
             Message::Events { number, missed, events } => {
                 self.node.handle_events(from, number, missed, events)
             }

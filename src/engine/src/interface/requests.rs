@@ -242,6 +242,21 @@ impl Engine {
         self.node.pubsub.registry_mut()
     }
 
+    /// Sends the changes of the subscriptions to the other nodes. Returns true if the changes may only be confirmed
+    /// after the request has been [completed](super::Output::Complete), which takes a second at most. Requests are
+    /// completed in order.
+    pub fn share_subscriptions(&mut self, now: Now, request_id: RequestId) -> bool {
+        self.node.view.set_now(now);
+        self.node.share_subscriptions(request_id)
+    }
+
+    /// The number of subscriptions in the cluster that match a message, without asking other nodes. A member whose
+    /// subscriptions are unknown counts as one subscriber, unless it is down.
+    pub fn count_subscribers(&self, now: Now, publication: &Publication<'_>) -> u64 {
+        let elsewhere = self.node.view.subscribers.count_elsewhere(publication, now.mono_us);
+        self.registry().topics().count(publication) + elsewhere
+    }
+
     /// Publishes a message to all subscribers in the cluster. The reply is the number of subscribers on reachable
     /// members.
     ///

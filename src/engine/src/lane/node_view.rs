@@ -10,6 +10,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::pubsub::{Census, Subscribers};
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
@@ -59,6 +60,8 @@ pub struct NodeView {
     pub reported: Interest,
     /// The latest CLIENT PAUSE in the table.
     pub pause: Pause,
+    /// The subscribers of all nodes.
+    pub subscribers: Arc<Subscribers>,
     replicas_min: usize,
     /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
     reserved_part: u64,
@@ -88,6 +91,7 @@ impl NodeView {
             is_tight: false,
             reported: Interest::default(),
             pause: Pause::default(),
+            subscribers: Arc::default(),
             replicas_min: 1,
             reserved_part: u64::MAX,
         }
@@ -117,6 +121,7 @@ impl NodeView {
     pub fn learn(&mut self, others: &NodeView) {
         self.config = others.config;
         self.reported = others.reported;
+        self.subscribers.clone_from(&others.subscribers);
         self.stopwatch.clone_from(&others.stopwatch);
         self.majority_until_us = others.majority_until_us;
         self.missed_version = others.missed_version;
@@ -131,6 +136,11 @@ impl NodeView {
         let is_disk_tight =
             self.is_disk_full || self.disk_free_bytes.is_some() || !self.full_disks.is_empty();
         self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;
+    }
+
+    /// The subscribers that a script counts if it publishes now.
+    pub fn census(&self) -> Census {
+        Census { subscribers: Some(self.subscribers.clone()), now_us: self.now.mono_us }
     }
 
     /// The number of replicas that a write needs under the current table.

@@ -46,6 +46,9 @@ impl Message<'_> {
             | Message::Events { number, .. }
             | Message::Query { number, .. }
             | Message::KillScripts { number } => all_in_range(&[*number]),
+            Message::TopicsPull { asked_us, version, .. } => all_in_range(&[*asked_us, version.0]),
+            Message::Topics(update) => update.after <= update.version && all_in_range(&[update.version.0]),
+            Message::TopicsNoted(version) => all_in_range(&[version.0]),
             Message::Feed { header, .. } => all_in_range(&[header.number, header.redirected]),
             Message::Published { number, receivers } => all_in_range(&[*number]) && *receivers <= LOAD_MAX,
             Message::Databases(databases) => databases.iter().all(|database| {

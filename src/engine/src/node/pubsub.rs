@@ -1,24 +1,29 @@
-//! Delivers published messages to the subscribers on this node, and forwards them to the other members for their
-//! subscribers. SCRIPT KILL reaches the other members in the same way.
+//! Delivers published messages to the subscribers on this node, and forwards them to the other members that may have
+//! subscribers. `pubsub/sharing.rs` finds out which members those are. SCRIPT KILL reaches all members in the same way.
+
+mod sharing;
 
 use super::queues::WorkQueues;
 use super::{Node, Output};
 use crate::interface::append_error;
 use crate::lane::NodeView;
-use crate::message::Message;
+use crate::message::{Message, TopicsUpdate};
 use crate::peers::{Arrival, Peer, Peers};
 use crate::stats::Stats;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{
-    Delivery, InFlight, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, Requester, Waiting,
+    Delivery, InFlight, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, Requester, TopicsVersion,
+    Waiting,
 };
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::reply_to_kill;
 use ringdove_core::time::Now;
+use sharing::TopicSharing;
 use smallvec::SmallVec;
 
 /// A member that has been silent for this long is still sent publications, but its answer is not awaited. Healthy
@@ -34,6 +39,8 @@ const LINK_FULL: &str = "TRYAGAIN Too much data is queued for another node; retr
 pub(crate) struct PubSub {
     registry: Registry,
     publications: InFlight,
+    /// Exchanges channels and patterns with the other nodes.
+    pub(crate) sharing: TopicSharing,
 }
 
 impl PubSub {
@@ -166,22 +173,69 @@ impl PubSub {
 fn reply_to_requester(queues: &mut WorkQueues, ended: &Waiting) {
     if let Requester::Publisher(request_id) | Requester::Killer(request_id) = ended.requester {
         let mut reply = Vec::new();
-        write_total(ended.requester, ended.receivers, &mut reply);
+        write_total(ended, &mut reply);
         queues.complete(request_id, reply.into());
     }
 }
 
-fn write_total(requester: Requester, total: u64, out: &mut Vec<u8>) {
+fn write_total(&Waiting { requester, receivers, is_incomplete, .. }: &Waiting, out: &mut Vec<u8>) {
     match requester {
-        Requester::Publisher(_) => ReplyWriter::new(out, Proto::default()).count(total),
-        Requester::Killer(_) => out.extend_from_slice(reply_to_kill(total)),
+        // Publishers take 0 as proof that nobody listens.
+        Requester::Publisher(_) => {
+            ReplyWriter::new(out, Proto::default()).count(receivers.max(is_incomplete.into()))
+        }
+        Requester::Killer(_) => out.extend_from_slice(reply_to_kill(receivers)),
         Requester::Script => {}
     }
 }
 
 impl Node {
+    /// Passes the changes of the subscriptions to the lanes and to the other nodes.
+    #[inline]
+    pub(crate) fn share_topics(&mut self) {
+        let PubSub { registry, sharing, .. } = &mut self.pubsub;
+        if registry.has_changes() {
+            sharing.share(registry, &mut self.view, &mut self.peers);
+        }
+    }
+
+    /// See [`Engine::share_subscriptions`](super::Engine::share_subscriptions).
+    pub(crate) fn share_subscriptions(&mut self, request_id: RequestId) -> bool {
+        self.share_topics();
+        !self.view.config.mutation.is(Mutant::ConfirmSubscriptionAtOnce)
+            && self.pubsub.sharing.await_holders(request_id, self.view.now.mono_us)
+    }
+
+    /// Handles a node's request for a lease on its copy of this node's topics.
+    pub(crate) fn handle_topics_pull(
+        &mut self,
+        from: NodeId,
+        asked_us: u64,
+        held: TopicsVersion,
+        has_gap: bool,
+    ) {
+        self.share_topics();
+        let PubSub { registry, sharing, .. } = &mut self.pubsub;
+        let sends_all = has_gap && held < sharing.version();
+        sharing.grant(registry, &mut self.peers, self.view.now.mono_us, from, asked_us, sends_all);
+        self.handle_topics_noted(from, held);
+    }
+
+    /// Handles a node's report that its copy of this node's topics has reached `version`.
+    pub(crate) fn handle_topics_noted(&mut self, from: NodeId, version: TopicsVersion) {
+        self.pubsub.sharing.handle_noted(&self.view, &mut self.queues, &mut self.stats, from, version);
+    }
+
+    /// Handles an update of another node's topics.
+    pub(crate) fn handle_topics(&mut self, from: NodeId, update: &TopicsUpdate<'_>) {
+        if update.has_sentinel_clients {
+            self.pubsub.registry.note_sentinel_client();
+        }
+        self.pubsub.sharing.apply(&mut self.view, &mut self.peers, &mut self.stats, from, update);
+    }
+
     /// Delivers a message to all subscribers in the cluster. The reply is the number of subscribers on reachable
-    /// members.
+    /// members, and at least 1 if an unreachable member that is not down may have subscribers.
     ///
     /// `Done`, `Failed`: the reply was appended to `out`. `Pending`: it comes as [`Output::Complete`]. Each
     /// subscriber receives the messages of one connection in the order in which they were published.
@@ -242,6 +296,7 @@ impl Node {
         self.broadcast(
             requester,
             receivers,
+            |view, node| view.subscribers.count_at(node, publication, view.now.mono_us),
             |number| Message::Publish { number, sharded, channel, payload },
             out,
         )
@@ -254,38 +309,52 @@ impl Node {
         killed: u64,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        self.broadcast(Requester::Killer(request_id), killed, |number| Message::KillScripts { number }, out)
+        let request = |number| Message::KillScripts { number };
+        self.broadcast(Requester::Killer(request_id), killed, |_, _| None, request, out)
     }
 
-    /// Sends a request to all linked nodes. The reply is made from the sum of their counts and `local_count`.
+    /// Sends a request to all linked nodes, except those whose count is `expected` to be 0. The reply is made from the sum
+    /// of their counts and `local_count`.
     fn broadcast<'m>(
         &mut self,
         requester: Requester,
         local_count: u64,
+        expected: impl Fn(&NodeView, NodeId) -> Option<u64>,
         request: impl FnOnce(u64) -> Message<'m>,
         out: &mut Vec<u8>,
     ) -> Submitted {
         let Node { view, peers, router, pubsub, .. } = self;
         let (number, now_us) = (router.number(), view.now.mono_us);
         let (message, is_urgent) = (request(number), matches!(requester, Requester::Killer(_)));
-        let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::new());
+        let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::<[NodeId; 8]>::new());
+        let mut is_incomplete = view.subscribers.members.iter().any(|&node| peers.get(node).is_none());
         for (node, peer) in peers.iter() {
-            if peer.linked && (is_urgent || peer.has_capacity()) && message.since() <= peers.level(node) {
+            let expected: Option<u64> = expected(view, node);
+            if expected == Some(0) {
+                continue;
+            }
+            let is_sent =
+                peer.linked && (is_urgent || peer.has_capacity()) && message.since() <= peers.level(node);
+            if is_sent {
                 linked.push(node);
-                // Only wait for members, but send to all linked nodes. A joining node can have subscribers before the
-                // local partition table lists it.
-                if now_us < peer.heard_us + SILENCE_US && view.table.members.contains_key(&node) {
-                    awaited.push(node);
-                }
+            }
+            // A joining node can have subscribers before the local partition table lists it. It gets the message, but
+            // is only awaited if it is known to have some.
+            let counts = expected.is_some() || view.table.members.contains_key(&node);
+            if is_sent && counts && now_us < peer.heard_us + SILENCE_US {
+                awaited.push(node);
+            } else {
+                is_incomplete |= expected.is_some() || view.table.is_live(node);
             }
         }
         linked.iter().for_each(|&node| peers.send(node, &message));
-        if awaited.is_empty() {
-            write_total(requester, local_count, out);
+        let deadline_us = now_us + ANSWER_TIMEOUT_US.min(view.config.op_timeout_us);
+        let waiting = Waiting { requester, receivers: local_count, is_incomplete, awaited, deadline_us };
+        if waiting.awaited.is_empty() {
+            write_total(&waiting, out);
             return Submitted::Done;
         }
-        let deadline_us = now_us + ANSWER_TIMEOUT_US.min(view.config.op_timeout_us);
-        pubsub.await_answers(number, Waiting { requester, receivers: local_count, awaited, deadline_us });
+        pubsub.await_answers(number, waiting);
         Submitted::Pending(0)
     }
 }

@@ -5,6 +5,7 @@ use crate::config::EngineConfig;
 use crate::lane::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
+use ringdove_core::pubsub::Subscribers;
 use ringdove_core::table::{MemberStatus, Table};
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
@@ -43,8 +44,14 @@ impl SharedView {
 
     /// Sets the partition table, which all lanes must already have installed.
     pub(crate) fn set_table(&mut self, table: Arc<Table>) {
-        self.mark_changed();
+        let others = table.live_members().map(|member| member.node).filter(|&node| node != self.me);
+        self.edit_subscribers().members = others.collect();
         self.view.set_table(table);
+    }
+
+    /// Returns the subscribers of all nodes for a change.
+    pub(crate) fn edit_subscribers(&mut self) -> &mut Subscribers {
+        Arc::make_mut(&mut self.edit().subscribers)
     }
 
     /// Sets whether this node keeps the cluster at its level.
@@ -135,6 +142,7 @@ impl SharedView {
     pub(super) fn distrust_leases(&mut self, peers: &mut Peers, now: Now) {
         self.set_now(now);
         peers.distrust_leases(now.mono_us);
+        self.edit_subscribers().trusted_from_us = now.mono_us;
         self.update_majority(peers);
     }
 }

@@ -206,6 +206,12 @@ impl Access<'_> {
         self.locks.get_mut().node().locked.engine.registry_mut()
     }
 
+    /// See [`Engine::share_subscriptions`]. `number` identifies the request among those of the client.
+    pub fn share_subscriptions(&mut self, number: u64) -> bool {
+        let request_id = RequestId { sink: self.sink, number };
+        self.with(|engine, now| engine.share_subscriptions(now, request_id))
+    }
+
     /// Releases the lock that the access holds, if any.
     pub fn unlock(&self) {
         self.locks.borrow_mut().release();

@@ -19,6 +19,7 @@ use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Poll;
 use tokio::sync::mpsc;
 
 /// Serves the clients that the node's QUIC endpoint accepts, until the node ends. The endpoint stays on the links
@@ -81,6 +82,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 break Ok(());
             }
         }
+        let has_messages_due = sink.messages().bytes() > 0 && session.takes_messages();
         let chunk;
         let input: &[u8];
         tokio::select! {
@@ -92,7 +94,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 _ => break Ok(()),
             },
             () = sink.wake() => input = &[],
-            () = std::future::ready(()), if session.is_behind() || sink.messages().bytes() > 0 => input = &[],
+            () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
             () = std::future::ready(()), if status_requests.is_awaited() => continue,
             () = leave_waiter.due(), if leave_waiter.is_awaited() => {
                 leave_waiter.answer(&mut session);
@@ -264,12 +266,12 @@ impl ClientHost for Host<'_> {
         self.access.with(|engine, now| engine.open_map(now, name, defaults));
     }
 
-    fn subscribe(&mut self, is_pattern: bool, name: &[u8]) -> Result<(), String> {
+    fn subscribe(&mut self, call_id: CallId, is_pattern: bool, name: &[u8]) -> Poll<Result<(), String>> {
         let kind = if is_pattern { Kind::Pattern } else { Kind::Channel };
         let (sink, registry) = (self.access.sink(), self.access.registry());
         registry.admit(sink, &[name]).map_err(|refusal| refusal.to_string())?;
         registry.subscribe(sink, kind, name);
-        Ok(())
+        if self.access.share_subscriptions(call_id.0) { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 
     fn view(&mut self) -> Arc<[u8]> {
@@ -293,8 +295,8 @@ mod tests {
         fn open_map(&mut self, request_id: CallId, name: &str, _defaults: MapDefaults) {
             self.0.entry(name.to_owned()).or_default().push(request_id);
         }
-        fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {
-            Ok(())
+        fn subscribe(&mut self, _: CallId, _: bool, _: &[u8]) -> Poll<Result<(), String>> {
+            Poll::Ready(Ok(()))
         }
         fn view(&mut self) -> Arc<[u8]> {
             Arc::default()

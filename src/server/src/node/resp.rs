@@ -70,8 +70,6 @@ pub struct RespServer {
     stored: Mutex<StoredParameters>,
     /// Whether `CONFIG SET requirepass` has replaced the password with which the node would restart.
     has_temporary_password: AtomicBool,
-    /// Whether any client has sent `SENTINEL`.
-    has_sentinel_clients: AtomicBool,
     is_stopping: AtomicBool,
     saves: Mutex<SaveStats>,
     read_ahead: ReadAhead,
@@ -155,12 +153,14 @@ impl RespServer {
         }
         let (orders, queues): (Vec<_>, Vec<_>) =
             core.threads().ids().map(|_| mpsc::unbounded_channel()).unzip();
+        if config.given_keys.iter().any(|key| key.starts_with("sentinel_")) {
+            core.with(|engine, _| engine.registry_mut().note_sentinel_client());
+        }
         let server = Arc::new(RespServer {
             read_ahead: ReadAhead::new(config.pipeline_bytes_max),
             tuning: Mutex::default(),
             stored: Mutex::default(),
             has_temporary_password: AtomicBool::new(false),
-            has_sentinel_clients: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             saves: Mutex::default(),
             clients_max,

@@ -11,6 +11,7 @@
 //! - MGET, MSET and DEL with keys of several partitions.
 //! - Scripts and functions that are loaded at one node, and called through all nodes.
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
+//! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
@@ -31,6 +32,7 @@ mod requests;
 mod staged_hash;
 mod streams;
 mod texts;
+mod subscribers;
 mod tracked_engine;
 mod transactions;
 mod transfers;
@@ -209,6 +211,7 @@ pub struct Workload {
     pub(crate) catalog: CatalogWorkload,
     pub(crate) caches: caches::Caches,
     pub(crate) transactions: transactions::Transactions,
+    pub(crate) subscribers: subscribers::Subscribers,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -258,6 +261,7 @@ impl Workload {
             catalog: CatalogWorkload::new(seed, config.splits),
             caches: caches::Caches::new(seed, config.splits || config.evicts_all),
             transactions: transactions::Transactions::new(cluster, seed, config.splits || config.evicts_all),
+            subscribers: subscribers::Subscribers::new(seed),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -385,6 +389,10 @@ impl Workload {
                 !CatalogWorkload::owns(request_id.sink) && !self.transactions.owns(request_id.sink)
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {
+                if request_id.sink == subscribers::SINK {
+                    self.subscribers.confirm(cluster, request_id.number)?;
+                    continue;
+                }
                 if request_id.sink == streams::TOKEN {
                     let checked = self.streams.take(cluster, node, request_id, reply);
                     checked.map_err(|(name, detail)| violation(cluster, name, detail))?;

@@ -8,7 +8,7 @@ use ringdove_commands::session::{
     Stats,
 };
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::pubsub::Registry;
+use ringdove_core::pubsub::{Publication, Registry};
 use ringdove_core::resp::{self, ReplyLimits};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -127,6 +127,9 @@ impl Host for Node<'_> {
     }
     fn registry(&mut self) -> &mut Registry {
         self.0.sink.engine.registry_mut()
+    }
+    fn count_subscribers(&mut self, publication: &Publication<'_>) -> u64 {
+        self.0.sink.engine.count_subscribers(self.0.sink.now, publication)
     }
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         None

@@ -44,6 +44,7 @@ mod split;
 mod stand_in;
 mod stop;
 mod stream;
+mod subscribers;
 mod succession;
 mod takeover;
 mod transaction;

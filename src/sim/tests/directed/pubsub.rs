@@ -38,6 +38,8 @@ impl Channel {
                 engine.registry_mut().subscribe(SUBSCRIBERS[1], Kind::Pattern, b"ch*");
             });
         }
+        // The other nodes note the subscriptions.
+        cluster.run(10_000);
         let (published, received, asked) = Default::default();
         Channel { cluster, published, received, asked }
     }

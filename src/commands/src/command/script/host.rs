@@ -15,7 +15,7 @@ use crate::session::{ServerMode, write_static_info};
 use ringdove_core::acl::User;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
-use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, OwnedPublication};
+use ringdove_core::pubsub::{Census, Kind, NAME_BYTES_MAX, OwnedPublication, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
 use ringdove_store::Keyspace;
@@ -53,6 +53,8 @@ pub(super) struct OperationState {
     /// The messages to publish once the writes are committed.
     pub publications: Vec<OwnedPublication>,
     pub published_bytes: usize,
+    /// The subscribers at the start of the current time slice.
+    pub census: Census,
     /// The lines of MONITOR for the commands of the current time slice; `None` if no client monitors the cluster.
     pub monitored: Option<Vec<Vec<u8>>>,
 }
@@ -252,16 +254,17 @@ impl ScriptHost<'_, '_> {
         }
     }
 
-    /// Queues a message until the commit. The reply is 0, because the subscribers are not known yet.
+    /// Queues a message until the commit. The reply is the present number of subscribers.
     fn publish(&mut self, kind: Kind, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CallError> {
         let (channel, payload) = (args[1], args[2]);
         if channel.len() > NAME_BYTES_MAX {
             return Err(reply_error("The channel's name or the message is too long"));
         }
         self.operation.published_bytes += channel.len() + payload.len() + PUBLICATION_OVERHEAD_BYTES;
-        let (sharded, channel, payload) = (kind == Kind::Shard, channel.into(), payload.into());
+        let sharded = kind == Kind::Shard;
+        reply.count(self.operation.census.count(&Publication { sharded, channel, payload }));
+        let (channel, payload) = (channel.into(), payload.into());
         self.operation.publications.push(OwnedPublication { sharded, channel, payload });
-        reply.integer(0);
         Ok(())
     }
 

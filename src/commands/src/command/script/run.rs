@@ -13,7 +13,7 @@ use crate::session::ServerMode;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, Slot};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
-use ringdove_core::pubsub::OwnedPublication;
+use ringdove_core::pubsub::{Census, OwnedPublication};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::script::{ScriptFlags, ScriptHash, Stopwatch};
 use ringdove_core::table::Table;
@@ -26,6 +26,8 @@ pub struct Environment<'a> {
     pub interpreter: Option<&'a mut Interpreter>,
     /// The partition table, whose catalog holds the scripts and functions.
     pub table: &'a Table,
+    /// The subscribers that PUBLISH counts.
+    pub census: Census,
     /// The kind of server that INFO describes.
     pub mode: ServerMode,
     /// The interpreter's clock.
@@ -98,6 +100,7 @@ impl ScriptRun {
         run.operation.user = user_named(user, &env.table.catalog);
         (run.operation.mode, run.operation.steps_max) = (env.mode, env.steps_max);
         run.operation.is_trial = true;
+        run.operation.census = env.census.clone();
         run
     }
 
@@ -140,6 +143,7 @@ impl ScriptRun {
         keys: &mut Keyspace<'_>,
         out: &mut Vec<u8>,
     ) -> Slice {
+        self.operation.census = env.census.clone();
         let start = out.len();
         let mut reply = ReplyWriter::new(out, op.proto);
         self.operation.steps_max = env.steps_max;

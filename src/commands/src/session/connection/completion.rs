@@ -101,6 +101,10 @@ impl Pipeline {
                 self.end_step(&mut sequenced, reply, host);
                 self.pending[at].state = State::Sequenced(sequenced);
             }
+            State::Confirming(confirmations) => {
+                self.pending_bytes -= confirmations.len();
+                self.store_reply(at, &confirmations, now);
+            }
             State::Asking(request) => {
                 self.end_request(*request, !reply.starts_with(b"-"));
                 self.store_reply(at, reply, now);

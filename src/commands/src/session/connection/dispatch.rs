@@ -219,10 +219,7 @@ impl Pipeline {
         match outcome? {
             Answer::Written => self.push_scratch(wants_reply),
             Answer::AlwaysSent => self.push_scratch(true),
-            Answer::Confirmed => {
-                self.push_scratch(true);
-                self.messages_after = self.next;
-            }
+            Answer::Confirmed => self.confirm_subscriptions(host),
             Answer::Handshake => {
                 self.push_scratch(wants_reply);
                 self.messages_after = self.next;

@@ -49,6 +49,18 @@ impl Connection {
 }
 
 impl Pipeline {
+    /// Sends the confirmations in `scratch` once the publishers at all nodes count the changed subscriptions.
+    pub(super) fn confirm_subscriptions(&mut self, host: &mut impl Host) {
+        if self.session.is_authenticated() && host.share_subscriptions(op_id(self.next, 0)) {
+            let confirmations = std::mem::take(&mut self.scratch);
+            self.pending_bytes += confirmations.len();
+            self.push(State::Confirming(confirmations), true);
+        } else {
+            self.push_scratch(true);
+        }
+        self.messages_after = self.next;
+    }
+
     /// Begins PUBLISH or SPUBLISH.
     pub(super) fn publish(&mut self, kind: Kind, args: &[&[u8]], wants_reply: bool, host: &mut impl Host) {
         let publication = calls::publication(kind, args);

@@ -119,7 +119,7 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<bool, CommandError> {
-        if crate::session::sentinel::admits(&self.session, spec, args, host) {
+        if crate::session::sentinel::admits(&self.session, spec, host) {
             return Ok(false);
         }
         self.check_user(spec, args, host)?;
@@ -307,8 +307,7 @@ impl Pipeline {
     }
 
     /// Publishes the messages of a transaction after its other commands have taken effect. Returns the reply to EXEC,
-    /// in which each PUBLISH has its number of subscribers. If the full number would require answers from other nodes,
-    /// only the local node's subscribers are counted.
+    /// in which each PUBLISH has its number of subscribers. The reply does not wait for other nodes.
     pub(super) fn publish_all(&self, commands: &CommandList, reply: &[u8], host: &mut impl Host) -> Vec<u8> {
         let head = header_len(reply);
         // An error, or null because a watched key has changed: nothing took effect.
@@ -322,7 +321,7 @@ impl Pipeline {
             match resolve(&args).map(|spec| spec.route) {
                 Ok(Route::Session(SessionOp::Publish(kind))) => {
                     let publication = calls::publication(kind, &args);
-                    let receivers = host.registry().publish(&publication, |_, _| {});
+                    let receivers = host.count_subscribers(&publication);
                     let before = whole.len();
                     // The replies of other nodes are ignored.
                     let submitted = host.backend().publish(OpId(u64::MAX), &publication, &mut whole);

@@ -233,6 +233,7 @@ impl Primary {
         let mut env = Environment {
             interpreter: Some(&mut interpreter),
             table: &script.table,
+            census: cx.lane.view.census(),
             mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,
             pause_at_us: began_us + SLICE_US,

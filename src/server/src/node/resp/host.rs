@@ -18,7 +18,7 @@ use ringdove_core::acl::User;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
-use ringdove_core::pubsub::{Kind, Registry};
+use ringdove_core::pubsub::{Kind, Publication, Registry};
 use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
@@ -338,6 +338,14 @@ impl Host for RespHost<'_> {
         self.access.registry()
     }
 
+    fn share_subscriptions(&mut self, op_id: OpId) -> bool {
+        self.access.share_subscriptions(op_id.0)
+    }
+
+    fn count_subscribers(&mut self, publication: &Publication<'_>) -> u64 {
+        self.access.with(|engine, now| engine.count_subscribers(now, publication))
+    }
+
     fn redirect(&self, partition: PartitionId) -> Option<SocketAddr> {
         if !self.front.redirect.load(Relaxed) {
             return None;
@@ -457,10 +465,6 @@ impl Host for RespHost<'_> {
 
     fn stall_next_job(&mut self, us: u64) {
         self.front.core.stall_next_job(Duration::from_micros(us));
-    }
-
-    fn note_sentinel_client(&mut self) {
-        self.front.has_sentinel_clients.store(true, Relaxed);
     }
 
     fn await_agreement(&mut self, request_id: OpId) {

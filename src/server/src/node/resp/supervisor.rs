@@ -7,7 +7,7 @@ use crate::config::ServerMode;
 use crate::node::{ReplySink, parameters};
 use ringdove_commands::session::StoredParameters;
 use ringdove_commands::session::sentinel::{self, Condition};
-use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::pubsub::Publication;
 use ringdove_core::table::Member;
 use ringdove_engine::node::Engine;
 use std::rc::Rc;
@@ -50,6 +50,27 @@ impl RespServer {
             Condition::Stopping
         } else {
             Condition::Serving
+        }
+    }
+
+    /// The member that the node names as the master.
+    pub(super) fn master<'e>(&self, engine: &'e Engine) -> Option<&'e Member> {
+        sentinel::master(engine.table(), engine.me(), self.condition(engine))
+    }
+
+    /// Tells this node's subscribers to move from one master to another.
+    pub(super) fn announce_switch(&self, engine: &Engine, old: &Member, new: &Member) {
+        let names = self.config.lock().sentinel.names.clone();
+        let events = names.iter().flat_map(|name| sentinel::switch_events(name, old, new, engine.table()));
+        let sinks = self.sinks.lock();
+        for (channel, payload) in events {
+            let event =
+                Publication { sharded: false, channel: channel.as_bytes(), payload: payload.as_bytes() };
+            engine.registry().announce(&event, |sink, message| {
+                if let Some(sink) = sinks.get(&sink) {
+                    sink.deliver(message);
+                }
+            });
         }
     }
 }
@@ -107,30 +128,11 @@ impl RespThread {
     /// Tells this node's subscribers when the node names another master than before.
     fn announce_master(&self, watch: &mut Watch) {
         self.server.core.inspect(|engine, _| {
-            let (table, mode) = (engine.table(), engine.config().mode);
-            let Some(new) = sentinel::master(table, engine.me(), mode, self.server.condition(engine)) else {
-                return;
-            };
-            if watch.master.as_ref().is_some_and(|old| old.node == new.node) {
-                return;
-            }
-            let Some(old) = watch.master.replace(new.clone()) else { return };
-            let names = self.server.config.lock().sentinel.names.clone();
-            let sinks = self.server.sinks.lock();
-            let events = names.iter().flat_map(|name| sentinel::switch_events(name, &old, new, table));
-            for (channel, payload) in events {
-                let (channel, payload) = (channel.as_bytes(), payload.as_bytes());
-                engine.registry().publish(
-                    &Publication { sharded: false, channel, payload },
-                    |sink, message| {
-                        // An application that subscribes to `*` and doesn't use Sentinel expects only its own messages.
-                        let is_expected =
-                            message.kind == Kind::Channel || self.server.has_sentinel_clients.load(Relaxed);
-                        if let Some(sink) = sinks.get(&sink).filter(|_| is_expected) {
-                            sink.deliver(message);
-                        }
-                    },
-                );
+            let Some(new) = self.server.master(engine) else { return };
+            if watch.master.as_ref().is_none_or(|old| old.node != new.node)
+                && let Some(old) = watch.master.replace(new.clone())
+            {
+                self.server.announce_switch(engine, &old, new);
             }
         });
     }
@@ -141,8 +143,8 @@ impl RespThread {
         let condition = self.server.core.inspect(|engine, _| {
             let has_alternative =
                 !self.server.config.lock().seeds.is_empty() || engine.table().members.len() > 1;
-            let clients_stay = engine.config().mode == ServerMode::Standalone
-                || self.server.has_sentinel_clients.load(Relaxed);
+            let clients_stay =
+                engine.config().mode == ServerMode::Standalone || engine.registry().has_sentinel_clients();
             (has_alternative && clients_stay).then(|| self.server.condition(engine))
         });
         let Some(condition @ (Condition::Starting | Condition::CutOff)) = condition else {

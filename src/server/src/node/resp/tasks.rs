@@ -8,13 +8,17 @@ use crate::node::threads::ThreadId;
 use crate::node::{NodeCore, ReplySink};
 use crate::quic::Mesh;
 use ringdove_commands::session::{NodeTask, OpId, SaveStats};
+use ringdove_core::ids::NodeId;
 use ringdove_engine::partition::primary::ReplyBytes;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a task checks whether the earlier commands of its connection have replied.
 const ORDER_CHECK_PERIOD: Duration = Duration::from_millis(1);
+/// How often a master that has failed a probe is probed again.
+const PROBE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Passes `task` to the links thread once the earlier commands of the connection have replied.
 pub(super) async fn submit(server: Arc<RespServer>, client: Rc<Client>, op_id: OpId, task: NodeTask) {
@@ -35,11 +39,13 @@ pub(super) async fn submit(server: Arc<RespServer>, client: Rc<Client>, op_id: O
 pub(super) struct Tasks {
     server: Arc<RespServer>,
     surveys: Surveys,
+    /// The master in whose place this node has named itself, until that master answers again or is replaced.
+    stands_in_for: Cell<Option<NodeId>>,
 }
 
 impl Tasks {
     pub(super) fn new(server: Arc<RespServer>, mesh: Mesh) -> Rc<Tasks> {
-        Rc::new(Tasks { server, surveys: Surveys::new(mesh) })
+        Rc::new(Tasks { server, surveys: Surveys::new(mesh), stands_in_for: Cell::new(None) })
     }
 
     /// Performs `task`, and completes the operation.
@@ -49,7 +55,12 @@ impl Tasks {
             NodeTask::FinishInfo(info) => info.finish(&self.surveys.count_keys(&core).await),
             NodeTask::Probe { node, if_alive, otherwise } => match self.surveys.probe(&core, node).await {
                 true => if_alive,
-                false => otherwise,
+                false => {
+                    if self.stands_in_for.replace(Some(node)) != Some(node) {
+                        tokio::task::spawn_local(self.hand_clients_back(node));
+                    }
+                    otherwise
+                }
             },
             NodeTask::Save => match self.save(&core).await {
                 Ok(()) => b"+OK\r\n".into(),
@@ -70,6 +81,29 @@ impl Tasks {
             }
         };
         sink.complete(op_id.0, ReplyBytes::from_slice(&reply));
+    }
+
+    /// Announces a switch from this node to `master` once that member answers again. Otherwise a client that only follows
+    /// events would stay at this node, whose failure no sentinel announces.
+    async fn hand_clients_back(self: Rc<Self>, master: NodeId) {
+        let (server, core) = (&self.server, &self.server.core);
+        while self.stands_in_for.get() == Some(master) {
+            tokio::time::sleep(PROBE_PERIOD).await;
+            let answers = self.surveys.probe(core, master).await;
+            let is_over = core.inspect(|engine, _| {
+                // A node that names no master closes its connections, and a new master has its own announcement.
+                let Some(named) = server.master(engine).filter(|named| named.node == master) else {
+                    return true;
+                };
+                if answers && let Some(me) = engine.table().members.get(&engine.me()) {
+                    server.announce_switch(engine, me, named);
+                }
+                answers
+            });
+            if is_over && self.stands_in_for.get() == Some(master) {
+                self.stands_in_for.set(None);
+            }
+        }
     }
 
     /// Syncs the journals of all replicas, and records the result for INFO and LASTSAVE.

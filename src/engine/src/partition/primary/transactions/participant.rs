@@ -108,6 +108,7 @@ impl Primary {
         let mut env = Environment {
             interpreter: interpreter.as_deref_mut(),
             table: &table,
+            census: cx.lane.view.census(),
             mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,
             pause_at_us: began_us + if cx.lane.is_in_job { TRIAL_US_MAX } else { SHORT_TRIAL_US },
