@@ -82,6 +82,21 @@ fn conversions_and_errors_equal_those_of_redis() {
 }
 
 #[test]
+fn numbers_become_the_same_text_as_in_redis() {
+    const NUMBERS: &str = "0 7 -12 0.5 0.1+0.2 19.99*100 1.1*100 1/3 -2/3 1e-4 1e-5 1.5e-7 1e14-1 1e14 -1e15 2^53 2^63 1e21 \
+        1e22 1e100 5e-324 123456789012345 1700000000.123456 99999999999999.9 1/0 -1/0 tonumber('-0') tonumber('nan') \
+        -tonumber('nan')";
+    let Some(mut servers) = Servers::start() else { return };
+    for case in cases(include_str!("differential_scripts/numbers.txt")) {
+        for number in NUMBERS.split_whitespace() {
+            let script = format!("local x = {number} return {case}");
+            servers.compare(&script, &["EVAL", &script, "0"]);
+        }
+    }
+    servers.assert_no_differences();
+}
+
+#[test]
 fn commands_flags_and_functions_equal_those_of_redis() {
     let Some(mut servers) = Servers::start() else { return };
     for proto in ["2", "3"] {

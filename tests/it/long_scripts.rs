@@ -17,6 +17,13 @@ fn error(client: &mut Resp) -> String {
     reply
 }
 
+fn kill(client: &mut Resp) {
+    eventually("a script to kill", HEAL_DEADLINE, || match client.words("SCRIPT KILL").unwrap() {
+        Reply::Error(error) => Err(format!("{error:?}")),
+        _ => Ok(()),
+    });
+}
+
 #[test]
 fn endless_scripts_are_undone_and_cause_no_failover() {
     let cluster = Cluster::start(3);
@@ -28,19 +35,16 @@ fn endless_scripts_are_undone_and_cause_no_failover() {
         let reply = client.call(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", key]).unwrap();
         assert_eq!(reply, Reply::Integer(1));
     }
-    eventually("a script to kill", HEAL_DEADLINE, || match client.words("SCRIPT KILL").unwrap() {
-        Reply::Error(error) => Err(format!("{error:?}")),
-        _ => Ok(()),
-    });
+    kill(&mut client);
     assert!(error(&mut killed).contains("SCRIPT KILL"));
 
-    // The interpreter cannot pause inside a pattern match. The hash tag sends all of these scripts to one node.
+    // The interpreter cannot pause inside a pattern match, so only the kill can end these jobs early. The hash tag sends all
+    // of the scripts to one node.
     let pattern = "return string.find(('a'):rep(99), ('a*'):rep(30) .. 'b')";
-    let mut stalled: Vec<Resp> =
-        (0..12).map(|at| start(&cluster, at % 3, &format!("{{a}}{at}"), pattern)).collect();
-    for client in &mut stalled {
-        let error = error(client);
-        assert!(error.contains("cannot be paused") || error.starts_with("-TRYAGAIN"), "{error}");
+    for at in 0..3 {
+        let mut stalled = start(&cluster, at, &format!("{{a}}{at}"), pattern);
+        kill(&mut client);
+        assert!(error(&mut stalled).contains("SCRIPT KILL"));
     }
     assert_eq!(client.words("DBSIZE").unwrap(), Reply::Integer(6));
     assert_eq!(cluster.status().table_version, version);

@@ -17,6 +17,7 @@ mod clients;
 mod clocks;
 mod command_line;
 mod comparing;
+mod cross_slot_scripts;
 mod crowds;
 mod data_directory;
 mod databases;

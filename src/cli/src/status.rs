@@ -110,6 +110,7 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| data_folder(status, &mut text))
         .and_then(|()| migrations(status, &mut text))
         .and_then(|()| transactions(status, &mut text))
+        .and_then(|()| cross_slot_scripts(status, &mut text))
         .and_then(|()| load(status, &mut text));
     text
 }
@@ -409,6 +410,28 @@ fn transactions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         )?;
     }
     Ok(())
+}
+
+/// Warns of the scripts that have failed with `CROSSSLOT` on the answering node.
+fn cross_slot_scripts(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    let Some(last) = &status.cross_slot_script else { return Ok(()) };
+    writeln!(
+        text,
+        "\nwarning: scripts fail with CROSSSLOT, and client libraries may hide the error. Failures on {}: {}, the last one {} \
+         ago in the script {}",
+        name(status, &status.node),
+        status.counters.get("cross_slot_scripts").copied().unwrap_or(0),
+        span(last.age_s),
+        visible(&last.script),
+    )?;
+    match &last.error {
+        Some(error) => writeln!(text, "  {}", visible(error)),
+        None => writeln!(
+            text,
+            "  Give the script's keys a common hash tag such as {{queue}}, use a database from 1 to 15, or create the cluster \
+             with --together 0. The node's log and ringdove status --quic name the key"
+        ),
+    }
 }
 
 /// Writes where the load of the answering node is. A node of an earlier release reports no threads.

@@ -46,6 +46,8 @@ impl Level {
     pub const JOBS: Level = Level(4);
     /// From this level on, transactions, commands and scripts may use keys of several partitions.
     pub const TRANSACTIONS: Level = Level(4);
+    /// From this level on, feeds report the keys that scripts have read.
+    pub const SCRIPT_READS: Level = Level(5);
     /// From this level on, the manifests of a snapshot list the digests of entries instead of their versions.
     pub const DIGEST_MANIFESTS: Level = Level(4);
     /// From this level on, members tell each other about a second cluster, and an empty cluster gives way to it.

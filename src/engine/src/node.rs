@@ -22,6 +22,7 @@ pub mod bootstrap;
 mod catalog;
 mod clients;
 mod clocks;
+mod cross_slot;
 mod departure;
 pub mod directories;
 mod events;
@@ -78,6 +79,7 @@ use addresses::Addresses;
 use catalog::CatalogClient;
 use clients::Clients;
 use clocks::ClockSync;
+use cross_slot::CrossSlotScripts;
 use departure::Departure;
 use directories::Directories;
 use join::Joining;
@@ -122,6 +124,8 @@ pub struct Node {
     pub(crate) catalog: CatalogClient,
     /// Client-side caching, MONITOR, and queries to all nodes.
     pub(crate) clients: Clients,
+    /// The scripts that have failed with `CROSSSLOT`.
+    pub(crate) cross_slot_scripts: CrossSlotScripts,
     /// This node's voter id and role in Raft.
     pub(crate) voting: Voting,
     /// Whether the cluster has a working leader and a majority.
@@ -171,6 +175,7 @@ impl Node {
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
             clients: Clients::default(),
+            cross_slot_scripts: CrossSlotScripts::default(),
             voting: Voting::new(me),
             quorum: Quorum::default(),
             controller: Controller::new(ControllerConfig {
@@ -199,6 +204,9 @@ impl Node {
         let peers = &mut self.peers;
         let mut work = outbox.collect(|node, to| peers.take_output(node, to));
         self.queues.append(&mut work);
+        if let Some(failed) = work.cross_slot_script {
+            self.cross_slot_scripts.note(*failed, self.view.now.mono_us);
+        }
         if !work.events.is_empty() {
             self.notify(&work.events);
         }

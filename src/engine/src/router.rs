@@ -251,11 +251,6 @@ impl Router {
         self.parked.entry(partition).or_default()
     }
 
-    /// The operation that is parked at a partition for `reply_to`.
-    pub fn find_parked(&self, partition: PartitionId, reply_to: ReplyTo) -> Option<&Parked> {
-        self.parked.get(&partition)?.iter().find(|parked| parked.reply_to == reply_to)
-    }
-
     /// Removes and returns the operation that is parked at a partition for `reply_to`.
     pub fn take_parked(&mut self, partition: PartitionId, reply_to: ReplyTo) -> Option<Parked> {
         let queue = self.parked.get_mut(&partition)?;

@@ -69,6 +69,8 @@ pub struct Stats {
     pub transaction_conflicts: u64,
     /// Times that an operation found its keys locked by a distributed transaction.
     pub lock_waits: u64,
+    /// Scripts that ran here, and were undone with a `CROSSSLOT` error.
+    pub cross_slot_scripts: u64,
 }
 
 /// Counts of messages from other nodes that were refused and had no effect, by reason. Small counts of `epoch`,
@@ -145,6 +147,7 @@ impl Stats {
             transactions_aborted,
             transaction_conflicts,
             lock_waits,
+            cross_slot_scripts,
         } = *other;
         let mut sum = self;
         sum.operations += operations;
@@ -179,6 +182,7 @@ impl Stats {
         sum.transactions_aborted += transactions_aborted;
         sum.transaction_conflicts += transaction_conflicts;
         sum.lock_waits += lock_waits;
+        sum.cross_slot_scripts += cross_slot_scripts;
         sum
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::sandbox::Sandbox;
 use crate::source::{self, Bytecode};
-use crate::watchdog::Cause;
-use crate::{errors, shebang};
+use crate::watchdog::{Cause, KillSwitch};
+use crate::{errors, number, shebang};
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Table, Value};
 use ringdove_core::script::{FunctionInfo, Library, SOURCE_BYTES_MAX, ScriptFlags, Stopwatch};
 use std::collections::BTreeMap;
@@ -33,8 +33,8 @@ pub fn inspect_library(code: &[u8], stopwatch: &Arc<dyn Stopwatch>) -> Result<Li
     let bytecode = source::compile_library(code)?;
     let failed =
         |reason: &str| format!("ERR Error registering functions: {}", reason.replace(['\r', '\n'], " "));
-    let sandbox =
-        Sandbox::new(stopwatch, INSPECTION_BYTES_MAX).map_err(|error| failed(&errors::text_of(&error)))?;
+    let sandbox = Sandbox::new(stopwatch, KillSwitch::default(), INSPECTION_BYTES_MAX)
+        .map_err(|error| failed(&errors::text_of(&error)))?;
     let registry =
         load(&sandbox, &bytecode).map_err(|error| match errors::cause_of(&sandbox.watchdog, &error) {
             Some(Cause::Time) => failed("ERR FUNCTION LOAD timeout"),
@@ -153,5 +153,12 @@ fn flags(lua: &Lua, names: &Table) -> Option<ScriptFlags> {
 }
 
 fn text(lua: &Lua, value: &Value) -> Option<LuaString> {
-    lua.coerce_string(value.clone()).ok().flatten()
+    let number = match *value {
+        Value::Integer(integer) => integer as f64,
+        Value::Number(number) => number,
+        _ => return value.as_string().cloned(),
+    };
+    let mut text = Vec::new();
+    number::write(&mut text, number, 14);
+    lua.create_string(text).ok()
 }

@@ -7,9 +7,10 @@ use crate::libraries::{self, Settings};
 use crate::prelude::SavedRunState;
 use crate::reply::{Encoder, OpenTable};
 use crate::sandbox::Sandbox;
-use crate::watchdog::{Cause, with_deferred_memory_check};
+use crate::watchdog::{Cause, KillSwitch, Overrun, with_deferred_memory_check};
 use crate::{errors, source, values};
 use mlua::{Error, Function, LuaString, Result, Table, Thread, Value};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{Library, ScriptHash, Stopwatch};
 use std::fmt;
@@ -71,7 +72,12 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Abort {
     /// The host refused a command.
-    Refused,
+    Refused {
+        /// The hash of the script, or the name of the function.
+        script: String,
+    },
+    /// Code that cannot pause has exceeded its [`Overrun`], or the [`KillSwitch`] is on.
+    Overrun,
     /// The script exceeded a limit. The text is a whole error reply, without the leading `-`.
     Limit(String),
 }
@@ -152,6 +158,9 @@ type Yielded = (Option<bool>, Value, Option<LuaString>);
 /// Runs scripts and functions. Any number of them may be paused, and they share one memory limit.
 pub struct Interpreter {
     stopwatch: Arc<dyn Stopwatch>,
+    kill_switch: KillSwitch,
+    overrun: Overrun,
+    overrun_us: u64,
     memory_bytes_max: usize,
     scripts: Cache<Loaded>,
     libraries: Cache<Registry>,
@@ -169,8 +178,16 @@ impl fmt::Debug for Interpreter {
 impl Interpreter {
     /// Creates an interpreter, which allocates its Lua state when the first script starts.
     pub fn new(stopwatch: Arc<dyn Stopwatch>) -> Interpreter {
+        Interpreter::with_kill_switch(stopwatch, KillSwitch::default())
+    }
+
+    /// Like [`Interpreter::new`], for an interpreter whose slices another thread can end.
+    pub fn with_kill_switch(stopwatch: Arc<dyn Stopwatch>, kill_switch: KillSwitch) -> Interpreter {
         Interpreter {
             stopwatch,
+            kill_switch,
+            overrun: Overrun::default(),
+            overrun_us: 0,
             memory_bytes_max: DEFAULT_MEMORY_BYTES_MAX,
             scripts: Cache::default(),
             libraries: Cache::default(),
@@ -188,13 +205,23 @@ impl Interpreter {
         }
     }
 
+    /// Limits the following slices, and resets [`Interpreter::overrun_us`].
+    pub fn set_overrun(&mut self, overrun: Overrun) {
+        (self.overrun, self.overrun_us) = (overrun, 0);
+    }
+
+    /// How long code that cannot pause has delayed the ends of slices, without the longest step of each slice.
+    pub fn overrun_us(&self) -> u64 {
+        self.overrun_us
+    }
+
     /// The size of the Lua heap in bytes. Luau paces its collector by the real time, so the size is not deterministic.
     pub fn used_memory(&self) -> usize {
         self.sandbox.as_ref().map_or(0, |sandbox| sandbox.lua.used_memory())
     }
 
     /// Runs the first slice of a script. The script pauses soon after the stopwatch reaches `pause_at_us`, but always
-    /// makes some progress. A slice that lasts 200 ms aborts the script.
+    /// makes some progress. The script is aborted if it cannot pause within its [`Overrun`].
     pub fn start(
         &mut self,
         invocation: Invocation<'_>,
@@ -204,7 +231,7 @@ impl Interpreter {
     ) -> Step {
         let sandbox = match &self.sandbox {
             Some(sandbox) => sandbox.clone(),
-            None => match Sandbox::new(&self.stopwatch, self.memory_bytes_max) {
+            None => match Sandbox::new(&self.stopwatch, self.kill_switch.clone(), self.memory_bytes_max) {
                 Ok(sandbox) => self.sandbox.insert(Arc::new(sandbox)).clone(),
                 Err(error) => return Step::Aborted(Abort::Limit(error_reply(&error))),
             },
@@ -250,7 +277,7 @@ impl Interpreter {
         let sandbox = run.sandbox.clone();
         let Sandbox { lua, watchdog, run_state, .. } = &*sandbox;
         let start = out.len();
-        watchdog.begin_slice(pause_at_us);
+        watchdog.begin_slice(pause_at_us, self.overrun);
         run_state.restore(run.state);
         // This holds mlua's reentrant lock, which makes the calls inside cheaper.
         let is_done = lua.exec_raw_lua(|_| {
@@ -261,6 +288,7 @@ impl Interpreter {
             is_done
         });
         self.calls.free_large_buffers();
+        self.overrun_us += watchdog.overrun_us();
         let step = match is_done {
             Ok(true) => Step::Done,
             Ok(false) => {
@@ -285,12 +313,19 @@ impl Interpreter {
             ReplyWriter::new(out, run.proto).error(&error_reply(error));
             return Step::Done;
         };
-        if cause == Cause::Memory {
-            // The variables of a library may be what fills the heap.
-            self.libraries = Cache::default();
-            run.heap_growth = usize::MAX;
-        }
-        Step::Aborted(run.sandbox.watchdog.describe(cause))
+        let reason = match cause {
+            Cause::Refused => return Step::Aborted(Abort::Refused { script: run.name.to_string() }),
+            Cause::Time => return Step::Aborted(Abort::Overrun),
+            Cause::Memory => {
+                // The variables of a library may be what fills the heap.
+                self.libraries = Cache::default();
+                run.heap_growth = usize::MAX;
+                format!("scripts may use at most {} bytes of memory", run.sandbox.watchdog.memory_limit())
+            }
+            Cause::ReplySize => format!("its reply is longer than {OPERATION_BYTES_MAX} bytes"),
+        };
+        let error = format!("ERR The script was aborted and its writes were undone, because {reason}");
+        Step::Aborted(Abort::Limit(error))
     }
 
     /// Runs the script and then writes its reply. Returns false if either has paused.

@@ -32,6 +32,7 @@ pub use calls::{Host, Refused};
 pub use functions::inspect_library;
 pub use interpreter::{Abort, Coroutine, Interpreter, Invocation, Program, Step};
 pub use shebang::declared_flags;
+pub use watchdog::{KillSwitch, Overrun};
 
 /// The hash by which EVALSHA finds a script.
 pub fn hash(body: &[u8]) -> ScriptHash {

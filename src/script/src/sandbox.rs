@@ -7,7 +7,7 @@
 use crate::prelude::{self, RunState};
 use crate::reply;
 use crate::source::Bytecode;
-use crate::watchdog::Watchdog;
+use crate::watchdog::{KillSwitch, Watchdog};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, ObjectLike, Result, StdLib, Table, Thread};
 use ringdove_core::script::Stopwatch;
@@ -23,7 +23,11 @@ pub(crate) struct Sandbox {
 }
 
 impl Sandbox {
-    pub fn new(stopwatch: &Arc<dyn Stopwatch>, memory_bytes_max: usize) -> Result<Sandbox> {
+    pub fn new(
+        stopwatch: &Arc<dyn Stopwatch>,
+        kill_switch: KillSwitch,
+        memory_bytes_max: usize,
+    ) -> Result<Sandbox> {
         let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::DEBUG;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         // The prelude does not need these functions, which reach files or environments.
@@ -31,7 +35,7 @@ impl Sandbox {
             lua.globals().raw_remove(name)?;
         }
         lua.globals().set_safeenv(true);
-        let watchdog = Watchdog::install(&lua, stopwatch.clone());
+        let watchdog = Watchdog::install(&lua, stopwatch.clone(), kill_switch);
         let run_state = Arc::new(RunState::default());
         let exports = prelude::run(&lua, stopwatch, &watchdog, &run_state)?;
         lua.set_globals(lua.create_table()?)?;

@@ -3,16 +3,12 @@
 //! Luau calls [`Watchdog::interrupt`] at every call, return, loop iteration and step of a pattern match. The fields are
 //! atomic only because mlua requires callbacks to be `Send`; one thread at a time uses them.
 
-use crate::Abort;
 use mlua::{Error, Lua, Result, Thread, VmState};
-use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::script::Stopwatch;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 
-/// How long a script may keep running after its pause is due, or in total if no pause is scheduled.
-const SLICE_US_MAX: u64 = 200_000;
 /// The number of steps per reading of the stopwatch.
 const STEPS_PER_READING: u64 = 16;
 /// A larger heap can hold values on which a single step is slow, so the stopwatch is then read at every step.
@@ -23,6 +19,38 @@ const COLLECTOR_STEPS_MAX: usize = 1000;
 /// Only unoptimised builds get this far before Luau's own limit of 200 nested C functions.
 const STACK_BYTES_MAX: usize = 640 << 10;
 const NEVER: u64 = u64::MAX;
+
+/// Limits code that cannot pause, such as a library function, a pattern match, a metamethod or a script's own coroutine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overrun {
+    /// How long a script may keep running after its pause is due, or in total if no pause is scheduled. The longest
+    /// single step does not count.
+    pub us_max: u64,
+    /// Whether a pattern match may begin although one of its steps could take seconds.
+    pub allows_long_steps: bool,
+}
+
+impl Default for Overrun {
+    fn default() -> Overrun {
+        Overrun { us_max: 200_000, allows_long_steps: false }
+    }
+}
+
+/// Lets another thread end the current slice of a script, as if the script had exceeded its [`Overrun`].
+#[derive(Clone, Debug, Default)]
+pub struct KillSwitch(Arc<AtomicBool>);
+
+impl KillSwitch {
+    /// Turns the switch on or off. While it is on, every slice is aborted.
+    pub fn set(&self, is_on: bool) {
+        self.0.store(is_on, Relaxed);
+    }
+
+    /// Whether the switch is on.
+    pub fn is_on(&self) -> bool {
+        self.0.load(Relaxed)
+    }
+}
 
 /// Why a script is aborted.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +63,9 @@ pub(crate) enum Cause {
 
 pub(crate) struct Watchdog {
     stopwatch: Arc<dyn Stopwatch>,
+    kill_switch: KillSwitch,
+    overrun_us_max: AtomicU64,
+    allows_long_steps: AtomicBool,
     memory_bytes_max: AtomicUsize,
     /// The size of the heap after the last collection by the watchdog, or the smallest size since then.
     collected_bytes: AtomicUsize,
@@ -60,9 +91,12 @@ pub(crate) fn check(lua: &Lua) -> Result<()> {
 }
 
 impl Watchdog {
-    pub fn install(lua: &Lua, stopwatch: Arc<dyn Stopwatch>) -> Arc<Watchdog> {
+    pub fn install(lua: &Lua, stopwatch: Arc<dyn Stopwatch>, kill_switch: KillSwitch) -> Arc<Watchdog> {
         let watchdog = Arc::new(Watchdog {
             stopwatch,
+            kill_switch,
+            overrun_us_max: Overrun::default().us_max.into(),
+            allows_long_steps: false.into(),
             memory_bytes_max: usize::MAX.into(),
             collected_bytes: 0.into(),
             outermost: 0.into(),
@@ -90,7 +124,9 @@ impl Watchdog {
         self.memory_bytes_max.load(Relaxed)
     }
 
-    pub fn begin_slice(&self, pause_at_us: u64) {
+    pub fn begin_slice(&self, pause_at_us: u64, overrun: Overrun) {
+        self.overrun_us_max.store(overrun.us_max, Relaxed);
+        self.allows_long_steps.store(overrun.allows_long_steps, Relaxed);
         self.outermost.store(0, Relaxed);
         self.stack_start.store(stack_position(), Relaxed);
         self.pause_at_us.store(pause_at_us, Relaxed);
@@ -110,6 +146,16 @@ impl Watchdog {
     /// Reads the stopwatch at every remaining step of this slice.
     pub fn expect_slow_steps(&self) {
         self.has_slow_steps.store(true, Relaxed);
+    }
+
+    /// Aborts the script unless this slice may take a step that could last for seconds.
+    pub fn admit_long_step(&self) -> Result<()> {
+        if self.allows_long_steps.load(Relaxed) { Ok(()) } else { Err(self.abort(Cause::Time)) }
+    }
+
+    /// How much of [`Overrun::us_max`] this slice has used.
+    pub fn overrun_us(&self) -> u64 {
+        self.spent_us.load(Relaxed)
     }
 
     /// Luau ignores a request to yield inside a metamethod or a function written in C, so the request is repeated.
@@ -150,7 +196,8 @@ impl Watchdog {
         self.longest_gap_us.store(gap_us.max(longest_gap_us), Relaxed);
         self.spent_us.store(spent_us, Relaxed);
         self.is_pause_due.store(now_us >= pause_at_us, Relaxed);
-        if spent_us > SLICE_US_MAX { Err(self.abort(Cause::Time)) } else { Ok(()) }
+        let must_end = spent_us > self.overrun_us_max.load(Relaxed) || self.kill_switch.is_on();
+        if must_end { Err(self.abort(Cause::Time)) } else { Ok(()) }
     }
 
     /// Luau's collector does not know the limit, and falls behind large allocations. So the watchdog drives the collector
@@ -191,19 +238,6 @@ impl Watchdog {
         [Cause::Refused, Cause::Time, Cause::Memory, Cause::ReplySize]
             .into_iter()
             .find(|&cause| cause as u8 == stored)
-    }
-
-    pub fn describe(&self, cause: Cause) -> Abort {
-        let reason = match cause {
-            Cause::Refused => return Abort::Refused,
-            Cause::Time => format!(
-                "it ran for {} ms in code that cannot be paused, such as a pattern match, a metamethod or a coroutine",
-                SLICE_US_MAX / 1000
-            ),
-            Cause::Memory => format!("scripts may use at most {} bytes of memory", self.memory_limit()),
-            Cause::ReplySize => format!("its reply is longer than {OPERATION_BYTES_MAX} bytes"),
-        };
-        Abort::Limit(format!("ERR The script was aborted and its writes were undone, because {reason}"))
     }
 }
 

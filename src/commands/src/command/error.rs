@@ -44,6 +44,9 @@ pub enum CommandError {
          {{queue}}, use a database from 1 to 15, or create the cluster with --together 0"
     )]
     ScriptCrossSlot,
+    /// A running script has reached beyond the keys that it may use.
+    #[error("{}", .0.error)]
+    CrossSlotInScript(Box<super::CrossSlotScript>),
     /// No script has the given hash.
     #[error("NOSCRIPT No matching script. Please use EVAL.")]
     NoScript,

@@ -75,7 +75,9 @@ pub(crate) use number::database;
 pub use permissions::{AclFileError, format_acl_file, parse_acl_file};
 pub use plan::{Plan, has_many_slots, plan};
 pub use script::management::{CatalogOp, ScriptingOp};
-pub use script::{Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command};
+pub use script::{
+    CrossSlotScript, Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command,
+};
 pub(crate) use script::{ScriptCall, ScriptHeader, redirected_slot};
 pub use server::acl::AclOp;
 pub(crate) use server::basic::{answer_anywhere, is_answered_anywhere};

@@ -39,6 +39,16 @@ pub enum ClientRequest<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// Registers the keys that the scripts of a tracking client's command will read. Their primary reports them.
+    TrackScripts {
+        /// The number of the command in its connection.
+        number: u64,
+    },
+    /// Says that nobody will report the keys that the scripts of a command read.
+    UnreportedReads {
+        /// The number of the command in its connection.
+        number: u64,
+    },
     /// Turns CLIENT TRACKING off.
     StopTracking,
     /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.

@@ -683,3 +683,10 @@ impl Pipeline {
 fn op_id(number: u64, part: u32) -> OpId {
     OpId(number << PART_BITS | u64::from(part))
 }
+
+impl OpId {
+    /// The number of the command to which this operation of a Redis connection belongs.
+    pub fn command_number(self) -> u64 {
+        self.0 >> PART_BITS
+    }
+}

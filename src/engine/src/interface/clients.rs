@@ -22,6 +22,8 @@ impl Engine {
                 node.clients.track(connection, number, partition, key);
                 node.deliver_invalidations();
             }
+            ClientRequest::TrackScripts { number } => node.clients.track_scripts(connection, number),
+            ClientRequest::UnreportedReads { number } => node.clients.miss_reads(connection, number),
             ClientRequest::StopTracking => node.stop_tracking(connection),
             ClientRequest::NoTouch(is_on) => self.set_no_touch(connection, is_on),
             ClientRequest::StopMonitoring => node.stop_monitoring(connection),

@@ -45,7 +45,7 @@ impl Engine {
             queue.pop_back();
         }
         for parked in queue {
-            if self.node.view.now.mono_us >= parked.deadline_us {
+            if self.node.view.now.mono_us >= parked.deadline_us && !self.is_paused_script(&parked) {
                 self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
             } else if self.must_queue(parked.op.encoded(), parked.reply_to) {
                 // An earlier operation still waits: keep the order.

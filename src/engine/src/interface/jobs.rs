@@ -20,8 +20,11 @@
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
-use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Parked, Work, are_records_long};
+use crate::lane::{
+    Absence, BusyLane, Job, LaneId, LaneInput, Parked, ScriptInProgress, Work, are_records_long,
+};
 use crate::message::{self, AppendError, Message, Records};
+use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
@@ -141,7 +144,11 @@ impl Engine {
         let work =
             Work::operation(Parked { reply_to, op: owned, deadline_us, reason: Unavailable::TryAgain });
         let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
-        self.lend(job, op.spec.flags.has(Flags::SCRIPT), work);
+        let script = op.spec.flags.has(Flags::SCRIPT).then(|| {
+            let paused = self.lanes.get(op.partition.index()).and_then(Partition::script_in_progress);
+            paused.cloned().unwrap_or_else(|| ScriptInProgress::new(op, reply_to, now_us))
+        });
+        self.lend(job, script, work);
         Executed::Waiting(0)
     }
 
@@ -168,7 +175,7 @@ impl Engine {
         let job =
             BusyLane { partition: records.partition, command: None, since_us: self.node.view.now.mono_us };
         let (head, bytes) = (Records { records: &[], ..*records }, frame.slice_ref(records.records));
-        self.lend(job, false, Work::Records { from, head, bytes });
+        self.lend(job, None, Work::Records { from, head, bytes });
         self.refuse_records(from, records)
     }
 
@@ -189,13 +196,13 @@ impl Engine {
         })
     }
 
-    fn lend(&mut self, job: BusyLane, runs_script: bool, work: Work) {
+    fn lend(&mut self, job: BusyLane, script: Option<ScriptInProgress>, work: Work) {
         let id = self.lanes.lane_id(job.partition).expect("the job's partition exists");
         // Earlier writes and replies of the lane must not wait for the job.
         let lane = self.lanes.lane_of(job.partition);
         lane.flush();
         self.node.collect(&mut lane.state.outbox);
-        let absence = Absence::new(lane, job, runs_script);
+        let absence = Absence::new(lane, job, script);
         let lane = self.lanes.lend(id, absence).expect("the lane is not busy");
         self.node.stats.jobs += 1;
         self.jobs.ready.push_back(Job { id, lane, work });
@@ -293,6 +300,7 @@ impl Engine {
         let Job { id, mut lane, work } = job;
         let duration_us = now.mono_us.saturating_sub(lane.state.view.now.mono_us);
         lane.state.delayed_us += duration_us;
+        lane.state.scripts.kill_switch.set(false);
         let Some(mut absence) = self.lanes.take_back(id, lane) else { return };
         self.catch_up(id);
         // No other job may start until the short operations that have waited are done.
@@ -300,7 +308,10 @@ impl Engine {
         if let Work::Operation { mut parked, executed, reply } = work {
             match executed {
                 Executed::NotNow(_) | Executed::Full | Executed::Long => {
-                    parked.deadline_us += duration_us;
+                    // A script keeps its deadline, so that it gains no time if it has to start again.
+                    if absence.kill_switch.is_none() {
+                        parked.deadline_us += duration_us;
+                    }
                     self.node.router.park_first(parked);
                 }
                 executed => self.conclude(parked.reply_to, executed, &reply),

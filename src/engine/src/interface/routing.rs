@@ -224,6 +224,8 @@ impl Engine {
         let parks_for_others =
             self.leads(partition) || (wants_relay && parked.reason == Unavailable::TryAgain);
         let fail_fast_reason = self.fail_fast_reason(partition);
+        let is_overdue = self.node.view.is_overdue(parked.deadline_us)
+            && (self.node.view.in_minority() || !self.is_paused_script(&parked));
         let node = &mut self.node;
         match parked.reply_to {
             ReplyTo::Node(..) if !parks_for_others => {
@@ -232,7 +234,7 @@ impl Engine {
                 node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
             }
             _ if fail_fast_reason.is_some()
-                || node.view.is_overdue(parked.deadline_us)
+                || is_overdue
                 || node.router.len() >= node.view.config.waiting_max =>
             {
                 node.expire(parked.reply_to, parked.op.encoded(), fail_fast_reason.unwrap_or(parked.reason));

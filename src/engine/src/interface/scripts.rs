@@ -1,9 +1,9 @@
 //! Gives paused scripts their turns, and kills scripts. `partition/primary/script.rs` explains how scripts pause.
 
 use super::Engine;
-use crate::lane::{LaneId, LaneInput};
+use crate::lane::{LaneId, LaneInput, Parked, ScriptInProgress};
 use crate::partition::Partition;
-use ringdove_commands::command::wrapped_command;
+use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::RequestId;
@@ -40,17 +40,15 @@ impl Engine {
             return self.node.queues.mark_runnable(id);
         };
         self.lanes.lane_of(id).state.scripts.grant_turn(id);
-        if let Some(mut parked) = self.node.router.take_parked(id, reply_to) {
-            if self.node.view.now.mono_us >= parked.deadline_us {
-                self.node.expire(reply_to, parked.op.encoded(), parked.reason);
-            } else if let Some(reason) = self.try_run(&mut parked) {
-                parked.reason = reason;
-                self.node.router.park_first(parked);
-            }
+        if let Some(mut parked) = self.node.router.take_parked(id, reply_to)
+            && let Some(reason) = self.try_run(&mut parked)
+        {
+            parked.reason = reason;
+            self.node.router.park_first(parked);
         }
         let Some((partition, lane)) = self.enter(id) else { return };
         if lane.scripts.take_turn(id) {
-            // The turn is unused, for example because the operation has timed out.
+            // The turn is unused, for example because the operation was refused.
             partition.undo_script(lane);
         }
         // If the script has ended, the parked operations run in the next turn. Compaction can use the gap.
@@ -65,11 +63,12 @@ impl Engine {
         self.node.broadcast_kill(request_id, killed, out)
     }
 
-    /// Kills the paused scripts on this node, and returns their number. A script in a busy lane is killed when the job
-    /// returns, unless it has ended by then.
+    /// Kills the paused scripts on this node, and returns their number. A script in a busy lane is killed after its
+    /// current command or when the job returns, unless it has ended by then.
     pub(super) fn kill_local_scripts(&mut self) -> u64 {
         let mut killed = 0;
-        for (_, absence) in self.lanes.absences_mut().filter(|(_, absence)| absence.has_script) {
+        for (_, absence) in self.lanes.absences_mut().filter(|(_, absence)| !absence.scripts.is_empty()) {
+            absence.kill_switch.iter().for_each(|kill_switch| kill_switch.set(true));
             absence.queue(LaneInput::KillScripts);
             killed += 1;
         }
@@ -90,17 +89,34 @@ impl Engine {
         paused.len() as u64
     }
 
+    fn scripts_in_progress(&self) -> impl Iterator<Item = &ScriptInProgress> {
+        let in_busy_lanes = self.lanes.absences().flat_map(|(_, absence)| &absence.scripts);
+        self.lanes.iter().filter_map(Partition::script_in_progress).chain(in_busy_lanes)
+    }
+
+    /// Whether a parked operation is that of a paused script. Such an operation does not expire, because the client must
+    /// not be told to retry a script that has run out of time. The script's own time limit ends it instead.
+    pub(super) fn is_paused_script(&self, parked: &Parked) -> bool {
+        let id = parked.op.encoded().partition();
+        let is_own = |script: &ScriptInProgress| script.reply_to == parked.reply_to;
+        match self.lanes.get(id.index()) {
+            Some(partition) => partition.script_in_progress().is_some_and(is_own),
+            None => self.lanes.absences().any(|(_, absence)| absence.scripts.iter().any(is_own)),
+        }
+    }
+
     /// The script that has been running on this node for the longest time.
     pub fn running_script(&self) -> Option<RunningScript> {
-        let paused =
-            self.lanes.iter().filter_map(|partition| Some((partition.id, partition.paused_script()?)));
-        let (id, (reply_to, started)) = paused.min_by_key(|(_, (_, started))| started.mono_us)?;
-        let opened =
-            self.node.router.find_parked(id, reply_to)?.op.encoded().open(&self.node.view.table.places)?;
+        let script = self.scripts_in_progress().min_by_key(|script| script.started_us)?;
         Some(RunningScript {
-            command: wrapped_command(opened.as_op().args).iter().map(|word| word.to_vec()).collect(),
-            duration_ms: self.node.view.now.mono_us.saturating_sub(started.mono_us) / 1_000,
+            command: script.command.to_vec(),
+            duration_ms: self.node.view.now.mono_us.saturating_sub(script.started_us) / 1_000,
         })
+    }
+
+    /// The last script that has failed with `CROSSSLOT` on this node, and the time of that on the boot-time clock.
+    pub fn last_cross_slot_script(&self) -> Option<&(CrossSlotScript, u64)> {
+        self.node.cross_slot_scripts.latest.as_ref()
     }
 
     /// The memory of this node's Lua interpreters, in bytes.

@@ -1,6 +1,6 @@
 //! What the engine keeps in place of a busy lane: the lane's last figures, and the input that waits for its return.
 
-use super::{Lane, Survey};
+use super::{Lane, ScriptInProgress, Survey};
 use crate::message::AppendError;
 use crate::partition::Partition;
 use crate::partition::primary::ReplyTo;
@@ -8,6 +8,7 @@ use crate::peers::Mark;
 use crate::stats::Stats;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_script::KillSwitch;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -101,8 +102,10 @@ pub struct BusyLane {
 /// Stands in for a busy lane.
 pub(crate) struct Absence {
     pub(crate) job: BusyLane,
-    /// Whether the job runs a script, or a script was paused when the job began.
-    pub(crate) has_script: bool,
+    /// The script that the job starts, and the scripts that were paused when the job began.
+    pub(crate) scripts: Vec<ScriptInProgress>,
+    /// Ends the job's slice, if the job runs a script.
+    pub(crate) kill_switch: Option<KillSwitch>,
     pub(crate) partitions: Vec<Figures>,
     pub(crate) survey: Survey,
     pub(crate) stats: Stats,
@@ -118,11 +121,15 @@ pub(crate) struct Absence {
 }
 
 impl Absence {
-    pub(crate) fn new(lane: &mut Lane, job: BusyLane, runs_script: bool) -> Absence {
+    /// `script` is the script that the job starts or resumes.
+    pub(crate) fn new(lane: &mut Lane, job: BusyLane, script: Option<ScriptInProgress>) -> Absence {
+        let paused = lane.partitions.iter().filter_map(Partition::script_in_progress);
+        let others =
+            paused.filter(|paused| script.as_ref().is_none_or(|own| own.reply_to != paused.reply_to));
         Absence {
             job,
-            has_script: runs_script
-                || lane.partitions.iter().any(|partition| partition.paused_script().is_some()),
+            scripts: others.chain(&script).cloned().collect(),
+            kill_switch: script.is_some().then(|| lane.state.scripts.kill_switch.clone()),
             partitions: lane.partitions.iter().map(Figures::of).collect(),
             survey: lane.survey(),
             stats: lane.state.stats,

@@ -2,7 +2,7 @@
 
 use super::Outbox;
 use crate::partition::primary::ReplyTo;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{Epoch, PartitionId};
 use ringdove_store::record::{self, Effect, RecordLog};
 
 /// Something that tracking or monitoring clients must hear of.
@@ -15,6 +15,17 @@ pub enum Activity {
         /// The key.
         key: Box<[u8]>,
         /// The receiver of the write's reply.
+        by: ReplyTo,
+    },
+    /// The scripts of an operation have ended.
+    Read {
+        /// The partition in which the scripts have run.
+        partition: PartitionId,
+        /// The epoch of that partition.
+        epoch: Epoch,
+        /// The keys that the scripts have read, or `None` if they are unknown.
+        keys: Option<Vec<Box<[u8]>>>,
+        /// The receiver of the operation's reply.
         by: ReplyTo,
     },
     /// Any key may have changed.

@@ -49,6 +49,7 @@ pub(crate) use outbox::{HELD_BACK_BYTES_MIN, forward_reply};
 pub use peer_view::{PeerView, PeerViews, Returns};
 pub use prefetch::prefetch;
 pub(crate) use prefetch::{find_hints, prefetch_where, use_hints};
+pub(crate) use scripts::ScriptInProgress;
 pub use scripts::Scripts;
 pub use set::{LANES_MAX, LaneId, LaneSet};
 pub use snapshots::SnapshotPace;

@@ -6,6 +6,7 @@ use crate::message::{self, ForwardOutcome, Message, Records};
 use crate::partition::primary::{CallId, ReplyTo};
 use crate::peers::Mark;
 use bytes::Bytes;
+use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::{Failure, OwnedOp, ReplyBytes};
 use ringdove_core::frame::empty;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
@@ -71,6 +72,8 @@ pub struct ForNode {
     pub runnable: BTreeSet<PartitionId>,
     /// Reports to the controller.
     pub reports: Vec<Report>,
+    /// The last script that has failed with `CROSSSLOT`.
+    pub cross_slot_script: Option<Box<CrossSlotScript>>,
     /// Nodes to ask for their partition table.
     pub pulls: BTreeSet<NodeId>,
     /// Keyspace notifications and messages of scripts to publish.
@@ -218,6 +221,11 @@ impl Outbox {
     /// Reports to the controller.
     pub fn report(&mut self, report: Report) {
         self.for_node().reports.push(report);
+    }
+
+    /// Reports a script that has failed with `CROSSSLOT`.
+    pub(super) fn report_cross_slot(&mut self, failed: CrossSlotScript) {
+        self.for_node().cross_slot_script = Some(Box::new(failed));
     }
 
     /// Asks `node` for its table soon.

@@ -12,6 +12,9 @@
 //! A primary reports a write when it executes the write, before the commit. That is safe, because a client that reads the
 //! key again waits for the commit. The report therefore precedes the write's reply on the same link.
 //!
+//! The keys that a script reads are only known at its primary, which reports them before the script's reply. If that
+//! report is missing, the client's whole cache is invalidated after the reply.
+//!
 //! - `feeds.rs` sends this node's feed, and `subscriptions.rs` receives the feeds of other nodes.
 //! - `tracking.rs` decides which clients to invalidate. It uses `key_table.rs` and `reads.rs`.
 //! - `inboxes.rs` holds the messages until their connections take them.
@@ -37,6 +40,7 @@ use crate::partition::primary::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use queries::Queries;
+use ringdove_commands::session::OpId;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
@@ -97,6 +101,26 @@ impl Clients {
         self.tracking.track(connection, number, partition, key);
     }
 
+    /// Accepts reports of the keys that the scripts of the tracking client's command with this `number` read.
+    pub(crate) fn track_scripts(&mut self, connection: ConnectionId, number: u64) {
+        self.tracking.track_scripts(connection, number);
+    }
+
+    /// Notes that the scripts of a command read keys that will remain unknown.
+    pub(crate) fn miss_reads(&mut self, connection: ConnectionId, number: u64) {
+        self.tracking
+            .scripts_mut((connection, number))
+            .into_iter()
+            .for_each(|script| script.is_incomplete = true);
+    }
+
+    /// Notes that an operation with scripts is forwarded, so that the report of their keys may get lost.
+    pub(crate) fn await_reads(&mut self, reply_to: ReplyTo) {
+        if let Some(script) = local_command(reply_to).and_then(|command| self.tracking.scripts_mut(command)) {
+            script.is_awaited = true;
+        }
+    }
+
     fn show_command(&mut self, queues: &mut WorkQueues, line: &[u8]) {
         if !self.monitors.is_empty() {
             let line: Arc<[u8]> = line.into();
@@ -115,6 +139,18 @@ impl Node {
                     let writer = local_connection(*by);
                     clients.tracking.invalidate(*partition, key, writer);
                 }
+                Activity::Read { partition, epoch, keys, by } => match (local_command(*by), keys) {
+                    (Some(command), Some(keys)) => {
+                        clients.tracking.track_reported(
+                            command,
+                            *partition,
+                            *epoch,
+                            keys.iter().map(|key| &**key),
+                        );
+                    }
+                    (Some((connection, number)), None) => clients.miss_reads(connection, number),
+                    (None, _) => {}
+                },
                 Activity::Cleared => clients.tracking.invalidate_all(),
                 Activity::Command(line) => clients.show_command(queues, line),
             }
@@ -205,6 +241,12 @@ impl Node {
                     let writer = operation.and_then(|forwarded| local_connection(forwarded.reply_to));
                     clients.tracking.invalidate(partition, key, writer);
                 }
+                Item::Read { partition, epoch, keys, forward_id } => {
+                    let operation = router.awaited(from, forward_id);
+                    if let Some(command) = operation.and_then(|forwarded| local_command(forwarded.reply_to)) {
+                        clients.tracking.track_reported(command, partition, epoch, keys);
+                    }
+                }
                 Item::Cleared => clients.tracking.invalidate_all(),
                 Item::Command(line) => clients.show_command(queues, line),
                 Item::Redirected(target, key) => clients.tracking.pass_to_target(target, key),
@@ -256,9 +298,16 @@ impl Node {
     }
 }
 
-fn local_connection(reply_to: ReplyTo) -> Option<ConnectionId> {
+/// The local connection that receives a reply, and the number of its command.
+fn local_command(reply_to: ReplyTo) -> Option<(ConnectionId, u64)> {
     match reply_to {
-        ReplyTo::Local(request_id) => Some(ConnectionId(request_id.sink)),
+        ReplyTo::Local(request_id) => {
+            Some((ConnectionId(request_id.sink), OpId(request_id.number).command_number()))
+        }
         ReplyTo::Node(..) | ReplyTo::Nobody => None,
     }
+}
+
+fn local_connection(reply_to: ReplyTo) -> Option<ConnectionId> {
+    local_command(reply_to).map(|(connection, _)| connection)
 }

@@ -56,7 +56,7 @@ impl Node {
         let Some(to) = self.next_hop(primary, op.partition) else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
-        let partition: PartitionId = op.partition;
+        let (partition, runs_scripts): (PartitionId, bool) = (op.partition, op.spec.flags.has(Flags::SCRIPT));
         let is_ordered: bool = op.wait_us() == 0 && !op.spec.flags.has(Flags::DISTRIBUTED);
         if !self.peers.has_capacity(to) || (is_ordered && self.router.routes.is_closed(partition)) {
             return Executed::NotNow(Unavailable::TryAgain);
@@ -75,6 +75,9 @@ impl Node {
             return Executed::Done;
         }
         op.set_relay(to != primary);
+        if runs_scripts && self.view.table.level >= Level::SCRIPT_READS {
+            self.clients.await_reads(reply_to);
+        }
         let has_table =
             || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
         let ticket = is_ordered.then(|| self.router.routes.sent(partition, (epoch, primary), has_table));

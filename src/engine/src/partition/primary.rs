@@ -224,7 +224,7 @@ impl Partition {
                 return primary.meet_lock(&mut cx, op, reply_to);
             }
             if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
-                return self.execute_script(lane, op, reply_to, out);
+                return self.execute_script(lane, op, (reply_to, deadline_us), out);
             }
         }
         if is_sealed {

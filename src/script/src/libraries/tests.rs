@@ -33,6 +33,7 @@ fn expect(lua: &mut Interpreter, script: &str, expected: &str) {
     let mut reply = Vec::new();
     let outcome = match lua.start(invocation(script), &mut NoCommands, u64::MAX, &mut reply) {
         Step::Aborted(Abort::Limit(reason)) => reason,
+        Step::Aborted(Abort::Overrun) => "overrun".to_owned(),
         _ => reply.escape_ascii().to_string(),
     };
     assert!(outcome.contains(expected), "{script}: {outcome:.300}");
@@ -71,7 +72,7 @@ fn long_calls_are_aborted() {
         "struct.pack, ('x'):rep(1e5)",
         "struct.size, 'i' .. ('0'):rep(1e5)",
     ] {
-        expect(lua, &format!("{setup} pcall({call})"), "ran for 200 ms");
+        expect(lua, &format!("{setup} pcall({call})"), "overrun");
     }
 }
 

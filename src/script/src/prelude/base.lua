@@ -13,8 +13,7 @@ local function pick(library, names)
 end
 exports.pick = pick
 
-local globals = pick(_G, [[assert gcinfo getmetatable ipairs next pairs rawequal rawget rawset select setmetatable
-  tonumber type]])
+local globals = pick(_G, "gcinfo getmetatable ipairs next pairs rawequal rawget rawset select setmetatable type")
 exports.globals = globals
 globals._VERSION = "Lua 5.1"
 
@@ -28,8 +27,20 @@ function globals.tostring(...)
     return "userdata: (nil)"
   elseif value == nil and select("#", ...) == 0 then
     bad_argument(1, "tostring", "value expected")
+  elseif type(value) == "table" then
+    -- Lua 5.1 returns whatever the metamethod returns, where Luau converts a number.
+    local metatable = getmetatable(value)
+    local convert = type(metatable) == "table" and rawget(metatable, "__tostring")
+    if convert then return (convert(value)) end
   end
   return (tostring(value))
+end
+
+function globals.tonumber(...)
+  local value, base = ...
+  if value == nil then return (tonumber(...)) end
+  if base == nil then return (tonumber(value)) end
+  return (tonumber(if type(value) == "number" and tonumber(base) ~= 10 then exports.as_string(value) else value, base))
 end
 
 function globals.unpack(list, first, last)
@@ -54,6 +65,15 @@ function globals.error(raised, level)
     if chunk and chunk ~= PRELUDE and line > 0 then raised = chunk .. ":" .. line .. ": " .. raised end
   end
   error(raised, 0)
+end
+
+-- Luau compiles most successful calls to an instruction.
+function globals.assert(...)
+  local condition, message = ...
+  if condition then return ... end
+  message = if message == nil then "assertion failed!" else exports.as_string(message)
+  if not message or select("#", ...) == 0 then assert(...) end
+  globals.error(string.match(message, "^%Z*"), 2)
 end
 
 -- Luau may skip the error handler when memory or the stack runs out, so the results are translated as well.
@@ -110,7 +130,8 @@ end
 
 local function finish_wrapped(ok, ...)
   if ok then return ... end
-  error(translate_error((...)))
+  local raised = translate_error((...))
+  error(exports.as_string(raised) or raised)
 end
 
 function globals.coroutine.wrap(body)

@@ -48,7 +48,7 @@ end
 
 -- `_G` is a copy of the environment, so that scripts cannot reach `fallback`, which may be writable.
 local function new_environment(redis, fallback)
-  local globals, environment = table.clone(exports.globals), { [native.SELECT] = select }
+  local globals, environment = table.clone(exports.globals), table.clone(exports.operators)
   for name, library in next, native.libraries do globals[name] = library end
   globals._G, globals.redis, globals.server = globals, redis, redis
   add_loaders(globals, environment)
@@ -81,7 +81,9 @@ function exports.run_library(top_level, environment, register)
   end
 
   local metatable = getmetatable(environment)
-  metatable.__index = freeze(setmetatable({ redis = redis, server = redis, [native.SELECT] = select }, strict))
+  local visible = table.clone(exports.operators)
+  visible.redis, visible.server = redis, redis
+  metatable.__index = freeze(setmetatable(visible, strict))
   local ok, failure = xpcall(top_level, exports.locate)
   metatable.__index, register = function_environment, nil
   return if ok then nil else exports.describe(failure)

@@ -17,8 +17,9 @@ use std::sync::{Arc, LazyLock};
 
 pub(crate) use run_state::{RunState, SavedRunState};
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     include_str!("arguments.lua"),
+    include_str!("concatenation.lua"),
     include_str!("runner.lua"),
     include_str!("base.lua"),
     include_str!("string.lua"),
@@ -72,6 +73,7 @@ pub(crate) fn run(
     native.table.raw_set("libraries", lua.create_table_from(libraries::create(lua)?)?)?;
     native.table.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     native.table.raw_set("SELECT", source::SELECT)?;
+    native.table.raw_set("JOIN", source::JOIN)?;
     native.table.raw_set("SOURCE_BYTES_MAX", SOURCE_BYTES_MAX)?;
     native.add("position", |lua, ()| {
         Ok(errors::script_frame(lua).map(|frame| format!("{}:{}", frame.source, frame.line)))

@@ -7,7 +7,9 @@ use mlua::{BorrowedBytes, Error, Result};
 use std::sync::Arc;
 
 /// The limit for the length of the subject times the length of a repeated set or class.
-const SET_COMPARISONS_MAX: usize = 1 << 26;
+const SET_COMPARISONS_MAX: u64 = 1 << 33;
+/// With more comparisons than this, one step of a match may be long work.
+const SHORT_COMPARISONS_MAX: u64 = 1 << 24;
 
 pub(super) fn register(native: &Native<'_>, watchdog: &Arc<Watchdog>) -> Result<()> {
     native.add("is_plain", |_, pattern: BorrowedBytes| {
@@ -22,12 +24,16 @@ pub(super) fn register(native: &Native<'_>, watchdog: &Arc<Watchdog>) -> Result<
     native.add_with(
         "admit_large_match",
         watchdog,
-        |_, watchdog, (subject_bytes, pattern): (usize, BorrowedBytes)| {
-            let comparisons = subject_bytes.saturating_mul(longest_repeated_set(&pattern));
+        |_, watchdog, (subject_bytes, pattern): (u64, BorrowedBytes)| {
+            let comparisons = subject_bytes.saturating_mul(longest_repeated_set(&pattern) as u64);
             if comparisons > SET_COMPARISONS_MAX {
                 return Err(Error::runtime("pattern too complex"));
-            } else if comparisons > SET_COMPARISONS_MAX / 16 {
+            }
+            if comparisons > SHORT_COMPARISONS_MAX / 4 {
                 watchdog.expect_slow_steps();
+            }
+            if comparisons > SHORT_COMPARISONS_MAX {
+                watchdog.admit_long_step()?;
             }
             Ok(())
         },

@@ -2,12 +2,20 @@
 
 local native, exports = ...
 local check_integer, check_string, STACK_MAX = exports.check_integer, exports.check_string, exports.STACK_MAX
+local as_string = exports.as_string
 
 -- A search needs no guard if the length of the subject times the length of the pattern is at most this number.
 local SMALL_SEARCH_MAX = 2 ^ 22
 
-local library = exports.pick(string, "char len lower rep reverse upper")
+local library = exports.pick(string, "char")
 exports.globals.string = library
+
+for name, builtin in next, exports.pick(string, "len lower rep reverse upper") do
+  library[name] = function(...)
+    if type((...)) == "number" then return (builtin(as_string((...)), select(2, ...))) end
+    return (builtin(...))
+  end
+end
 
 local function text(value, index, name)
   return if type(value) == "string" then value else check_string(value, index, name)
@@ -62,10 +70,20 @@ local function drop_needless_escape(character)
   return character ~= "%" and not tonumber(character) and character
 end
 
+local function number_as_string(value)
+  return if type(value) == "number" then as_string(value) else value
+end
+
 function library.gsub(subject, pattern, replacement, limit)
   subject, pattern = text(subject, 1, "gsub"), text(pattern, 2, "gsub")
   if type(replacement) == "number" then
-    replacement = exports.as_string(replacement)
+    replacement = as_string(replacement)
+  elseif type(replacement) == "function" then
+    local replace = replacement
+    replacement = function(...) return number_as_string((replace(...))) end
+  elseif type(replacement) == "table" then
+    local entries = replacement
+    replacement = function(capture) return number_as_string(entries[capture]) end
   elseif type(replacement) == "string" and string.find(replacement, "%", 1, true) then
     replacement = string.gsub(replacement, "%%(.?)", drop_needless_escape)
   end
@@ -95,7 +113,7 @@ local function format_rounded(template, ...)
   local values, index = table.pack(...), 0
   for conversion in string.gmatch(template, "%%[-+ #%d.]*(.)") do
     if conversion ~= "%" then index += 1 end
-    if conversion == "s" or conversion == "q" then values[index] = exports.as_string(values[index]) or values[index] end
+    if conversion == "s" or conversion == "q" then values[index] = number_as_string(values[index]) end
   end
   return string.format(template, unpack(values, 1, values.n))
 end

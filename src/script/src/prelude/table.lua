@@ -1,13 +1,22 @@
 -- The library `table`. Functions that can run for long are written in Lua, so that they can pause.
 
 local _, exports = ...
-local check_integer, check_type = exports.check_integer, exports.check_type
+local check_integer, check_type, concat = exports.check_integer, exports.check_type, exports.concat
 
 -- How many elements are concatenated without a chance to pause.
 local BATCH = 16384
 
-local library = exports.pick(table, "getn insert maxn remove")
+local library = exports.pick(table, "getn maxn remove")
 exports.globals.table = library
+
+-- Lua 5.1 also moves the elements if the position is below 1. Luau compiles most calls with two arguments to an instruction.
+function library.insert(...)
+  local list, position = ...
+  if select("#", ...) == 3 and type(list) == "table" and (tonumber(position) or 1) < 1 then
+    for index = rawlen(list), check_integer(position, 2, "insert"), -1 do rawset(list, index + 1, rawget(list, index)) end
+  end
+  table.insert(...)
+end
 
 function library.setn(list)
   check_type(list, 1, "setn", "table")
@@ -34,12 +43,13 @@ end
 
 function library.concat(list, separator, first, last)
   if type(list) ~= "table" then check_type(list, 1, "concat", "table") end
+  if type(separator) == "number" then separator = exports.as_string(separator) end
   first = if first == nil then 1 else check_integer(first, 3, "concat")
   last = if last == nil then rawlen(list) else check_integer(last, 4, "concat")
-  if last - first < BATCH then return table.concat(list, separator, first, last) end
+  if last - first < BATCH then return concat(list, separator, first, last) end
   local batches = {}
   for start = first, last, BATCH do
-    table.insert(batches, table.concat(list, separator, start, math.min(start + BATCH - 1, last)))
+    table.insert(batches, concat(list, separator, start, math.min(start + BATCH - 1, last)))
   end
   return table.concat(batches, separator)
 end

@@ -3,6 +3,7 @@
 use super::lexer::Kind;
 use super::names::Operand;
 use super::parser::{Parsed, Parser};
+use super::{JOIN, JOINED_MAX};
 
 const AND: u8 = 2;
 const COMPARISON: u8 = 3;
@@ -34,6 +35,15 @@ fn precedence(token: &[u8]) -> u8 {
     }
 }
 
+/// Whether Luau certainly calls `pow` for this exponent, or gets the same result. For the constants 3 and 0.5, it uses
+/// other instructions, so the translation hides such exponents from the compiler.
+fn is_ordinary_exponent(code: &[u8]) -> bool {
+    let code = code.trim_ascii();
+    code.first().is_some_and(u8::is_ascii_digit)
+        && str::from_utf8(code)
+            .is_ok_and(|code| code.parse::<f64>().is_ok_and(|number| ![3.0, 0.5].contains(&number)))
+}
+
 impl<'a> Parser<'a> {
     pub fn expressions(&mut self) -> Parsed {
         self.expression()?;
@@ -50,12 +60,35 @@ impl<'a> Parser<'a> {
     /// Parses an expression whose binary operators have a higher precedence than `outer`.
     fn operand(&mut self, outer: u8) -> Parsed<Form> {
         self.nested(|parser| {
+            let start = parser.out.len();
             let mut form = parser.term()?;
             while precedence(parser.token.text) > outer {
-                form = parser.binary(form)?;
+                form = match parser.token.text {
+                    b".." => parser.concatenation(start)?,
+                    _ => parser.binary(form)?,
+                };
             }
             Ok(form)
         })
+    }
+
+    /// Translates a chain of `..`, whose first operand is the output from `start` on. The last argument of the call is
+    /// the line for error messages.
+    fn concatenation(&mut self, start: usize) -> Parsed<Form> {
+        let operands = 1 + self.further_operands()?;
+        let call = if operands <= JOINED_MAX { format!("{JOIN}{operands}(") } else { format!("{JOIN}(") };
+        self.out.splice(start..start, call.into_bytes());
+        self.out.extend_from_slice(format!(",{}) ", self.out_line).as_bytes());
+        Ok(Form::Other)
+    }
+
+    /// Parses the rest of a chain of `..`, and returns the number of operands. Lua 5.1 counts each of them as a level.
+    fn further_operands(&mut self) -> Parsed<usize> {
+        self.copy()?;
+        self.out.splice(self.out.len() - ".. ".len().., *b",");
+        self.add_level()?;
+        self.operand(CONCATENATION)?;
+        Ok(1 + if self.token.text == b".." { self.nested(Self::further_operands)? } else { 0 })
     }
 
     fn binary(&mut self, left: Form) -> Parsed<Form> {
@@ -67,13 +100,13 @@ impl<'a> Parser<'a> {
         }
         let start = self.out.len();
         let right = self.operand(if level == POWER { UNARY } else { level })?;
+        if level == POWER && !is_ordinary_exponent(&self.out[start..]) {
+            self.pass_through_call(start);
+        }
         let (is_slow, form) = match level {
             // Strings are interned, so a test for equality compares addresses.
             COMPARISON if matches!(operator, b"==" | b"~=") => (false, Form::Other),
             COMPARISON => (left != Form::Number && right != Form::Number, Form::Other),
-            // A chain of concatenations is one instruction, but a tree that leans to the right.
-            CONCATENATION if self.token.text == b".." => return self.nested(|parser| parser.binary(right)),
-            CONCATENATION => (true, Form::Other),
             // Arithmetic parses strings.
             _ => (left != Form::Number || right != Form::Number, Form::Number),
         };

@@ -5,6 +5,7 @@
 //!
 //! - reports syntax errors as Redis does, and rejects bytecode, compiler directives and Luau's additional syntax;
 //! - gives escapes in strings and the implicit `arg` table the meaning that they have in Lua 5.1;
+//! - replaces `..` with calls of `prelude/concatenation.lua`, because Luau writes numbers with other digits;
 //! - bounds the depth of the syntax tree, which Luau's compiler walks recursively;
 //! - adds checkpoints. Luau only runs the watchdog at calls, returns and loop iterations, but one operator can take
 //!   many milliseconds on a huge string. So after every few operators, an operand passes through a function call.
@@ -23,6 +24,11 @@ use ringdove_core::script::SOURCE_BYTES_MAX;
 /// The global variable through which translated code calls `select`. Scripts can neither read nor shadow this
 /// variable, because the translation renames their identifiers.
 pub(crate) const SELECT: &str = "__select";
+/// The function that replaces a chain of `..`. It is hidden like [`SELECT`]. The name is followed by the number of
+/// operands, if that number is at most [`JOINED_MAX`].
+pub(crate) const JOIN: &str = "__join";
+/// The longest chain for which the prelude has a function of its own.
+const JOINED_MAX: usize = 5;
 
 /// Luau replaces calls of its standard functions with instructions, which ignore the environment and skip the
 /// watchdog. These two lists prevent that for functions that the sandbox removes or replaces, or that can be slow.

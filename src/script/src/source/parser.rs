@@ -1,9 +1,9 @@
 //! Checks the statements of a Lua 5.1 program, and copies each accepted token to the Luau program.
 
-use super::SELECT;
 use super::expression::Form;
 use super::lexer::{Kind, Lexer};
 use super::names::Names;
+use super::{JOIN, SELECT};
 
 /// How deeply blocks and expressions may be nested. Lua 5.1 has the same limit.
 const NESTING_MAX: usize = 200;
@@ -117,9 +117,9 @@ impl Parser<'_> {
         if self.token.kind == Kind::Name { self.copy() } else { Err(self.token.error("'<name>' expected")) }
     }
 
-    /// Copies the name of a variable, and keeps that name distinct from [`SELECT`].
+    /// Copies the name of a variable, and keeps that name distinct from [`SELECT`] and [`JOIN`].
     pub fn variable(&mut self) -> Parsed {
-        let is_reserved = self.token.text.starts_with(SELECT.as_bytes());
+        let is_reserved = [SELECT, JOIN].iter().any(|name| self.token.text.starts_with(name.as_bytes()));
         self.name()?;
         if is_reserved {
             self.out.insert(self.out.len() - 1, b'_');
@@ -165,11 +165,16 @@ impl Parser<'_> {
     /// operand is passed through a call.
     pub fn count_slow_operator(&mut self, start: usize) {
         if self.function.unchecked >= UNCHECKED_MAX {
-            self.out.splice(start..start, format!("{SELECT}(1,").into_bytes());
-            self.out.extend_from_slice(b") ");
-            self.function.unchecked = 0;
+            self.pass_through_call(start);
         }
         self.function.unchecked += 1;
+    }
+
+    /// Passes the output from `start` on through a call, which is a checkpoint.
+    pub fn pass_through_call(&mut self, start: usize) {
+        self.out.splice(start..start, format!("{SELECT}(1,").into_bytes());
+        self.out.extend_from_slice(b") ");
+        self.function.unchecked = 0;
     }
 
     fn is_at_block_end(&self) -> bool {

@@ -75,7 +75,8 @@ impl Harness {
         assert_eq!(reply.is_empty(), matches!(step, Step::Aborted(_)));
         match step {
             Step::Aborted(Abort::Limit(text)) => text,
-            Step::Aborted(Abort::Refused) => "refused".into(),
+            Step::Aborted(Abort::Refused { .. }) => "refused".into(),
+            Step::Aborted(Abort::Overrun) => "overrun".into(),
             _ => String::from_utf8_lossy(&reply).replace("\r\n", "|"),
         }
     }

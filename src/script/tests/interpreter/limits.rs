@@ -4,7 +4,7 @@ use crate::harness::{Harness, script};
 use ringdove_core::script::{CountingStopwatch, SOURCE_BYTES_MAX};
 use ringdove_script::{Invocation, check};
 
-const TIME: &str = "200 ms";
+const TIME: &str = "overrun";
 const MEMORY: &str = "bytes of memory";
 
 #[test]
@@ -13,7 +13,7 @@ fn code_that_cannot_pause_is_aborted() {
     for code in [
         "coroutine.wrap(spin)()",
         "string.gsub('a', '.', spin)",
-        "tostring(setmetatable({}, {__tostring = spin}))",
+        "return setmetatable({}, {__index = spin}).x",
         "xpcall(error, spin)",
         "string.find(('a'):rep(40), ('a*'):rep(40) .. 'b')",
     ] {
@@ -56,8 +56,10 @@ fn searches_are_not_quadratic() {
     let body = "local a = ('a'):rep(2e5) return {(a .. a .. 'b'):find(a .. 'b', 5)}";
     assert_eq!(harness.eval(body), "*2|:200001|:400001|");
     for search in ["find(p)", "match(p)", "gmatch(p)()", "gsub(p, '')"] {
-        let body = format!("local p = '[]' .. ('b'):rep(1e4) .. 'a]*' return ('a'):rep(1e5):{search}");
-        harness.assert_fails(&body, "pattern too complex");
+        let body =
+            |bytes| format!("local p = '[]' .. ('b'):rep(1e4) .. 'a]*' return ('a'):rep({bytes}):{search}");
+        harness.assert_fails(&body("1e5"), TIME);
+        harness.assert_fails(&body("1e6"), "pattern too complex");
     }
 }
 

@@ -24,7 +24,7 @@ fn a_script_may_use_all_of_a_long_slice() {
     assert!(matches!(step, Step::Paused(_)), "{step:?}");
     let unpausable = script("coroutine.wrap(function() while true do end end)()");
     let step = harness.start(unpausable, stopwatch.now_us() + 1_000_000);
-    assert!(harness.finish(step).contains("200 ms"));
+    assert!(harness.finish(step).contains("overrun"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use ringdove_script::Invocation;
 #[test]
 fn the_extras_of_luau_are_missing() {
     let mut harness = Harness::new();
-    let globals = "require print dofile loadfile io.open debug.info getfenv setfenv newproxy typeof rawlen bit32.band buffer.len vector.create utf8.char __select";
+    let globals = "require print dofile loadfile io.open debug.info getfenv setfenv newproxy typeof rawlen bit32.band buffer.len vector.create utf8.char __join __join2 __select";
     let members = "os.time table.unpack table.create table.freeze table.move string.pack math.clamp math.round math.sign math.lerp math.isnan coroutine.close ('').split";
     for (names, error) in [(globals, "nonexistent global variable"), (members, "a nil value")] {
         for name in names.split(' ') {

@@ -12,9 +12,9 @@ mod fake;
 
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
-    AsideView, ClusterStatus, CopyingStatus, DataDirectoryView, DatabaseView, Health, HotPartitionView,
-    LocksView, LongCommandView, MemberView, MigrationStatus, PartitionView, PartitionsStatus, Readiness,
-    ReplayView, SettingsStatus, Standing, ThreadView,
+    AsideView, ClusterStatus, CopyingStatus, CrossSlotScriptView, DataDirectoryView, DatabaseView, Health,
+    HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus, PartitionView,
+    PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing, ThreadView,
 };
 
 use axum::Router;
@@ -122,14 +122,17 @@ fn unavailable() -> Response {
         .into_response()
 }
 
-/// The status for `/v1/cluster`. Returns `None` if the node doesn't answer.
+/// The status for a client that may see keys. Returns `None` if the node doesn't answer.
 pub(crate) async fn cluster_status(source: &AdminSource) -> Option<ClusterStatus> {
     let status = ask(source, AdminRequest::Cluster).await?;
     Some(ClusterStatus { health: status.judge(), ..status })
 }
 
 async fn cluster(State(source): State<AdminSource>) -> Response {
-    cluster_status(&source).await.map_or_else(unavailable, |status| Json(status).into_response())
+    let Some(mut status) = cluster_status(&source).await else { return unavailable() };
+    // The error may name a key, and this server asks for no password.
+    status.cross_slot_script.iter_mut().for_each(|script| script.error = None);
+    Json(status).into_response()
 }
 
 async fn partitions(State(source): State<AdminSource>) -> Response {

@@ -61,6 +61,10 @@ pub struct ClusterStatus {
     /// The locks of distributed transactions in the partitions whose primary is the answering node, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locks: Option<LocksView>,
+    /// The last script that has failed with `CROSSSLOT` on the answering node, if there is one. The counter
+    /// `cross_slot_scripts` counts such failures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cross_slot_script: Option<CrossSlotScriptView>,
     /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
     /// Total progress of the replicas being built.
@@ -91,6 +95,19 @@ pub struct ClusterStatus {
     pub second_cluster: Option<String>,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
+}
+
+/// A script that was undone because it reached beyond the keys that it may use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrossSlotScriptView {
+    /// The hash of the script, or the name of the function.
+    pub script: String,
+    /// How long ago the script failed, in seconds.
+    pub age_s: u64,
+    /// The error reply, which may name a key. The admin address shows no keys, so only `ringdove status --quic` gets this
+    /// field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// The state of the cluster, in one word.

@@ -7,8 +7,8 @@ use super::certificates::Certificates;
 use super::resp::RespServer;
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
-    AdminRequest, ClusterStatus, CopyingStatus, DatabaseView, MemberView, Metrics, MigrationStatus,
-    PartitionView, PartitionsStatus, Readiness, SettingsStatus, Standing, describe,
+    AdminRequest, ClusterStatus, CopyingStatus, CrossSlotScriptView, DatabaseView, MemberView, Metrics,
+    MigrationStatus, PartitionView, PartitionsStatus, Readiness, SettingsStatus, Standing, describe,
 };
 use crate::process;
 use crate::quic::Mesh;
@@ -62,6 +62,7 @@ pub async fn answer(
             long_commands: load::long_commands(engine, now),
             hot_partitions: load.hot_partitions(),
             locks: load::locks(engine, now),
+            cross_slot_script: cross_slot_script(engine, now),
             ..cluster(engine, started_with, rates)
         });
         ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }
@@ -287,6 +288,7 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         long_commands: Vec::new(),
         hot_partitions: Vec::new(),
         locks: None,
+        cross_slot_script: None,
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
@@ -303,6 +305,14 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         second_cluster: engine.rival().map(|rival| rival.to_string()),
         counters: counters(engine),
     }
+}
+
+fn cross_slot_script(engine: &Engine, now: Now) -> Option<CrossSlotScriptView> {
+    engine.last_cross_slot_script().map(|(failed, at_us)| CrossSlotScriptView {
+        script: failed.script.clone(),
+        age_s: now.mono_us.saturating_sub(*at_us) / 1_000_000,
+        error: Some(failed.error.clone()),
+    })
 }
 
 fn databases(engine: &Engine) -> Vec<DatabaseView> {
@@ -396,6 +406,7 @@ fn counters(engine: &Engine) -> BTreeMap<String, u64> {
         ("transactions_aborted", stats.transactions_aborted),
         ("transaction_conflicts", stats.transaction_conflicts),
         ("lock_waits", stats.lock_waits),
+        ("cross_slot_scripts", stats.cross_slot_scripts),
         ("parked", stats.parked),
         ("expired_patience", stats.expired_patience),
         ("in_doubt", stats.in_doubt),

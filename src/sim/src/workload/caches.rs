@@ -17,6 +17,8 @@ const STALE_US_MAX: u64 = 2_000_000;
 const KEYS: u64 = 16;
 /// One of this many runs has caches. The feeds of writes make a run slower.
 const RUNS_PER_USE: u64 = 3;
+/// Reads a key without declaring it.
+const UNDECLARED_GET: &str = "EVAL return(redis.call('get',ARGV[1])) 0";
 
 /// A connection, with the key of each command in flight. Commands without a key have the empty key.
 #[derive(Debug)]
@@ -104,7 +106,14 @@ impl Caches {
             self.connect(cluster, node);
             let Some(Clients { reader, writer, .. }) = self.of_nodes.get_mut(&node) else { break };
             let client = if command == "GET" { reader } else { writer };
-            client.send(&mut self.connections, cluster, command, &key);
+            let reports_reads = cluster.engine(node).table().level >= Level::SCRIPT_READS;
+            let uses_script = command == "GET" && reports_reads && key.ends_with(['1', '2']);
+            client.send(
+                &mut self.connections,
+                cluster,
+                if uses_script { UNDECLARED_GET } else { command },
+                &key,
+            );
         }
         self.take_replies(cluster);
         Ok(())

@@ -9,7 +9,7 @@ use ringdove_core::pubsub::Kind;
 use std::collections::BTreeMap;
 
 /// The arguments are the hash tag, the amount, a unique name, and the tag of a last key to read. If that key is in
-/// another slot, the script is undone.
+/// another slot, the script is undone. Some amounts make the script move to a job, with or without a restart.
 const TRANSFER: &str = "
     local tag, amount = ARGV[1], tonumber(ARGV[2])
     redis.call('SET', tag .. 'flag', 'running')
@@ -21,6 +21,9 @@ const TRANSFER: &str = "
     end
     redis.call('HINCRBY', tag .. 'debts', amount % 4, -amount)
     redis.call('PUBLISH', 'transfers', tag .. serial .. ' ' .. ARGV[3])
+    local function spin() for i = 1, 2000 do end end
+    if amount % 16 == 1 then spin() end
+    if amount % 16 < 2 then coroutine.wrap(spin)() end
     redis.call('INCRBY', tag .. 'cash', amount)
     redis.call('EXISTS', ARGV[4])
     redis.call('DEL', tag .. 'flag')

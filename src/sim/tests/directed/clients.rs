@@ -128,6 +128,61 @@ fn expiry_scripts_transactions_and_flushes_invalidate() {
     }
 }
 
+/// Reads the key that follows, without declaring it.
+const UNDECLARED_GET: &str = "EVAL return(redis.call('get',ARGV[1])) 0";
+
+#[test]
+fn the_keys_that_a_script_reads_without_declaring_them_are_invalidated() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let (reader, writer) = (stage.client(0, &["CLIENT TRACKING ON"]), stage.client(2, &[]));
+    let opt_in = stage.client(0, &["CLIENT TRACKING ON OPTIN"]);
+    for primary in [0, 1] {
+        let key = stage.key_at(primary, "k");
+        let (read, write) = (format!("{UNDECLARED_GET} {key}"), format!("INCR {key}"));
+        for commands in [&[&*read][..], &["MULTI", &read, "EXEC"]] {
+            commands.iter().for_each(|command| assert_eq!(stage.ask(reader, command).len(), 1));
+            stage.ask(opt_in, &read);
+            stage.ask(writer, &format!("SET {{{key}}}other 1"));
+            assert_eq!(stage.received(reader, 50), NOTHING);
+            stage.ask(writer, &write);
+            stage.ask(writer, &write);
+            assert_eq!(stage.received(reader, 50), [invalidation(&key)]);
+            assert_eq!(stage.received(opt_in, 0), NOTHING);
+        }
+        stage.ask(opt_in, "CLIENT CACHING YES");
+        stage.ask(opt_in, &read);
+        stage.ask(writer, &write);
+        assert_eq!(stage.received(opt_in, 50), [invalidation(&key)]);
+    }
+}
+
+#[test]
+fn a_script_whose_keys_are_not_reported_empties_the_cache_after_its_reply() {
+    let mut stage = Stage::new(SETTINGS, 3);
+    let reader = stage.client(0, &["CLIENT TRACKING ON"]);
+    let (near, far) = (stage.key_at(0, "k"), stage.key_at(1, "k"));
+    let output_of = |stage: &mut Stage, command: &str| {
+        let mut output = stage.ask(reader, command);
+        output.extend(stage.received(reader, 50));
+        output
+    };
+    for key in [&near, &far] {
+        // A space would end the argument.
+        let script = "for--[[]]i=1,(20)do(redis.call)('get',KEYS[1]..('x'):rep(6e4+i))end";
+        assert_eq!(output_of(&mut stage, &format!("EVAL {script} 1 {{{key}}}")), ["_", ALL]);
+    }
+    for command in ["MULTI", &format!("GET {near}"), &format!("EVAL return(1) 1 {far}")] {
+        stage.ask(reader, command);
+    }
+    assert_eq!(output_of(&mut stage, "EXEC"), ["*2 _ :1", ALL]);
+    // The leader still reaches both nodes, so the primary stays, and the leader relays the script.
+    let relayed = stage.client(2, &["CLIENT TRACKING ON"]);
+    stage.cut(1, 2);
+    stage.pass(3_000);
+    stage.connections.send(&mut stage.cluster, relayed, &format!("{UNDECLARED_GET} {far}"));
+    assert_eq!(stage.received(relayed, 2_000), ["_", ALL]);
+}
+
 #[test]
 fn a_clients_own_write_invalidates_with_its_reply_unless_noloop_is_set() {
     for replicas in [1, 2] {

@@ -39,6 +39,7 @@ mod refusal;
 mod replica_count;
 mod resizing;
 mod script;
+mod script_jobs;
 mod sharing;
 mod split;
 mod stand_in;

@@ -21,17 +21,21 @@ const PAIR: &str = "redis.call('SET', '{t}a', ARGV[1]) redis.call('PUBLISH', 'ne
     return redis.call('SET', '{t}b', ARGV[1])";
 const ENDLESS: &str = "1e15";
 
-struct Stage {
-    cluster: Cluster,
+pub(crate) struct Stage {
+    pub cluster: Cluster,
     partition: PartitionId,
     number: u64,
 }
 
 impl Stage {
     fn new(seed: u64, nodes: u16, mutation: Mutation) -> Stage {
+        Stage::with(seed, nodes, EngineConfig { mutation, ..EngineConfig::default() })
+    }
+
+    pub fn with(seed: u64, nodes: u16, config: EngineConfig) -> Stage {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 1, survival: Survival::Auto };
-        let config = EngineConfig { mutation, chunk_bytes: 200, ..EngineConfig::default() };
+        let config = EngineConfig { chunk_bytes: 200, ..config };
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
         (cluster.sync_us, cluster.proves_deaths) = (Some(SECOND_US), true);
         for machine in 0..nodes {
@@ -45,11 +49,11 @@ impl Stage {
         stage
     }
 
-    fn primary(&self) -> NodeId {
+    pub fn primary(&self) -> NodeId {
         self.cluster.agreed().unwrap().partitions[self.partition.index()].primary
     }
 
-    fn other(&self) -> NodeId {
+    pub fn other(&self) -> NodeId {
         self.cluster.live().into_iter().find(|&node| node != self.primary()).unwrap()
     }
 
@@ -67,16 +71,16 @@ impl Stage {
         self.number
     }
 
-    fn send(&mut self, node: NodeId, args: &[&str]) -> u64 {
+    pub fn send(&mut self, node: NodeId, args: &[&str]) -> u64 {
         self.send_tagged(node, None, args)
     }
 
-    fn wait(&mut self, number: u64) -> String {
+    pub fn wait(&mut self, number: u64) -> String {
         let reply = arrived(&mut self.cluster, number).expect("a reply");
         String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
     }
 
-    fn call(&mut self, node: NodeId, args: &[&str]) -> String {
+    pub fn call(&mut self, node: NodeId, args: &[&str]) -> String {
         let number = self.send(node, args);
         self.wait(number)
     }
@@ -89,7 +93,7 @@ impl Stage {
         number
     }
 
-    fn assert_both(&mut self, value: &str) {
+    pub fn assert_both(&mut self, value: &str) {
         assert!(self.cluster.run_until(60 * SECOND_US, whole));
         assert_eq!(self.call(self.primary(), &["MGET", "{t}a", "{t}b"]), format!("*2 $3 {value} $3 {value}"));
         assert!(self.cluster.nodes.values().all(|node| node.engine.stats().invariant_alarms == 0));
@@ -151,7 +155,8 @@ fn a_paused_script_leaves_nothing_when_its_primary_dies() {
     let script = stage.pause(stage.other(), ENDLESS);
     let primary = stage.primary();
     stage.cluster.crash(primary);
-    assert!(stage.wait(script).starts_with("-INDOUBT"));
+    let error = stage.wait(script);
+    assert!(error.starts_with("-ERR The script ran for more than"), "at the next primary: {error}");
     stage.cluster.start_on(node_spec(stage.cluster.nodes[&primary].disk.unwrap()));
     stage.assert_both("old");
 }

@@ -1,6 +1,7 @@
 //! Checks and runs the commands that a script calls.
 
 use super::operation::redirection;
+use super::read_keys::ReadKeys;
 use crate::command::error::CommandError;
 use crate::command::number::database;
 use crate::command::permissions::check_permission;
@@ -46,8 +47,10 @@ pub(super) struct OperationState {
     pub mode: ServerMode,
     /// The most steps that one command may take in the current time slice.
     pub steps_max: u64,
-    /// Whether the operation was aborted because a command would have exceeded `steps_max`.
+    /// Whether the operation was aborted because a command would have exceeded `steps_max`, or because a script
+    /// could not pause in time.
     pub is_long: bool,
+    pub read_keys: ReadKeys,
     /// Whether a command that needs memory has run.
     pub has_grown: bool,
     /// The messages to publish once the writes are committed.
@@ -203,6 +206,9 @@ impl ScriptHost<'_, '_> {
             self.operation.has_grown = true;
         }
         self.operation.check_work(self.keys, self.script.map, spec, args).map_err(CallError::Abort)?;
+        if self.operation.read_keys.is_collecting() && spec.flags.has(Flags::READONLY) {
+            spec.keys.of(args).for_each(|key| self.operation.read_keys.add(key));
+        }
         self.script.ignores_memory |= spec.is_write();
         self.keys.spans_slots = self.operation.declared.is_some() && spec.flags.has(Flags::ANY_KEY);
         run_part(self.keys, self.script.map, spec, args, reply);

@@ -3,6 +3,7 @@
 use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
 use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, user_named, wrapped_command};
+use super::read_keys::ReadKeys;
 use crate::command::error::CommandError;
 use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
@@ -47,9 +48,18 @@ pub enum Slice {
     Paused,
     /// An error has been appended to the output, and the caller must roll back the writes.
     Aborted,
-    /// A command would exceed [`Environment::steps_max`]. Nothing has been appended to the output. The caller must roll
-    /// back the writes, and start the operation again with a higher limit.
+    /// A command would exceed [`Environment::steps_max`], or a script has exceeded the interpreter's overrun. Nothing has
+    /// been appended to the output. The caller must roll back the writes, and may start again with higher limits.
     Long,
+}
+
+/// A script that was undone with a `CROSSSLOT` error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CrossSlotScript {
+    /// The hash of the script, or the name of the function.
+    pub script: String,
+    /// The error reply, which names the key or the command, and the remedy.
+    pub error: String,
 }
 
 /// The progress of an operation.
@@ -65,6 +75,7 @@ pub struct ScriptRun {
     reply: Vec<u8>,
     /// The database that a SELECT of the transaction has chosen.
     selected: Option<MapId>,
+    cross_slot: Option<Box<CrossSlotScript>>,
 }
 
 impl ScriptRun {
@@ -83,6 +94,21 @@ impl ScriptRun {
     /// Sets whether the commands of scripts are recorded for MONITOR, and returns the lines that were recorded so far.
     pub fn monitor(&mut self, is_monitored: bool) -> Vec<Vec<u8>> {
         std::mem::replace(&mut self.operation.monitored, is_monitored.then(Vec::new)).unwrap_or_default()
+    }
+
+    /// Collects the keys that the scripts read. Call this before the first slice.
+    pub fn collect_read_keys(&mut self) {
+        self.operation.read_keys = ReadKeys::collecting();
+    }
+
+    /// Takes the keys that the scripts have read. Returns `None` if they were not collected, or were too many.
+    pub fn take_read_keys(&mut self) -> Option<Vec<Box<[u8]>>> {
+        self.operation.read_keys.take()
+    }
+
+    /// Takes the script that has aborted the operation with a `CROSSSLOT` error, if there is one.
+    pub fn take_cross_slot(&mut self) -> Option<CrossSlotScript> {
+        self.cross_slot.take().map(|script| *script)
     }
 
     /// Takes the messages that the scripts have published.
@@ -149,10 +175,15 @@ impl ScriptRun {
         self.operation.steps_max = env.steps_max;
         if let Err(error) = self.run_slice(env, op, keys, &mut reply) {
             reply.out.truncate(start);
-            if std::mem::take(&mut self.operation).is_long {
+            let OperationState { is_long, read_keys, .. } = std::mem::take(&mut self.operation);
+            if is_long {
                 return Slice::Long;
             }
+            self.operation.read_keys = read_keys;
             reply.error(&error.to_string());
+            if let CommandError::CrossSlotInScript(script) = error {
+                self.cross_slot = Some(script);
+            }
             return Slice::Aborted;
         }
         if self.current.is_some() || self.words_left != Some(0) {
@@ -318,11 +349,22 @@ impl ScriptRun {
     ) -> Result<(), CommandError> {
         let mut host = ScriptHost { keys, operation: &mut self.operation, script, abort: None };
         match (interpret(&mut host), host.abort) {
+            (Step::Aborted(Abort::Refused { script }), Some(CommandError::Text(error)))
+                if error.starts_with("CROSSSLOT ") =>
+            {
+                return Err(CommandError::CrossSlotInScript(Box::new(CrossSlotScript { script, error })));
+            }
             (_, Some(error)) => return Err(error),
             (Step::Done, None) => {}
             (Step::Paused(coroutine), None) => self.current = Some((coroutine, host.script)),
             (Step::Aborted(Abort::Limit(error)), None) => return Err(CommandError::Text(error)),
-            (Step::Aborted(Abort::Refused), None) => return Err(CommandError::err("The script was aborted")),
+            (Step::Aborted(Abort::Overrun), None) => {
+                host.operation.is_long = true;
+                return Err(CommandError::TooMuchWork);
+            }
+            (Step::Aborted(Abort::Refused { .. }), None) => {
+                return Err(CommandError::err("The script was aborted"));
+            }
         }
         Ok(())
     }

@@ -163,6 +163,9 @@ impl Pipeline {
             _ => spec.flags.has(Flags::READONLY),
         };
         if is_cached && reads {
+            if matches!(spec.route, Route::Script(_)) {
+                host.backend().request(ClientRequest::TrackScripts { number: self.next });
+            }
             let spread = Spread { map: host.table().places.map_of(database), ..self.spread(host) };
             for key in spec.keys.of(args) {
                 host.backend().request(ClientRequest::Track {

@@ -14,7 +14,7 @@ use crate::session::hooks::Hooks;
 use crate::session::state::Session;
 use crate::session::transaction::{self, Transaction, TransactionRoute, is_select, is_server_command};
 use crate::session::transaction::{Destination, Watched};
-use crate::session::{Backend, Host, OpId, calls, cluster};
+use crate::session::{Backend, ClientRequest, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
 use ringdove_core::ids::{MapId, Version};
@@ -270,6 +270,9 @@ impl Pipeline {
         let sent = without.as_ref().unwrap_or(&transaction.commands);
         let Destination::Slot(slot) = destination else {
             let distributed: Distributed = self.distribute(&transaction.watched, sent, host)?;
+            if self.session.info.tracking.is_some() {
+                host.backend().request(ClientRequest::UnreportedReads { number: op_id.command_number() });
+            }
             return Ok(distributed.submit(op_id, host.backend(), &mut self.scratch));
         };
         match slot.filter(|_| !transaction.runs_as_script) {
@@ -359,6 +362,9 @@ impl Pipeline {
             let awaited = self.awaited;
             let begun = resolve(&args).and_then(|spec| {
                 self.session.info.command = spec.name;
+                if matches!(spec.route, Route::Script(_)) && self.session.info.tracking.is_some() {
+                    host.backend().request(ClientRequest::TrackScripts { number: self.next });
+                }
                 match spec.route {
                     Route::Streams => {
                         self.begin_other(spec, &with_block_option(&args, None), *wants_reply, host)

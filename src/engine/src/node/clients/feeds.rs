@@ -7,7 +7,7 @@ use crate::message::Message;
 use crate::partition::primary::ReplyTo;
 use crate::peers::Peers;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,6 +63,9 @@ pub(super) enum Item<'a> {
     Command(&'a [u8]),
     /// An invalidation of one key or of all keys, which a client has redirected to a connection of the subscriber.
     Redirected(ConnectionId, #[serde(borrow)] Option<&'a [u8]>),
+    /// The keys that the scripts of an operation have read. Only the node that has forwarded the operation receives this
+    /// item, from [`Level::SCRIPT_READS`] on.
+    Read { partition: PartitionId, epoch: Epoch, keys: Vec<&'a [u8]>, forward_id: u64 },
 }
 
 impl Item<'_> {
@@ -135,6 +138,15 @@ impl Feeds {
                             _ => None,
                         };
                         Item::Written { partition: *partition, key, forward_id }.append_to(&mut items);
+                    }
+                    &Activity::Read {
+                        partition,
+                        epoch,
+                        keys: Some(ref keys),
+                        by: ReplyTo::Node(sender, forward_id),
+                    } if writes && sender == node && view.table.level >= Level::SCRIPT_READS => {
+                        let keys = keys.iter().map(|key| &**key).collect();
+                        Item::Read { partition, epoch, keys, forward_id }.append_to(&mut items);
                     }
                     Activity::Cleared if writes => Item::Cleared.append_to(&mut items),
                     Activity::Command(line) if commands => Item::Command(line).append_to(&mut items),

@@ -1,7 +1,7 @@
 //! Decides which tracking clients must hear of a write, or of a possible loss of writes.
 
 use super::key_table::{KeyTable, Readers};
-use super::reads::Reads;
+use super::reads::{Reads, ScriptReads};
 use super::subscriptions::SILENCE_US;
 use crate::lane::NodeView;
 use ringdove_core::clients::{ConnectionId, TrackingCounts, TrackingMode, TrackingOptions};
@@ -128,11 +128,38 @@ impl Tracking {
         }
     }
 
+    /// See [`Reads::begin_scripts`].
+    pub fn track_scripts(&mut self, connection: ConnectionId, number: u64) {
+        self.clients.get_mut(&connection).into_iter().for_each(|client| client.reads.begin_scripts(number));
+    }
+
+    /// See [`Reads::scripts_mut`].
+    pub fn scripts_mut(&mut self, (connection, number): (ConnectionId, u64)) -> Option<&mut ScriptReads> {
+        self.clients.get_mut(&connection)?.reads.scripts_mut(number)
+    }
+
+    /// Registers the keys that the scripts of a command have read. All later writes of the same epoch are reported later.
+    pub fn track_reported<'a>(
+        &mut self,
+        (connection, number): (ConnectionId, u64),
+        partition: PartitionId,
+        epoch: Epoch,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+    ) {
+        // The writes of a later epoch may have overtaken the report.
+        let is_outdated =
+            self.coverage.get(partition.index()).is_some_and(|own| own.is_some_and(|own| own != epoch));
+        let Some(script) = self.scripts_mut((connection, number)) else { return };
+        script.is_awaited = false;
+        script.is_incomplete |= is_outdated;
+        keys.into_iter().for_each(|key| self.track(connection, number, partition, key));
+    }
+
     /// Ends the client's reads before the command `replied_before`, and repeats the invalidations that overtook them.
     pub fn end_reads(&mut self, connection: ConnectionId, replied_before: u64) {
         let Some(Client { reads, recipient, .. }) = self.clients.get_mut(&connection) else { return };
         let stale = reads.end(replied_before).into_iter();
-        self.invalidations.extend(stale.filter_map(|key| Some(((*recipient)?, Some(key)))));
+        self.invalidations.extend(stale.filter_map(|key| Some(((*recipient)?, key))));
     }
 
     /// Handles a write. `writer` is the local connection that has sent the write, if there is one.

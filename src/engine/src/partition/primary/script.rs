@@ -5,7 +5,9 @@
 //! operation is parked, later operations queue behind it, and each turn retries it (`interface/scripts.rs`). Only that
 //! retry can commit the script. A paused script can therefore be undone at any time, without notifying anyone.
 //!
-//! A script that calls a long command is undone, and starts again in a job. All its further slices then run in jobs too.
+//! Only a job may do long work: a long command, or code that cannot pause for a while. Such work cannot be foreseen, so a
+//! script moves to jobs once it has run for [`BEGINNING_US`], and keeps what it has done. A script that meets long work
+//! earlier is undone, and starts again in a job. Either way, all its further slices run in jobs.
 //!
 //! **Invariant:** while a script is paused, the replica contains changes that no record describes, so nothing else may
 //! read or change its entries. Operations, snapshots, digests, compaction, expiry and eviction wait for the script.
@@ -13,7 +15,7 @@
 //! asserts the invariant in debug builds.
 
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::lane::{Activity, LaneState};
+use crate::lane::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
 use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
 use ringdove_commands::op::Op;
@@ -28,11 +30,14 @@ use std::sync::Arc;
 
 /// How long a script runs before it pauses.
 const SLICE_US: u64 = 1_000;
+/// The same in a job, which costs more to start and to finish.
+const JOB_SLICE_US: u64 = 10_000;
+/// After its slices have taken this long in total, a script moves to jobs.
+const BEGINNING_US: u64 = 20_000;
 /// After paused scripts have delayed a snapshot for this long, no script starts for a quarter of that time.
 const SNAPSHOT_DELAY_US_MAX: u64 = 100_000;
 /// The maximum number of expired entries that are deleted after a long script.
 const SWEPT_MAX: usize = 256;
-const KILLED: &str = "ERR Script killed by user with SCRIPT KILL... Its writes were undone";
 const WAIT: Executed = Executed::NotNow(Unavailable::TryAgain);
 
 /// An operation that runs scripts.
@@ -47,11 +52,52 @@ pub(super) struct Script {
     /// The partition table at the start, in which the operation finds its scripts and functions.
     table: Arc<Table>,
     is_killed: bool,
-    /// Whether the operation has started in a job, so that it may call long commands.
+    /// `None` until the script pauses.
+    in_progress: Option<ScriptInProgress>,
+    /// Whether the slices run in jobs.
     is_long: bool,
-    /// The duration of the longest slice that has run in a job. It does not count toward the time limit, because a
-    /// command that has started always runs to its end.
+    /// The duration of all slices so far.
+    used_us: u64,
+    /// When the time limit is reached, on the boot-time clock, if no command is long.
+    limit_at_us: u64,
+    /// The duration of the longest slice that has run in a job, without the code that could not pause. It does not count
+    /// toward the time limit, because a command that has started always runs to its end.
     longest_slice_us: u64,
+}
+
+impl Script {
+    fn ends_at_us(&self) -> u64 {
+        self.limit_at_us + self.longest_slice_us
+    }
+}
+
+/// When a script that starts now has to end. The operations that wait behind the script need the last eighth of the
+/// timeout. The time follows from the deadline, so a script gains nothing by starting again. A script that has had to wait
+/// for most of its timeout gets half of the rest.
+fn limit_at_us(lane: &LaneState, deadline_us: u64) -> u64 {
+    let (now_us, timeout_us) = (lane.view.now.mono_us, lane.view.config.op_timeout_us);
+    let left_us = deadline_us.saturating_sub(now_us).min(timeout_us);
+    now_us + left_us - (timeout_us / 8).min(left_us / 2)
+}
+
+/// Writes the reply to a script that is undone because it was killed, or else because it has run out of time.
+fn refuse_ended(cx: &Context<'_>, op: &Op<'_>, is_killed: bool, out: &mut Vec<u8>) -> Executed {
+    let mut reply = ReplyWriter::new(out, op.proto);
+    if is_killed {
+        tracing::warn!(partition = %cx.id, "killed a script at a client's request; its writes were undone");
+        reply.error("ERR Script killed by user with SCRIPT KILL... Its writes were undone");
+    } else {
+        let limit_ms = cx.lane.view.config.op_timeout_us / 8 * 7 / 1_000;
+        tracing::warn!(
+            partition = %cx.id, limit_ms,
+            "a script ran for too long, and its writes were undone; shorten the script, or raise --op-timeout"
+        );
+        reply.error(&format!(
+            "ERR The script ran for more than {limit_ms} ms, including any time that it waited, so its writes were undone. \
+             Do less work in each script, or raise --op-timeout"
+        ));
+    }
+    Executed::Done
 }
 
 /// Keeps a series of long scripts from starving the partition's snapshots.
@@ -70,13 +116,17 @@ impl Partition {
         &mut self,
         lane: &mut LaneState,
         op: &Op<'_>,
-        reply_to: ReplyTo,
+        (reply_to, deadline_us): (ReplyTo, u64),
         out: &mut Vec<u8>,
     ) -> Executed {
         let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return WAIT };
         let Some(paused) = &primary.script else {
-            return if is_sealed { WAIT } else { primary.start_script(&mut cx, op, reply_to, out) };
+            return if is_sealed {
+                WAIT
+            } else {
+                primary.start_script(&mut cx, op, (reply_to, deadline_us), out)
+            };
         };
         // The turn of a long script starts a job. If no job can start yet, the script waits for its next turn.
         if paused.reply_to != reply_to || !(cx.lane.is_in_job || cx.lane.scripts.take_turn(cx.id)) {
@@ -85,7 +135,10 @@ impl Partition {
                 && primary.read_at_once(&mut cx, op, out);
             return if reads { Executed::Done } else { WAIT };
         }
-        if paused.is_long && !cx.lane.is_in_job {
+        // Undoing the script may be long work too, but does not wait for long if no job can start.
+        let view = &cx.lane.view;
+        let is_overdue = view.now.mono_us >= paused.ends_at_us() + view.config.op_timeout_us / 16;
+        if paused.is_long && !cx.lane.is_in_job && !is_overdue {
             return Executed::Long;
         }
         let started_us = paused.started.mono_us;
@@ -103,6 +156,12 @@ impl Partition {
     pub fn paused_script(&self) -> Option<(ReplyTo, Now)> {
         let Role::Primary(primary) = &self.role else { return None };
         primary.script.as_ref().map(|script| (script.reply_to, script.started))
+    }
+
+    /// Describes the paused script.
+    pub(crate) fn script_in_progress(&self) -> Option<&ScriptInProgress> {
+        let Role::Primary(primary) = &self.role else { return None };
+        primary.script.as_ref()?.in_progress.as_ref()
     }
 
     /// Makes the next turn of the paused script end it with an error.
@@ -135,7 +194,7 @@ impl Primary {
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
-        reply_to: ReplyTo,
+        (reply_to, deadline_us): (ReplyTo, u64),
         out: &mut Vec<u8>,
     ) -> Executed {
         if let Some(reason) = self.obstacle_to(cx, op) {
@@ -174,9 +233,11 @@ impl Primary {
         }
         self.operations += 1;
         cx.lane.stats.operations += 1;
-        let (run, started, table) =
+        let (mut run, started, table) =
             (ScriptRun::new(out_of_memory), cx.lane.view.now, cx.lane.view.table.clone());
-        let is_long = cx.lane.is_in_job;
+        if cx.lane.view.reported.writes {
+            run.collect_read_keys();
+        }
         let script = Script {
             run,
             undo_log: None,
@@ -184,7 +245,10 @@ impl Primary {
             started,
             table,
             is_killed: false,
-            is_long,
+            in_progress: None,
+            is_long: cx.lane.is_in_job,
+            used_us: 0,
+            limit_at_us: limit_at_us(cx.lane, deadline_us),
             longest_slice_us: 0,
         };
         self.run_slice(cx, op, script, out)
@@ -192,24 +256,8 @@ impl Primary {
 
     fn resume_script(&mut self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> Executed {
         let Some(script) = self.script.take() else { return WAIT };
-        // The operations that wait behind the script need the rest of the timeout.
-        let limit_us = cx.lane.view.config.op_timeout_us / 8 * 7;
-        let mut reply = ReplyWriter::new(out, op.proto);
-        let executed = if script.is_killed {
-            tracing::warn!(partition = %cx.id, "killed a script at a client's request; its writes were undone");
-            reply.error(KILLED);
-            Executed::Done
-        } else if cx.lane.view.now.mono_us >= script.started.mono_us + script.longest_slice_us + limit_us {
-            let limit_ms = limit_us / 1_000;
-            tracing::warn!(
-                partition = %cx.id, limit_ms,
-                "a script ran for too long, and its writes were undone; shorten the script, or raise --op-timeout"
-            );
-            reply.error(&format!(
-                "ERR The script ran for more than {limit_ms} ms, so its writes were undone. Do less work in each script, \
-                 or raise --op-timeout"
-            ));
-            Executed::Done
+        let executed = if script.is_killed || cx.lane.view.now.mono_us >= script.ends_at_us() {
+            refuse_ended(cx, op, script.is_killed, out)
         } else if let Some(reason) = self.obstacle_to(cx, op) {
             Executed::NotNow(reason)
         } else {
@@ -228,7 +276,9 @@ impl Primary {
         out: &mut Vec<u8>,
     ) -> Executed {
         let (start, stopwatch) = (out.len(), cx.lane.view.stopwatch.clone());
-        let mut interpreter = cx.lane.scripts.take_interpreter(&cx.lane.view);
+        let is_in_job = cx.lane.is_in_job;
+        let left_us = script.ends_at_us().saturating_sub(cx.lane.view.now.mono_us);
+        let mut interpreter = cx.lane.scripts.take_interpreter(&cx.lane.view, is_in_job.then_some(left_us));
         let began_us = stopwatch.now_us();
         let mut env = Environment {
             interpreter: Some(&mut interpreter),
@@ -236,7 +286,7 @@ impl Primary {
             census: cx.lane.view.census(),
             mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,
-            pause_at_us: began_us + SLICE_US,
+            pause_at_us: began_us + if is_in_job { JOB_SLICE_US } else { SLICE_US },
             steps_max: cx.lane.short_steps_max(),
         };
         script.run.monitor(cx.lane.view.reported.commands);
@@ -261,22 +311,40 @@ impl Primary {
             .into_iter()
             .for_each(|line| cx.lane.outbox.report_activity(Activity::Command(line)));
         let slice_us = stopwatch.now_us().saturating_sub(began_us);
-        cx.lane.scripts.return_interpreter(interpreter, slice_us);
-        if cx.lane.is_in_job {
-            script.longest_slice_us = script.longest_slice_us.max(slice_us);
+        if is_in_job {
+            let uninterrupted_us = slice_us.saturating_sub(interpreter.overrun_us());
+            script.longest_slice_us = script.longest_slice_us.max(uninterrupted_us);
         }
+        cx.lane.scripts.return_interpreter(interpreter, slice_us);
+        script.used_us += slice_us;
         cx.lane.stats.hits += hits;
         cx.lane.stats.misses += lookups - hits;
+        if cx.lane.view.reported.writes && matches!(slice, Slice::Done | Slice::Aborted) {
+            // This report precedes that of the script's writes, which may invalidate the same keys.
+            let (partition, epoch, keys, by) =
+                (cx.id, cx.epoch, script.run.take_read_keys(), script.reply_to);
+            cx.lane.outbox.report_activity(Activity::Read { partition, epoch, keys, by });
+        }
         match slice {
             Slice::Paused => {
+                script.is_long |=
+                    script.used_us >= BEGINNING_US && cx.lane.view.config.short_steps_max != u64::MAX;
+                script.in_progress.get_or_insert_with(|| {
+                    ScriptInProgress::new(op, script.reply_to, script.started.mono_us)
+                });
                 self.script = Some(Box::new(script));
                 cx.lane.scripts.request_turn(cx.id);
                 WAIT
             }
             Slice::Aborted => {
+                script.run.take_cross_slot().into_iter().for_each(|failed| cx.lane.note_cross_slot(failed));
                 self.roll_back(cx, script.undo_log);
                 // The error may depend on what the script has read, so it waits like the reply to a read.
                 self.conclude(cx, op, script.reply_to, 0, out, start)
+            }
+            Slice::Long if is_in_job => {
+                self.roll_back(cx, script.undo_log);
+                refuse_ended(cx, op, cx.lane.scripts.kill_switch.is_on(), out)
             }
             Slice::Long => {
                 self.roll_back(cx, script.undo_log);

@@ -16,11 +16,22 @@ use ringdove_store::{Keyspace, record};
 
 /// A trial that takes longer than this starts again in a job.
 const SHORT_TRIAL_US: u64 = 2_000;
-/// No further command of a trial starts after this time, and a script is stopped.
-const TRIAL_US_MAX: u64 = 1_000_000;
+/// The lowest value of [`trial_us_max`].
+const TRIAL_US_MIN: u64 = 1_000_000;
 
-const TOO_SLOW: &str = "An operation on keys of several slots may run for at most 1 s, so nothing was written. Do less \
-                        work at a time, or give the keys a common hash tag";
+/// No further command of a trial starts after this time, and a script is stopped. The operations that wait for the
+/// transaction's locks need the rest of the timeout.
+fn trial_us_max(cx: &Context<'_>) -> u64 {
+    (cx.lane.view.config.op_timeout_us / 2).max(TRIAL_US_MIN)
+}
+
+fn too_slow(cx: &Context<'_>) -> CommandError {
+    CommandError::Text(format!(
+        "ERR An operation on keys of several slots may run for at most {} ms, so nothing was written. Do less work at a \
+         time, give the keys a common hash tag, or raise --op-timeout",
+        trial_us_max(cx) / 1_000
+    ))
+}
 
 /// Why a partition has no trial of its commands.
 enum NoTrial {
@@ -88,9 +99,14 @@ impl Primary {
                 Ok((trial, out_of_memory))
             }
             Err(TrialError::Long) if !cx.lane.is_in_job => Err(NoTrial::NotRun(Executed::Long)),
-            Err(TrialError::Long) => Err(NoTrial::Refused(CommandError::err(TOO_SLOW))),
+            Err(TrialError::Long) => Err(NoTrial::Refused(too_slow(cx))),
             Err(TrialError::Changed) => Err(NoTrial::Changed),
-            Err(TrialError::Refused(error)) => Err(NoTrial::Refused(error)),
+            Err(TrialError::Refused(error)) => {
+                if let CommandError::CrossSlotInScript(failed) = &error {
+                    cx.lane.note_cross_slot((**failed).clone());
+                }
+                Err(NoTrial::Refused(error))
+            }
         }
     }
 
@@ -103,7 +119,9 @@ impl Primary {
         limits: TrialLimits,
     ) -> Result<Trial, TrialError> {
         let (table, stopwatch) = (cx.lane.view.table.clone(), cx.lane.view.stopwatch.clone());
-        let mut interpreter = request.has_scripts().then(|| cx.lane.scripts.take_interpreter(&cx.lane.view));
+        let job_overrun_us = cx.lane.is_in_job.then_some(0);
+        let mut interpreter =
+            request.has_scripts().then(|| cx.lane.scripts.take_interpreter(&cx.lane.view, job_overrun_us));
         let (began_us, arena_bytes_max) = (stopwatch.now_us(), cx.lane.arena_bytes_max());
         let mut env = Environment {
             interpreter: interpreter.as_deref_mut(),
@@ -111,7 +129,7 @@ impl Primary {
             census: cx.lane.view.census(),
             mode: cx.lane.view.config.mode,
             stopwatch: &*stopwatch,
-            pause_at_us: began_us + if cx.lane.is_in_job { TRIAL_US_MAX } else { SHORT_TRIAL_US },
+            pause_at_us: began_us + if cx.lane.is_in_job { trial_us_max(cx) } else { SHORT_TRIAL_US },
             steps_max: cx.lane.short_steps_max(),
         };
         let (logged, (result, (lookups, hits))) = self.with_keyspace(cx, |keys| {
