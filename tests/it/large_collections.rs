@@ -5,7 +5,9 @@ use crate::differential::in_order;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ringdove::types::Reply;
+use ringdove_testkit::bench::costs::{self, Case, commands_without_case};
 use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::http;
 use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::redis_server::RedisServer;
 use ringdove_testkit::resp::{Resp, encode};
@@ -89,14 +91,11 @@ fn cost_depends_only_on_the_accessed_elements() {
         "ZDIFF 2 ztiny z#",
         "LPOS l# last RANK -1",
         "LREM l# -1 last",
+        "SORT l# BY nosort DESC LIMIT 0 2",
     ] {
         let [large, tiny] = ["large", "tiny"].map(|size| cost(&command.replace('#', size), 2_000));
         assert!(large < 10 * tiny, "{command}: {large:?} against {tiny:?}");
     }
-    // On a large list, SORT has the fixed cost of a job, which the tiny list would not show.
-    let part = cost("SORT llarge BY nosort DESC LIMIT 0 2", 500);
-    let whole = cost("SORT llarge BY nosort DESC STORE sorted", 10);
-    assert!(20 * part < whole, "SORT: {part:?} against {whole:?}");
     let reading = cost("SUNIONSTORE all slarge stiny", 10);
     for command in [
         format!("SUNIONSTORE all {sets}"),
@@ -106,6 +105,79 @@ fn cost_depends_only_on_the_accessed_elements() {
         let taken = cost(&command, 3);
         assert!(taken < 20 * reading, "{command:.20}: {taken:?} against {reading:?}");
     }
+}
+
+/// A job costs far more than these commands, and makes all other commands of its lane wait.
+#[test]
+fn a_command_that_ends_early_runs_without_a_job() {
+    let _permits = busy_permits();
+    let cluster = Cluster::start(1);
+    let mut resp = cluster.connect(0);
+    // Long elements make a pass long work without being many.
+    let name = |number: usize| format!("{number:0500}");
+    resp.words("SELECT 1").unwrap();
+    for first in (0..25_000).step_by(1_000) {
+        let all = |part: &dyn Fn(usize) -> String| (first..first + 1_000).map(part).collect::<String>();
+        let names = all(&|number| format!(" {}", name(number)));
+        let places = all(&|number| format!(" 1 1 {number}"));
+        for command in
+            [format!("RPUSH list{names}"), format!("SADD set{names}"), format!("GEOADD places{places}")]
+        {
+            assert_eq!(resp.words(&command).unwrap().error(), None);
+        }
+        resp.send(all(&|_| "XADD stream * f v\r\n".to_owned()).as_bytes()).unwrap();
+        (0..1_000).for_each(|_| _ = resp.reply().unwrap());
+    }
+    resp.words("XGROUP CREATE stream g 0").unwrap();
+    resp.words("XREADGROUP GROUP g ann STREAMS stream >").unwrap();
+    let jobs = || {
+        let metrics = http::get(cluster.nodes[0].admin, "/metrics").unwrap().body;
+        metrics
+            .lines()
+            .find(|line| line.starts_with("ringdove_events_total{kind=\"jobs\"}"))
+            .unwrap()
+            .to_owned()
+    };
+    let mut takes_job = |commands: &str| {
+        let before = jobs();
+        for command in commands.replace("FIRST", &name(5)).replace("LAST", &name(24_990)).split("; ") {
+            assert_eq!(resp.words(command).unwrap().error(), None, "{commands}");
+        }
+        jobs() != before
+    };
+    let early = [
+        "LPOS list FIRST",
+        "LPOS list LAST RANK -1",
+        "LINSERT list AFTER FIRST new",
+        "LREM list 1 new",
+        "SORT list BY nosort LIMIT 0 2",
+        "SINTERCARD 2 set set LIMIT 40",
+        "GEOSEARCH places FROMLONLAT 1 1 BYRADIUS 1 km COUNT 2 ANY",
+        "XPENDING stream g IDLE 1 - + 10",
+        "COPY list copy",
+        "RENAME copy renamed",
+        "MULTI; RENAME renamed copy; EXPIRE copy 100; EXEC",
+    ];
+    let late = [
+        "LPOS list LAST",
+        "LPOS list FIRST COUNT 0",
+        "LPOS list FIRST RANK 2",
+        "LINSERT list AFTER none new",
+        "LREM list -1 FIRST",
+        "ZINTERCARD 2 set places LIMIT 1",
+        "XPENDING stream g IDLE 999999 - + 10",
+        "MULTI; LSET list 0 new; LPOS list new; EXEC",
+        "MULTI; RENAME copy renamed; LPOS renamed none; EXEC",
+    ];
+    let cases = early.map(|it| (it, false)).into_iter().chain(late.map(|it| (it, true)));
+    let wrong: Vec<_> = cases.filter(|&(commands, expected)| takes_job(commands) != expected).collect();
+    assert_eq!(wrong, []);
+}
+
+#[test]
+fn the_benchmark_of_costs_covers_every_command_with_a_key() {
+    let missing = commands_without_case(&Case::all(&costs::file().unwrap()));
+    assert!(missing.is_empty(), "add cases of these commands to benches/command_costs.txt: {missing:?}");
 }
 
 #[test]

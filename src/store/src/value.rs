@@ -110,6 +110,11 @@ impl EntryKind {
         matches!(self, EntryKind::String | EntryKind::PagedString)
     }
 
+    /// Whether clients see values of this kind as collections, which excludes paged strings.
+    pub fn is_aggregate(self) -> bool {
+        self.is_collection() && !self.is_string()
+    }
+
     /// The order of the elements of a collection of this kind.
     pub fn order(self) -> Order {
         self.traits().order.unwrap_or_default()

@@ -9,7 +9,7 @@ use std::process::Command;
 
 /// A server that saves no data unless it is asked to.
 pub struct RedisServer {
-    _child: Child,
+    child: Child,
     pub address: SocketAddr,
 }
 
@@ -27,7 +27,12 @@ impl RedisServer {
         let child = Child::start(command.arg("--dir").arg(directory).args(flags));
         // Only the log proves that this process listens. Another server on the same port would answer a `PING` too.
         child.lines.wait_for("Ready to accept connections");
-        RedisServer { _child: child, address }
+        RedisServer { child, address }
+    }
+
+    /// The id of the server's process.
+    pub fn pid(&self) -> u32 {
+        self.child.pid()
     }
 
     pub fn connect(&self) -> Resp {

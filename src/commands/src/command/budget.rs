@@ -45,6 +45,14 @@ pub(super) fn pass_steps(value: &Value<'_>) -> u64 {
     value.len() as u64 + elements as u64 * LOOKUP_STEPS
 }
 
+/// The steps for sharing the elements of a large collection with a copy. They include the few elements that the next
+/// change of either collection has to copy.
+pub(super) fn share_steps(value: &Value<'_>) -> u64 {
+    const BYTES_PER_STEP: u64 = 1_024;
+    let bytes = value.len() as u64;
+    bytes.min(KEY_STEPS) + bytes / BYTES_PER_STEP
+}
+
 /// A limit that a command has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {

@@ -105,6 +105,9 @@ const AMPLIFIED: &[(&str, &str)] = &[
     ("2000 XPENDING stream g IDLE 99999 - + 1", UNDONE),
     ("400 XAUTOCLAIM stream g bob 99999 0 COUNT 9999", UNDONE),
     ("400 XTRIM stream MAXLEN 0 ACKED", UNDONE),
+    ("200 APPEND text x", UNDONE),
+    ("200 SET text v IFDEQ 0123456789abcdef", UNDONE),
+    ("20000 COPY set out REPLACE", UNDONE),
     ("50 XCLAIM large g bob 0 1", UNDONE),
 ];
 
@@ -250,23 +253,5 @@ fn random_commands_of_a_transaction_draw_independently() {
             drawn.len() > 15 && drawn.last() > drawn.first().map(|first| first + 300).as_ref(),
             "{reply}"
         );
-    }
-}
-
-#[test]
-fn replies_with_an_entry_per_argument_fit_the_estimate_of_a_transaction() {
-    let mut node = node_with_data();
-    // A debug assertion compares each reply with the estimate.
-    for form in [
-        "GEOPOS zset 1*500",
-        "GEOHASH zset 1*500",
-        "LPOS list ext COUNT 0",
-        "ZMSCORE zset 1*500",
-        "SMISMEMBER set 1*500",
-        "HEXPIRE hash 9 FIELDS 500 a*500",
-        "BITFIELD_RO text GET,i64,0*500",
-        "HGETEX hash FIELDS 3 text*3",
-    ] {
-        assert!(ask(&mut node, &[words("MULTI"), words(form), words("EXEC")]).starts_with("*1 *"), "{form}");
     }
 }

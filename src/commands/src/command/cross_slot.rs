@@ -172,8 +172,10 @@ impl Copies {
         if BYTES_MAX - self.bytes_left > SHORT_BYTES_MAX {
             return true;
         }
-        self.decode().is_ok()
-            && spec.steps(args, self.map, Stored { shard: &self.shard, arena: &self.arena }) > SHORT_STEPS_MAX
+        self.decode().is_ok() && {
+            let stored = Stored { shard: &self.shard, arena: &self.arena, now_ms: 0, may_share: false };
+            spec.steps(args, self.map, stored) > SHORT_STEPS_MAX
+        }
     }
 
     /// Runs the command on the copies, and appends its reply to `out`.

@@ -159,6 +159,7 @@ impl<'a> Execution<'a, '_> {
         if expire_at_ms != 0 && expire_at_ms <= self.keys.now_ms() {
             self.keys.delete(key);
         } else {
+            self.budget.add(value.len() as u64);
             self.keys.put(key, value, expire_at_ms);
         }
     }

@@ -19,7 +19,7 @@
 //! | Keyspace events, which every write must state | `with_events`, `with_misses` | `events.rs` |
 //! | Timeout and awaited keys | `blocking` | `blocking.rs` |
 //! | Keys in several partitions | `with_excerpts`, `with_target_database` | `distributed/excerpt.rs` |
-//! | Size in a transaction | `with_size`, `with_elements` | `size.rs` |
+//! | Whether a short transaction needs an undo log | `with_bounded` | `spec.rs` |
 //! | Work or memory beyond the size of the arguments | `Flags::METERED` | `budget.rs` |
 //! | Running time that depends on stored data | `with_work` | `work/mod.rs` |
 //! | Arguments that the slow log redacts | `with_secrets` | `server/secrets.rs` |
@@ -27,7 +27,7 @@
 //! A command's ACL categories, and the access that it needs to each key, follow from its row. `permissions/` lists the
 //! exceptions.
 //!
-//! Add every write command to `undo_tests.rs`, which checks that the command stays within the size that its row states.
+//! Add every write command to `undo_tests.rs`, which checks that the command can be undone.
 
 mod blocking;
 mod budget;
@@ -52,7 +52,6 @@ mod random;
 mod script;
 mod server;
 mod set;
-mod size;
 mod sorted_set;
 mod spec;
 mod stream;
@@ -89,7 +88,6 @@ pub(crate) use server::monitor::monitor_line;
 pub use server::olric::DMapOp;
 pub(crate) use server::olric::has_dmap_prefix;
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
-pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
 pub(crate) use stream::waiting::check_stream_read;
 pub(crate) use table::is_secret;

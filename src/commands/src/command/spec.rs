@@ -9,11 +9,9 @@ use super::script::ScriptSource;
 use super::script::management::ScriptingOp;
 use super::server::acl::AclOp;
 use super::server::olric::DMapOp;
-use super::size::{self, ElementBound, Size};
 use super::work::Work;
 use ringdove_core::acl::Categories;
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
-use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::notifications::Classes;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Kind;
@@ -42,8 +40,6 @@ pub struct CommandSpec {
     pub keys: KeySpec,
     /// Which of its keys the command may change.
     pub changes: Changes,
-    /// The maximum bytes of values that the command may write.
-    pub size: Size,
     /// Where the command runs.
     pub route: Route,
     /// The function that runs at the partition. For a [`Route::Session`] command, this function only returns an error.
@@ -60,8 +56,8 @@ pub struct CommandSpec {
     pub subcommands: &'static [CommandSpec],
     /// An optional fast path for a command that only reads one collection.
     pub collection_read: Option<&'static CollectionRead>,
-    /// How many stored elements count toward the size of the command in a transaction.
-    pub(super) elements: ElementBound,
+    /// Replaces the default of [`CommandSpec::is_bounded`].
+    pub(super) bounded: Option<Bounded>,
     /// How the running time depends on stored data.
     pub(super) work: Work,
     /// The keyspace events that the command sends. Every command that writes at a partition must set this field, or the
@@ -81,6 +77,9 @@ pub struct CommandSpec {
 
 /// Returns the argument with the number of the database to which a command such as MOVE writes its last key.
 type TargetDatabase = for<'a> fn(args: &[&'a [u8]]) -> Option<&'a [u8]>;
+
+/// Returns whether a command with these arguments [is bounded](CommandSpec::is_bounded).
+type Bounded = fn(args: &[&[u8]]) -> bool;
 
 /// Returns whether the argument at index `at` may be a secret. `args` may be truncated after that argument.
 type Secrets = fn(args: &[&[u8]], at: usize) -> bool;
@@ -144,20 +143,11 @@ impl Flags {
 
     /// The command is idempotent: running it again changes nothing further, and returns the same reply.
     pub const REPEATABLE: Flags = Flags(1 << 15);
-    /// The size of the command's reply or of its writes can't be predicted from its arguments and the values at its
-    /// keys.
-    pub const UNBOUNDED: Flags = Flags(1 << 16);
     /// The command is as quick as a [`FAST`](Flags::FAST) command, although Redis doesn't give it that flag.
     pub const CHEAP: Flags = Flags(1 << 17);
     /// The command applies to all databases, regardless of which one the client has selected.
     pub const ALL_DATABASES: Flags = Flags(1 << 18);
-    /// The reply may contain stored values only if the command has optional arguments, as in SET with GET.
-    pub const OPTION_RETURNS_VALUES: Flags = Flags(1 << 19);
-    /// The size of the reply is predictable, but the command may write more than a transaction estimates. For example,
-    /// LINSERT may renumber other items.
-    pub const UNBOUNDED_WRITES: Flags = Flags(1 << 20);
-    /// The command counts its work, or checks that its result fits into memory. It may fail at these limits, so a
-    /// transaction that contains the command runs with an undo log.
+    /// The command counts its work, or checks that its result fits into memory. It may fail at these limits.
     pub const METERED: Flags = Flags(1 << 30);
 
     /// The operation is a step of a [distributed transaction](super::distributed), which the engine runs itself.
@@ -459,15 +449,12 @@ impl CommandSpec {
     ) -> CommandSpec {
         let (keys, route, subcommands): (_, _, &[_]) = (KeySpec::FIRST, Route::Key, &[]);
         let changes = if flags.has(Flags::WRITE) { Changes::All } else { Changes::None };
-        // By default, a command without DENYOOM writes no values. The exceptions call `with_size`.
-        let size: Size = if flags.has(Flags::DENYOOM) { size::arguments } else { size::nothing };
         CommandSpec {
             name,
             arity,
             flags,
             keys,
             changes,
-            size,
             route,
             exec,
             summary,
@@ -476,7 +463,7 @@ impl CommandSpec {
             usage: "",
             subcommands,
             collection_read: None,
-            elements: ElementBound::All,
+            bounded: None,
             work: Work::Arguments,
             events: None,
             misses: Misses::ReadKeys,
@@ -500,7 +487,6 @@ impl CommandSpec {
         CommandSpec::key(group, name, arity, flags, not_here, since, summary)
             .with_keys(KeySpec::NONE)
             .with_changes(Changes::None)
-            .with_size(size::nothing)
             .with_route(Route::Session(op))
     }
 
@@ -514,13 +500,8 @@ impl CommandSpec {
         self
     }
 
-    pub(super) const fn with_size(mut self, size: Size) -> CommandSpec {
-        self.size = size;
-        self
-    }
-
-    pub(super) const fn with_elements(mut self, elements: ElementBound) -> CommandSpec {
-        self.elements = elements;
+    pub(super) const fn with_bounded(mut self, bounded: Bounded) -> CommandSpec {
+        self.bounded = Some(bounded);
         self
     }
 
@@ -614,9 +595,16 @@ impl CommandSpec {
         super::database(self.target_database?(args)?).ok()
     }
 
-    /// Whether the size of the command's writes grows with the size of the stored value.
-    pub(super) fn extends(&self, args: &[&[u8]]) -> bool {
-        (self.size)(args, VALUE_BYTES_MAX as usize) > (self.size)(args, 0)
+    /// Whether the command neither returns, rewrites nor searches stored values of any length. A short transaction of such
+    /// commands cannot fail at a limit. A row must override the default if it rewrites a value, as HEXPIRE does.
+    pub(super) fn is_bounded(&self, args: &[&[u8]]) -> bool {
+        match self.bounded {
+            Some(is_bounded) => is_bounded(args),
+            None => {
+                matches!(self.work, Work::Arguments)
+                    && !self.flags.has_any(Flags::METERED | Flags::RETURNS_VALUES)
+            }
+        }
     }
 
     /// Whether the command may change keys.

@@ -1,7 +1,6 @@
 //! Runs every write command with an undo log. A rollback must leave no trace, and a commit must have the same result as
 //! running the command without an undo log.
 
-use super::transaction::size::written;
 use super::{CommandSpec, Request, Route, all, execute, resolve};
 use crate::op::LargeArgs;
 use ringdove_core::database::DatabaseMaps;
@@ -446,7 +445,8 @@ fn without_placeholders(mut records: &[u8]) -> Vec<u8> {
     let mut kept = Vec::new();
     for (at, effect) in effects.iter().enumerate() {
         let has_pages = |later: &Effect<'_>| {
-            matches!(later, Effect::Change { kind: EntryKind::PagedString, .. }) && later.version() == effect.version()
+            matches!(later, Effect::Change { kind: EntryKind::PagedString, .. })
+                && later.version() == effect.version()
         };
         if !(matches!(effect, Effect::Expire { .. }) && effects[at..].iter().any(has_pages)) {
             encode(effect, &mut kept);
@@ -548,7 +548,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
 }
 
 #[test]
-fn commands_change_and_write_no_more_than_the_table_says() {
+fn commands_change_only_the_keys_that_the_table_says() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     each_case(&KEYS, |form, map, key, other| {
@@ -564,9 +564,6 @@ fn commands_change_and_write_no_more_than_the_table_says() {
         let effects = keys.roll_back();
         let mut records = effects.records();
         let entry = |key| primary.shard.get(&primary.arena, KeyRef::new(map, key));
-        let stored = spec.keys.of(&args).filter_map(entry).map(|entry| entry.value.len()).max();
-        let most = written(spec, &args, stored.unwrap_or_default());
-        assert!(records.len() <= most, "{form} with {key} and {other}: {} of {most} bytes", records.len());
         while !records.is_empty() {
             let effect = decode(&mut records).expect("a record");
             let key = effect.key().expect("of a key");

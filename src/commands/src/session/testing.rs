@@ -158,7 +158,12 @@ impl TestNode {
 
     /// The estimated work of a command in database 0 of the first partition.
     pub fn steps(&self, args: &[&[u8]]) -> u64 {
-        let stored = crate::command::Stored { shard: &self.shards[0].0, arena: &self.arena };
+        let stored = crate::command::Stored {
+            shard: &self.shards[0].0,
+            arena: &self.arena,
+            now_ms: self.now.wall_ms,
+            may_share: false,
+        };
         crate::command::resolve(args).unwrap().steps(args, MapId(0), stored)
     }
 

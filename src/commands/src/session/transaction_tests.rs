@@ -502,17 +502,18 @@ fn repeated(node: &mut TestNode, connection: &mut super::Connection, command: &s
     sent(connection).rsplit_once("+QUEUED ").expect("a reply to EXEC").1.to_owned()
 }
 
-/// A few bytes of input can cause writes that are too large to send to the other replicas.
+/// A few bytes of input can cause much work, or a reply that is too large to forward.
 #[test]
-fn an_oversized_transaction_is_refused_before_it_runs() {
+fn an_oversized_transaction_is_refused() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     let mut run = |command: &str, times: usize| {
         repeated(&mut node, &mut connection, command, times).chars().take(40).collect::<String>()
     };
     assert_eq!(run("SETRANGE k 1000000 x", 1), "*1 :1000001");
-    for command in ["SETRANGE k 1000000 x", "APPEND k x", "COPY k k2{k} REPLACE", "GET k", "GETEX k"] {
-        assert_eq!(run(command, 80), "-ERR the transaction is too large: its w", "{command}");
+    assert_eq!(run("COPY k k2{k} REPLACE", 80), "-ERR the transaction was undone, because");
+    for command in ["GET k", "GETEX k"] {
+        assert_eq!(run(command, 80), "-ERR the transaction is too large: its r", "{command}");
     }
     assert_eq!(run("INCRBYFLOAT long{k} 1e4000", 3)[..10], *"*3 $4000 9");
     assert_eq!(run("STRLEN k", 80), format!("*80 {}", ":1000001 ".repeat(5))[..40]);
@@ -581,44 +582,6 @@ fn messages_leave_in_order_whether_in_a_transaction_or_not() {
     assert_eq!(wants_reply, [b"1", b"2"]);
 }
 
-/// The size of a transaction's writes and replies is estimated before it runs. In tests, the estimate is also checked
-/// afterwards.
-#[test]
-fn collections_of_small_elements_fit_their_estimates() {
-    let mut node = TestNode::new(16);
-    for mut connection in [node.connect(), node.connect_resp3()] {
-        let write = |command: &str, element: fn(usize) -> String| {
-            (0..2_000).fold(command.to_owned(), |line, number| line + &element(number))
-        };
-        let writes = [
-            write("SADD {t}s", |number| format!(" {number}")),
-            write("RPUSH {t}l", |_| " a".to_owned()),
-            write("HSET {t}h", |number| format!(" {number} 1")),
-            write("ZADD {t}z", |number| format!(" 1e300 {number}")),
-            write("GEOADD {t}g", |number| format!(" 1 1 {number}")),
-        ];
-        let reads = [
-            "SMEMBERS {t}s",
-            "LRANGE {t}l 0 -1",
-            "HGETALL {t}h",
-            "ZRANGE {t}z 0 -1 WITHSCORES",
-            "GEORADIUS_RO {t}g 1 1 9 km WITHDIST WITHHASH WITHCOORD",
-            "DUMP {t}z",
-            "SORT {t}s",
-        ];
-        let lines = writes.iter().map(String::as_str).chain(reads);
-        for line in lines.clone() {
-            script_on(&mut node, &mut connection, &format!("MULTI => +OK\n{line} => +QUEUED"));
-            connection.receive(b"EXEC\r\n", &mut node);
-            assert!(sent(&mut connection).starts_with("*1 "), "{line}");
-        }
-        script_on(&mut node, &mut connection, "FLUSHALL => +OK\nMULTI => +OK");
-        lines.for_each(|line| script_on(&mut node, &mut connection, &format!("{line} => +QUEUED")));
-        connection.receive(b"EXEC\r\n", &mut node);
-        assert!(sent(&mut connection).starts_with("*12 "));
-    }
-}
-
 /// Regression: the size estimate counted the whole collection for each command, so 80 commands were refused as too
 /// large.
 #[test]
@@ -650,15 +613,8 @@ fn many_commands_on_few_elements_of_large_collections_fit() {
         let reply = run(command, 100);
         assert!(reply.starts_with("*100 ") && !reply.contains("-ERR"), "{command}: {reply:.80}");
     }
-    assert!(
-        run("SPOP s 2000", 100).starts_with("-ERR the transaction is too large"),
-        "a pop's reply is never cut"
-    );
     assert_eq!(run("SCARD s", 1), "*1 :1900");
-    // The size estimate of each COPY must include the items that earlier commands of the transaction moved.
-    let moves = "RPOPLPUSH {k}l {k}m\r\n".repeat(1_000) + &"COPY {k}m {k}n REPLACE\r\n".repeat(150);
-    run(&format!("RPUSH {{k}}l {long}"), 1_000);
-    assert!(run(moves.trim_end(), 1).starts_with("-ERR the transaction is too large"));
+    assert!(run("SPOP s 2000", 100).starts_with("*100 *1900 "));
 }
 
 /// Regression: the size estimate of the source keys was multiplied with each command that stores a result, and the
@@ -684,30 +640,30 @@ fn many_commands_that_store_or_insert_fit() {
         let reply = run(command, 100);
         assert!(reply.starts_with("*100 ") && !reply.contains("-ERR"), "{command}: {reply:.80}");
     }
-    // The size estimates of later commands include the members that an earlier command has stored.
     let popped = run("ZUNIONSTORE {k}h 1 {k}s WEIGHTS 0.123456789e-100\r\nZPOPMIN {k}h 100", 1);
     assert!(popped.starts_with("*2 :100 *200 "), "{popped:.80}");
     run(&format!("SADD {{k}}long {}", "x".repeat(60_000)), 1);
     assert!(
-        run("SUNIONSTORE {k}d {k}long\r\nSPOP {k}d", 1_200).starts_with("-ERR the transaction is too large")
+        run("SUNIONSTORE {k}d {k}long\r\nSPOP {k}d", 1_200).starts_with("-ERR the transaction was undone")
     );
 }
 
-/// The size of SORT's reply can't be estimated in advance, because its GET option reads other keys.
 #[test]
-fn an_unbounded_reply_may_use_the_remaining_size_budget() {
+fn a_reply_that_is_too_long_undoes_the_transaction() {
     let (mut node, sort) = (TestNode::new(16), "SORT {t}l BY nosort GET {t}*");
     let mut connection = node.connect();
     let items = " v".repeat(80);
-    let first = format!("RPUSH {{t}}l{items} => :80\nSETRANGE {{t}}v 499999 x => :500000\nMULTI => +OK");
-    script_on(&mut node, &mut connection, &first);
-    script_on(&mut node, &mut connection, &format!("{sort} => +QUEUED\n{sort} => +QUEUED\nPING => +QUEUED"));
-    connection.receive(b"EXEC\r\n", &mut node);
-    let (reply, end) = (
-        sent(&mut connection),
-        " -ERR the reply is too long for a transaction; send fewer commands at a time +PONG",
+    let lines = format!(
+        "RPUSH {{t}}l{items} => :80
+         SETRANGE {{t}}v 499999 x => :500000
+         MULTI => +OK
+         SET {{t}}marker v => +QUEUED
+         {sort} => +QUEUED
+         {sort} => +QUEUED
+         EXEC => -ERR the transaction is too large: its reply exceeds 64 MiB, so it was undone; send fewer commands at a time
+         EXISTS {{t}}marker => :0"
     );
-    assert!(reply.len() > 80 * 500_000 && reply.ends_with(end), "{}", &reply[reply.len() - 200..]);
+    script_on(&mut node, &mut connection, &lines);
 }
 
 /// Regression: commands on the whole keyspace were refused with CROSSSLOT.

@@ -134,9 +134,11 @@ pub(super) struct Context<'a> {
 
 impl Context<'_> {
     /// The estimated work of an operation, for comparison with [`LaneState::short_steps_max`].
+    /// `may_share` says whether its records may share collections.
     #[inline(never)]
-    fn steps_of(&self, op: &Op<'_>) -> u64 {
-        op.spec.steps(op.args, op.map, Stored { shard: &self.replica.shard, arena: &self.lane.memory.arena })
+    fn steps_of(&self, op: &Op<'_>, may_share: bool) -> u64 {
+        let (shard, arena) = (&self.replica.shard, &self.lane.memory.arena);
+        op.spec.steps(op.args, op.map, Stored { shard, arena, now_ms: self.lane.view.now.wall_ms, may_share })
     }
 }
 
@@ -241,7 +243,9 @@ impl Partition {
         if let Some(reason) = primary.obstacle_to(&cx, op) {
             return Executed::NotNow(reason);
         }
-        if op.spec.may_be_long(op.args) && cx.steps_of(op) > cx.lane.short_steps_max() {
+        if op.spec.may_be_long(op.args)
+            && cx.steps_of(op, primary.may_share(cx.lane)) > cx.lane.short_steps_max()
+        {
             return Executed::Long;
         }
         let executed = match op.spec.flags.has(Flags::BLOCKING) {

@@ -96,7 +96,7 @@ fn a_change_is_replicated_without_the_rest_of_its_string() {
         stage.ask(&format!("SET k {long}"));
         for bit in ["0", "1"] {
             // Each of the script's calls adds a short record.
-            let bytes_max = if change == script { 400_000 } else { 15_000 };
+            let bytes_max = if change == script { 400_000 } else { 30_000 };
             let bytes = stage.journaled_by(&change.replace("$bit", bit));
             assert!((1..bytes_max).contains(&bytes), "{change}: {bytes} bytes");
         }

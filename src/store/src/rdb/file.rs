@@ -138,7 +138,7 @@ pub fn push_chunk(
     now_ms: u64,
     out: &mut Vec<u8>,
 ) -> Option<usize> {
-    if !entry.value.kind().is_collection() || entry.value.kind().is_string() {
+    if !entry.value.kind().is_aggregate() {
         return None;
     }
     push_entry_chunk(entry, Chunk { from, bytes_max: Some(bytes_max), now_ms }, out)

@@ -1,8 +1,9 @@
 //! What the benchmarks share.
 //!
 //! The benchmarks start servers and loads with the code of `ringdove bench compare`, which this module re-exports.
-//! [`results`] runs a benchmark and stores its results for the chart.
+//! [`results`] runs a benchmark and stores its results for the chart. [`costs`] measures single commands.
 
+pub mod costs;
 pub mod results;
 
 pub use ringdove_cli::rig::{chart, client, kinds, load, redis, redis_benchmark, servers};

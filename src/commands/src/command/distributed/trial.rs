@@ -203,16 +203,15 @@ impl Request<'_> {
     }
 }
 
-/// Refuses a command before it copies a value that exceeds the size limit. The limit thus applies to the executor's own
-/// values too, and does not depend on which partition is the executor.
+/// Refuses a command on several slots if it needs a value that is too large to be lent. The limit thus applies to the
+/// executor's own values too, and does not depend on which partition is the executor.
 fn check_copied_bytes(
     command: &Command<'_>,
     spans_slots: bool,
     keys: &Keyspace<'_>,
 ) -> Result<(), CommandError> {
     let Command { spec, args, .. } = *command;
-    let rewrites_value: bool = spec.group.element.is_none() && spec.extends(args);
-    if !(spans_slots || rewrites_value) || matches!(spec.route, Route::Script(_) | Route::PerKey(_)) {
+    if !spans_slots || matches!(spec.route, Route::Script(_) | Route::PerKey(_)) {
         return Ok(());
     }
     let whole = command.keys.iter().enumerate().filter(|&(index, _)| (spec.excerpts)(args, index).is_none());

@@ -16,16 +16,14 @@ use ringdove_store::value::sorted_set::Score;
 
 pub(super) const G: Group = Group::of_type("geo", "@geo", Classes::SORTED_SET, &[SortedSet]);
 const READ: Flags = Flags::READONLY;
-/// A read whose reply has an entry for each argument, which may be much longer than the argument.
-const READ_EACH: Flags = READ.and(Flags::UNBOUNDED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geoadd", -5, Flags::WRITE.and(Flags::DENYOOM), geoadd, "3.2.0", "Add one or more geospatial items in the geospatial index represented using a sorted set")
         .with_events(Events::Changed("zadd")),
-    CommandSpec::key(G, "geopos", -2, READ_EACH, geopos, "3.2.0", "Returns longitude and latitude of members of a geospatial index"),
+    CommandSpec::key(G, "geopos", -2, READ, geopos, "3.2.0", "Returns longitude and latitude of members of a geospatial index"),
     CommandSpec::key(G, "geodist", -4, READ, geodist, "3.2.0", "Returns the distance between two members of a geospatial index"),
-    CommandSpec::key(G, "geohash", -2, READ_EACH, geohash, "3.2.0", "Returns members of a geospatial index as standard geohash strings"),
+    CommandSpec::key(G, "geohash", -2, READ, geohash, "3.2.0", "Returns members of a geospatial index as standard geohash strings"),
 ];
 
 /// Parses a longitude and a latitude.

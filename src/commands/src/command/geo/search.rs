@@ -8,7 +8,6 @@ use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
-use crate::command::size::stored_and_arguments;
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Exec, Flags};
 use crate::command::work::{Estimation, WRITE_STEPS, Work};
@@ -20,9 +19,8 @@ use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::sorted_set::Score;
 
-const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED).and(Flags::METERED);
-const WRITE: Flags =
-    Flags::WRITE.and(Flags::DENYOOM).and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED).and(Flags::METERED);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::METERED);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::RETURNS_VALUES).and(Flags::METERED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -33,7 +31,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(Work::Custom(|e| steps(e, Form::SearchStore)))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
-        .with_size(stored_and_arguments)
         .with_events(Events::Stored("geosearchstore")),
     radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point")
         .with_work(Work::Custom(|e| steps(e, Form::Radius { stores: true })))
@@ -58,7 +55,6 @@ const fn radius(
         .with_keys(KeySpec::FIRST.and(Movable::Stored(5)))
         .with_changes(Changed::Others)
         .with_excerpts(excerpt::replaces_others)
-        .with_size(stored_and_arguments)
 }
 
 /// The grammar of a command.
@@ -232,22 +228,25 @@ struct Hit<'a> {
     distance_m: f64,
 }
 
-/// The members in the area, in the requested order.
-fn hits<'a>(set: &Collection<'a>, query: &Query<'_>, budget: &Budget<'_>) -> Vec<Hit<'a>> {
-    let (Some(center), Some(shape)) = (query.center, query.shape) else { return Vec::new() };
-    let count_max = if query.count == 0 { usize::MAX } else { query.count };
-    let in_range = |scores: std::ops::Range<f64>| {
+/// Visits the members in the cells that cover an area, and yields a hit for each member that is in the area.
+fn visit<'a>(set: Collection<'a>, center: GeoPoint, shape: Shape) -> impl Iterator<Item = Option<Hit<'a>>> {
+    let in_range = move |scores: std::ops::Range<f64>| {
         let (first, end) = (set.rank_of(Score::of(scores.start), b""), Score::of(scores.end));
         set.iter_from(first).take_while(move |member| Score::of_member(member) < end)
     };
-    let hit = |member: Element<'a>| {
-        budget.add(LOOKUP_STEPS);
+    shape.scores(center).into_iter().flat_map(in_range).map(move |member| {
         let score = Score::of_member(&member);
         let point = GeoPoint::of_score(score.number());
         let distance_m = shape.distance_m(center, point)?;
         Some(Hit { name: member.name, score, point, distance_m })
-    };
-    let all = shape.scores(center).into_iter().flat_map(in_range).filter_map(hit);
+    })
+}
+
+/// The members in the area, in the requested order.
+fn hits<'a>(set: &Collection<'a>, query: &Query<'_>, budget: &Budget<'_>) -> Vec<Hit<'a>> {
+    let (Some(center), Some(shape)) = (query.center, query.shape) else { return Vec::new() };
+    let count_max = if query.count == 0 { usize::MAX } else { query.count };
+    let all = visit(*set, center, shape).inspect(|_| budget.add(LOOKUP_STEPS)).flatten();
     let mut hits: Vec<Hit<'a>> = all.take(if query.any { count_max } else { usize::MAX }).collect();
     let nearest = (query.count > 0 && !query.any).then_some(false);
     if let Some(is_descending) = query.is_descending.or(nearest) {
@@ -260,20 +259,23 @@ fn hits<'a>(set: &Collection<'a>, query: &Query<'_>, budget: &Budget<'_>) -> Vec
     hits
 }
 
-/// Estimates the work of a search from the number of members in the cells that cover its area.
+/// Estimates the work of a search from the number of members in the cells that cover its area. With ANY, it may end early.
 fn steps(e: &Estimation<'_>, form: Form) -> u64 {
-    e.selected(e.args[if form == Form::SearchStore { 2 } else { 1 }], WRITE_STEPS, |set| {
-        let Ok(Query { center: Some(center), shape: Some(shape), .. }) =
+    let mut early = None;
+    let all = e.selected(e.args[if form == Form::SearchStore { 2 } else { 1 }], WRITE_STEPS, |set| {
+        let Ok(Query { center: Some(center), shape: Some(shape), any, count, .. }) =
             Query::parse(form, e.args, Some(set))
         else {
             return 0;
         };
         let rank = |score: f64| set.rank_of(Score::of(score), b"");
-        shape
-            .scores(center)
-            .into_iter()
-            .map(|scores| rank(scores.end).saturating_sub(rank(scores.start)))
-            .sum()
+        let cells = shape.scores(center).into_iter();
+        let len = cells.map(|scores| rank(scores.end).saturating_sub(rank(scores.start))).sum();
+        early = any.then(|| (len as u64, count, visit(*set, center, shape)));
+        len
+    });
+    early.map_or(all, |(len, count, visits)| {
+        e.probe((all, len), count, || Some(visits.map(|hit| hit.is_some())))
     })
 }
 

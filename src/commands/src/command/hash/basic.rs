@@ -8,9 +8,7 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_repeats};
 use crate::command::random::random_with_values;
-use crate::command::size::{ElementBound, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
-use crate::command::string::counters::float;
 use crate::command::string::long_double::Extended;
 use crate::command::work::estimates;
 use ringdove_core::number::parse_integer;
@@ -27,14 +25,11 @@ const H: Group = Group::HASH;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field")
-        .with_events(Events::Changed("hset"))
-        .with_elements(ElementBound::Named),
+        .with_events(Events::Changed("hset")),
     CommandSpec::key(H, "hmset", -4, WRITE, hmset, "2.0.0", "Set multiple hash fields to multiple values")
-        .with_events(Events::Changed("hset"))
-        .with_elements(ElementBound::Named),
+        .with_events(Events::Changed("hset")),
     CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist")
-        .with_events(Events::Changed("hset"))
-        .with_elements(ElementBound::Named),
+        .with_events(Events::Changed("hset")),
     CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
         .with_read(&CollectionRead { kind: Hash, reply: hget }),
     CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
@@ -49,26 +44,16 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_read(&CollectionRead { kind: Hash, reply: contains }),
     CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field"),
     CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields")
-        .with_events(Events::Changed("hdel"))
-        .with_elements(ElementBound::Named),
+        .with_events(Events::Changed("hdel")),
     CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number")
-        .with_size(integer)
-        .with_events(Events::Changed("hincrby"))
-        .with_elements(ElementBound::Named),
+        .with_events(Events::Changed("hincrby")),
     CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::RETURNS_VALUES), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount")
-        .with_size(float)
-        .with_events(Events::Changed("hincrbyfloat"))
-        .with_elements(ElementBound::Named),
+        .with_events(Events::Changed("hincrbyfloat")),
     CommandSpec::key(H, "hscan", -3, READ.and(Flags::METERED), hscan, "2.8.0", "Incrementally iterate hash fields and associated values")
         .with_work(estimates::SCAN_ELEMENTS),
     CommandSpec::key(H, "hrandfield", -2, READ.and(Flags::METERED), |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash")
         .with_work(estimates::PICK),
 ];
-
-/// An upper bound on the bytes that HINCRBY writes. Its result has at most 20 characters.
-fn integer(args: &[&[u8]], _: usize) -> usize {
-    arguments(args, 0) + 20
-}
 
 fn hset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let added = set_fields(e)?;

@@ -13,7 +13,7 @@ use ringdove_store::ScanLimit;
 use ringdove_store::rdb::file::{LARGE, NamedMap, push_chunk, push_entry};
 use std::collections::BTreeMap;
 
-const FLAGS: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
+const FLAGS: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 /// A page ends after the entry that brings it to this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 /// Collections of more bytes than this are read in pieces, with RD.PIECE.
@@ -62,8 +62,7 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         });
         record.clear();
         record.extend_from_slice(&database.to_le_bytes());
-        let kind = view.value.kind();
-        if kind.is_collection() && !kind.is_string() && view.value.len() > LARGE_BYTES {
+        if view.value.kind().is_aggregate() && view.value.len() > LARGE_BYTES {
             record.push(LARGE);
             record.extend_from_slice(view.key);
             push(&record);

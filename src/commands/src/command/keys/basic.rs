@@ -1,19 +1,19 @@
 //! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
 
 use super::events;
+use crate::command::budget::share_steps;
 use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::number::database;
-use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
 use crate::command::work::estimates;
 use ringdove_core::database::Spread;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes, KeySpec};
 use ringdove_core::number::parse_integer;
-use ringdove_store::{EntryView, EvictionPolicy, Value, ValueBuf};
+use ringdove_store::{EntryView, EvictionPolicy};
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const G: Group = Group::GENERIC;
@@ -42,13 +42,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Copy a key")
         .with_target_database(database_option)
@@ -56,13 +54,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_changes(Changes::Last)
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::copy)),
     CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database")
         .with_target_database(|args| args.get(2).copied())
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::move_key)),
     CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")
         .with_subcommands(&[
@@ -127,10 +123,12 @@ fn kind(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn rename(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (from, to) = (e.key(1), e.key(2));
-    let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
+    if !check_unguarded(e.keys, from)? {
+        return Err(CommandError::NoSuchKey);
+    }
     check_unguarded(e.keys, to)?;
     if from.key != to.key {
-        relocate(e, from, to, &value, expire_at_ms);
+        relocate(e, from, to);
     }
     e.reply.ok();
     Ok(())
@@ -138,10 +136,12 @@ fn rename(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn renamenx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (from, to) = (e.key(1), e.key(2));
-    let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
+    if !check_unguarded(e.keys, from)? {
+        return Err(CommandError::NoSuchKey);
+    }
     let free = e.keys.peek(to).is_none();
     if free {
-        relocate(e, from, to, &value, expire_at_ms);
+        relocate(e, from, to);
     }
     e.reply.integer(i64::from(free));
     Ok(())
@@ -163,11 +163,13 @@ fn copy(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if (from.map, from.key) == (to.map, to.key) {
         return Err(CommandError::SameObject);
     }
-    let copied = match movable(e, from)? {
-        Some((value, expire_at_ms)) if replace || e.keys.peek(to).is_none() => {
+    check_unguarded(e.keys, from)?;
+    let bytes = e.keys.peek(from).map(|view| view.value.len());
+    let copied = match bytes {
+        Some(bytes) if replace || e.keys.peek(to).is_none() => {
             check_unguarded(e.keys, to)?;
-            e.reserve(to, Value::from(&value).len())?;
-            e.keys.put_copy(to, from, &value, expire_at_ms);
+            e.reserve(to, bytes)?;
+            duplicate(e, from, to);
             true
         }
         _ => false,
@@ -188,13 +190,10 @@ fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if from.map == to.map {
         return Err(CommandError::SameObject);
     }
-    let moved = match movable(e, from)? {
-        Some((value, expire_at_ms)) if e.keys.peek(to).is_none() => {
-            relocate(e, from, to, &value, expire_at_ms);
-            true
-        }
-        _ => false,
-    };
+    let moved = check_unguarded(e.keys, from)? && e.keys.peek(to).is_none();
+    if moved {
+        relocate(e, from, to);
+    }
     e.reply.integer(i64::from(moved));
     Ok(())
 }
@@ -216,23 +215,19 @@ fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<Key
     )))
 }
 
-/// A copy of the value at a key, of any type, and its expiry. Refuses a guarded value such as a lock, which must stay
-/// at its key.
-fn movable(e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<Option<(ValueBuf, u64)>, CommandError> {
-    check_unguarded(e.keys, key)?;
-    Ok(e.keys.peek(key).map(|view| (view.value.to_buf(), view.expire_at_ms)))
+/// Copies the value and the expiry of the key `from` to the key `to`. The caller has refused a guarded value such as a
+/// lock, which must stay at its key.
+fn duplicate(e: &mut Execution<'_, '_>, from: KeyRef<'_>, to: KeyRef<'_>) {
+    let Some(EntryView { value, expire_at_ms, .. }) = e.keys.look(from) else { return };
+    e.budget.add(if value.is_large_collection() { share_steps(&value) } else { value.len() as u64 });
+    let value = value.to_buf();
+    e.keys.put_copy(to, from, &value, expire_at_ms);
 }
 
-/// Moves `value` from the key `from` to the key `to`. The value keeps its access frequency.
-fn relocate(
-    e: &mut Execution<'_, '_>,
-    from: KeyRef<'_>,
-    to: KeyRef<'_>,
-    value: &ValueBuf,
-    expire_at_ms: u64,
-) {
+/// Moves the value of the key `from` to the key `to`. The value keeps its access frequency.
+fn relocate(e: &mut Execution<'_, '_>, from: KeyRef<'_>, to: KeyRef<'_>) {
     let frequency = e.keys.look(from).map(|view| e.keys.frequency(view.usage));
-    e.keys.put_copy(to, from, value, expire_at_ms);
+    duplicate(e, from, to);
     e.keys.set_used(to, 0, frequency);
     e.keys.delete(from);
 }

@@ -17,14 +17,14 @@ use ringdove_store::value::stream::load_parts;
 use ringdove_store::{EntryKind, Value, rdb};
 
 const G: Group = Group::GENERIC;
-const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNBOUNDED);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 
 /// RESTORE decodes a value of this size even if the value cannot fit, so that the error is the usual `OOM`.
 const DECODED_BYTES_MIN: u64 = 16 << 20;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key.")
+    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES), dump, "2.6.0", "Return a serialized version of the value stored at the specified key.")
         .with_work(estimates::READ_ALL),
     CommandSpec::key(G, "restore", -4, WRITE.and(Flags::METERED), restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
         .with_work(estimates::DECODE)

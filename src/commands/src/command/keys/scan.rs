@@ -17,8 +17,8 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_store::{Keyspace, Shard};
 
 const G: Group = Group::GENERIC;
-const LIST: Flags = Flags::READONLY.and(Flags::UNBOUNDED);
-const FLUSH: Flags = Flags::WRITE.and(Flags::UNBOUNDED);
+const LIST: Flags = Flags::READONLY;
+const FLUSH: Flags = Flags::WRITE;
 /// The number of entries that SCAN visits if COUNT is not given.
 const COUNT_DEFAULT: usize = 10;
 /// The number of entries that KEYS and similar commands visit in one step.

@@ -8,10 +8,10 @@ use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
 use crate::command::set::order::{ascending, is_small_integer_set};
-use crate::command::size::arguments;
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Flags, Group};
-use crate::command::work::estimates;
+use crate::command::work::Work;
+use crate::command::work::estimates::COMBINE_STEPS;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::key::KeyRef;
@@ -26,27 +26,30 @@ use std::ops::{Deref, Range};
 use std::rc::Rc;
 
 const G: Group = Group::GENERIC;
-const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUNDED).and(Flags::METERED);
+const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::METERED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
         .with_excerpts(excerpt::replaces_others)
-        .with_work(estimates::SORT)
+        .with_work(WORK)
         .with_keys(KeySpec::FIRST.and(Movable::Stored(2)))
         .with_changes(Changes::Others)
-        .with_size(sorted)
         .with_events(Events::Stored("sortstore")),
     CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT.")
-        .with_work(estimates::SORT),
+        .with_work(WORK),
 ];
 
-/// An upper bound on the bytes that SORT writes. Stored as list items, the elements take up to five times their current
-/// size, once for each GET option. The bound doesn't include values that are read from other keys.
-fn sorted(args: &[&[u8]], stored: usize) -> usize {
-    let gets = args.iter().filter(|arg| arg.eq_ignore_ascii_case(b"GET")).count();
-    arguments(args, 0) + stored.saturating_mul(5 * gets.max(1))
-}
+/// SORT visits all elements, unless it keeps the order of a list or a sorted set. Every BY, GET or STORE option adds a
+/// lookup for each element.
+const WORK: Work = Work::Custom(|e| {
+    // The patterns do not affect the estimate, so a single partition makes all of them valid.
+    let options = Options::parse(e.args, e.spec.is_write(), Spread { map: e.map, partitions: 1 });
+    let Ok(options) = options else { return 0 };
+    let (all, is_set) = (e.first(), e.value(e.args[1]).is_some_and(|value| value.kind() == Set));
+    let count = if options.is_ordered || is_set { None } else { u64::try_from(options.count).ok() };
+    all.part(count.unwrap_or(u64::MAX), COMBINE_STEPS).saturating_mul(e.args.len() as u64 / 2)
+});
 
 /// A BY or GET pattern, which maps each element to a value.
 enum Pattern<'a> {

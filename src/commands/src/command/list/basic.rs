@@ -3,7 +3,7 @@
 //! A list is stored as a collection in which each item's name is its *ordinal*, a big-endian `u64` that determines the
 //! order. Ordinals are assigned with gaps, so that an item can usually be inserted without renumbering its neighbours.
 
-use super::events;
+use super::{events, work};
 use crate::command::blocking::{AwaitedKeys, Sources, Until, timeout_ms};
 use crate::command::budget::{Budget, VISIT_STEPS};
 use crate::command::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
@@ -11,7 +11,6 @@ use crate::command::distributed::excerpt;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::Execution;
-use crate::command::size::{ElementBound, stored_and_arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::work::{READ_STEPS, SKIP_STEPS, Work, estimates};
 use ringdove_core::key::KeyRef;
@@ -45,82 +44,67 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Changed("rpush")),
     CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
         .with_work(estimates::POP)
-        .with_events(Events::Changed("lpop"))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Changed("lpop")),
     CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
         .with_work(estimates::POP)
-        .with_events(Events::Changed("rpop"))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Changed("rpop")),
     CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
         .with_work(Work::Selected(READ_STEPS, range_len))
         .with_read(&CollectionRead { kind: List, reply: |list, args, reply| write_range(list, limits(args)?, reply) }),
     CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Return the index of matching elements on a list")
-        .with_work(estimates::SEARCH),
+        .with_work(work::POSITION),
     CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index")
         .with_events(Events::Changed("lset")),
-    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::UNBOUNDED_WRITES).and(Flags::METERED), linsert, "2.2.0", "Insert an element before or after another element in a list")
-        .with_work(estimates::SEARCH)
-        .with_size(stored_and_arguments)
-        .with_events(Events::Changed("linsert"))
-        .with_elements(ElementBound::Zero),
+    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::METERED), linsert, "2.2.0", "Insert an element before or after another element in a list")
+        .with_work(work::INSERT)
+        .with_events(Events::Changed("linsert")),
     CommandSpec::key(L, "lrem", 4, Flags::WRITE.and(Flags::METERED), lrem, "1.0.0", "Remove elements from a list")
-        .with_work(estimates::SEARCH_AND_REMOVE)
+        .with_work(work::REMOVE)
         .with_events(Events::Changed("lrem")),
     CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range")
+        .with_bounded(|_| true)
         .with_work(Work::Selected(SKIP_STEPS, |list, args| list.len() - range_len(list, args)))
         .with_events(Events::Custom(events::ltrim)),
     CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments)
-        .with_events(Events::Custom(events::lmove))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Custom(events::lmove)),
     CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "Remove the last element in a list, prepend it to another list and return it")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments)
-        .with_events(Events::Custom(events::rpoplpush))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Custom(events::rpoplpush)),
     CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
-        .with_events(Events::Custom(events::lmpop))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Custom(events::lmpop)),
     CommandSpec::key(L, "blpop", -3, MULTI_POP, |e| bpop(e, End::Left), "2.0.0", "Remove and get the first element in a list, or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("lpop"))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
     CommandSpec::key(L, "brpop", -3, MULTI_POP, |e| bpop(e, End::Right), "2.0.0", "Remove and get the last element in a list, or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("rpop"))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
     CommandSpec::key(L, "blmove", 6, MOVE, |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::lmove))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "brpoplpush", 4, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::rpoplpush))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::lmpop))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::Seconds(1), AwaitedKeys::All, Until::Elements(List)),
 ];
 
@@ -132,7 +116,7 @@ const MIDDLE: u64 = 1 << 63;
 const STEP_MIN: u64 = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+pub(super) enum End {
     Left,
     Right,
 }
@@ -152,7 +136,7 @@ impl End {
     }
 
     /// Iterates over the items and their positions, starting at this end.
-    fn items(self, list: Collection<'_>) -> impl Iterator<Item = (usize, Element<'_>)> {
+    pub(super) fn items(self, list: Collection<'_>) -> impl Iterator<Item = (usize, Element<'_>)> {
         /// Items can only be read forwards, so iterating from the right reads chunks of this size and reverses each.
         const STEP: usize = 256;
         let (forwards, len) = if self == End::Left { (Some(list), 0) } else { (None, list.len()) };
@@ -479,6 +463,7 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let mut name = low;
     for value in std::iter::once(item).chain(moved.iter().map(|item| item.value)) {
         name = name.wrapping_add(step);
+        e.budget.add(value.len() as u64);
         changes.put_unchecked(Element::new(&name.to_be_bytes(), value));
     }
     let len = changes.apply(e, key, List)?.count;

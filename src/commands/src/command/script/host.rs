@@ -9,8 +9,7 @@ use crate::command::server::basic::is_answered_anywhere;
 use crate::command::server::monitor::monitor_line;
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp};
 use crate::command::table::resolve;
-use crate::command::transaction::run_part;
-use crate::command::transaction::size::WRITTEN_BYTES_MAX;
+use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
 use crate::session::{ServerMode, write_static_info};
 use ringdove_core::acl::User;
@@ -73,8 +72,8 @@ impl OperationState {
         args: &[&[u8]],
     ) -> Result<(), CommandError> {
         let (shard, arena) = keys.shard_and_arena();
-        self.is_long |=
-            spec.may_be_long(args) && spec.steps(args, map, Stored { shard, arena }) > self.steps_max;
+        let stored = Stored { shard, arena, now_ms: keys.now_ms(), may_share: false };
+        self.is_long |= spec.may_be_long(args) && spec.steps(args, map, stored) > self.steps_max;
         if self.is_long { Err(CommandError::TooMuchWork) } else { Ok(()) }
     }
 

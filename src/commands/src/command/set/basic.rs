@@ -12,7 +12,6 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::random::{parse_count, positions, random};
-use crate::command::size::{ElementBound, all_stored, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Route};
 use crate::command::work::estimates;
 use ringdove_core::key::KeyRef;
@@ -45,14 +44,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),
     CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Remove and return one or multiple random members from a set")
         .with_work(estimates::POP)
-        .with_events(Events::Changed("spop"))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Changed("spop")),
     CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set")
         .with_work(estimates::PICK),
     CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
         .with_excerpts(excerpt::last_member)
         .with_keys(KeySpec::TWO)
-        .with_size(arguments)
         .with_events(Events::Custom(events::smove)),
     CommandSpec::key(S, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Incrementally iterate Set elements")
         .with_work(estimates::SCAN_ELEMENTS),
@@ -90,7 +87,6 @@ const fn store(name: &'static str, exec: Exec, summary: &'static str) -> Command
     CommandSpec::key(S, name, -3, WRITE.and(Flags::METERED), exec, "1.0.0", summary)
         .with_keys(KeySpec::ALL)
         .with_changes(Changed::First)
-        .with_size(all_stored)
 }
 
 fn sadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

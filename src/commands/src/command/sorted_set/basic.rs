@@ -10,7 +10,6 @@ use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::list::basic::pop_arguments;
 use crate::command::random::random_with_values;
-use crate::command::size::ElementBound;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::work::estimates;
 use ringdove_core::key::KeyRef;
@@ -45,36 +44,30 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "Determine the index of a member in a sorted set, with scores ordered from high to low"),
     CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Remove and return members with the lowest scores in a sorted set")
         .with_work(estimates::POP)
-        .with_events(Events::Changed("zpopmin"))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Changed("zpopmin")),
     CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "Remove and return members with the highest scores in a sorted set")
         .with_work(estimates::POP)
-        .with_events(Events::Changed("zpopmax"))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Changed("zpopmax")),
     CommandSpec::key(Z, "bzpopmin", -3, POP, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmin"))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "bzpopmax", -3, POP, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmax"))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
-        .with_events(Events::Custom(events::zmpop))
-        .with_elements(ElementBound::Count),
+        .with_events(Events::Custom(events::zmpop)),
     CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::zmpop))
-        .with_elements(ElementBound::Count)
         .blocking(Timeout::Seconds(1), AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "zscan", -3, READ.and(Flags::METERED), zscan, "2.8.0", "Incrementally iterate sorted sets elements and associated scores")
         .with_work(estimates::SCAN_ELEMENTS),

@@ -8,7 +8,6 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::set::algebra::{Combination, Source, count_common, len_of, members};
-use crate::command::size::all_stored;
 use crate::command::spec::{CommandSpec, Exec, Flags, Route};
 use crate::command::work::estimates;
 use ringdove_core::key::KeyRef;
@@ -54,7 +53,6 @@ const fn write(name: &'static str, exec: Exec, since: &'static str, summary: &'s
     CommandSpec::key(Z, name, -4, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), exec, since, summary)
         .with_keys(KeySpec::FIRST.and(Movable::Counted(2)))
         .with_changes(Changed::First)
-        .with_size(all_stored)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

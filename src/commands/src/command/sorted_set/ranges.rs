@@ -9,7 +9,6 @@ use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::range_of;
-use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags};
 use crate::command::work::{READ_STEPS, WRITE_STEPS, Work};
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
@@ -36,7 +35,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(Work::Custom(|e| e.selected(e.args[2], WRITE_STEPS, |set| range_len(set, &e.args[3..], Options::default(), true))))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
-        .with_size(stored_and_arguments)
         .with_events(Events::Stored("zrangestore")),
     CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, true), false))),
@@ -51,12 +49,15 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
     CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
     CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes")
+        .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, false), false)))
         .with_events(Events::Changed("zremrangebyrank")),
     CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores")
+        .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, false), false)))
         .with_events(Events::Changed("zremrangebyscore")),
     CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range")
+        .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, false), false)))
         .with_events(Events::Changed("zremrangebylex")),
 ];

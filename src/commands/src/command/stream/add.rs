@@ -8,7 +8,6 @@ use super::{G, WRITE, apply, check_level, notify, stream_at};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
-use crate::command::size::{self, ElementBound};
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Classes;
@@ -19,11 +18,12 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Append an entry to a stream")
+        .with_bounded(|_| true)
         .with_work(work::TRIM)
-        .with_size(added_bytes).with_elements(ElementBound::Zero).with_events(Events::Direct),
+        .with_events(Events::Direct),
     CommandSpec::key(G, "xtrim", -4, WRITE.and(Flags::METERED), xtrim, "5.0.0", "Remove the oldest entries of a stream")
         .with_work(work::TRIM)
-        .changing_groups().with_events(Events::Direct),
+        .with_events(Events::Direct),
     CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Set the last ID and the counters of a stream")
         .with_events(Events::Changed("xsetid")),
     CommandSpec::key(G, "xcfgset", -2, Flags::FAST, refuse_producers, "8.6.0", "Not supported: configure idempotent producers"),
@@ -35,11 +35,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 const ENTRY_BYTES_MAX: usize = DELIVERY_BYTES_MAX - (1 << 20);
 /// An upper bound on the bytes around a field or a value in a reply.
 const FRAMING_BYTES: usize = 16;
-
-/// The size of XADD without trimming: the arguments, the header and the ID.
-fn added_bytes(args: &[&[u8]], _: usize) -> usize {
-    size::arguments(args, 0) + 32
-}
 
 fn refuse_producers(_: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Err(CommandError::err("idempotent producers (IDMP, IDMPAUTO, XCFGSET, XIDMPRECORD) are not supported"))

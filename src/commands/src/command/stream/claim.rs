@@ -5,7 +5,7 @@ use super::delivery::{Delivery, Names, redelivered};
 use super::pending::is_idle;
 use super::reply::{self, DELIVERY_BYTES_MAX, List};
 use super::work;
-use super::{G, WRITE_AND_READ, check_name, group_at, quoted};
+use super::{G, WRITE, check_name, group_at, quoted};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xclaim", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
-        .changing_groups().with_events(Events::Direct),
-    CommandSpec::key(G, "xautoclaim", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
+    CommandSpec::key(G, "xclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
+        .with_events(Events::Direct),
+    CommandSpec::key(G, "xautoclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
         .with_work(work::AUTO_CLAIM)
-        .changing_groups().with_events(Events::Direct),
+        .with_events(Events::Direct),
 ];
 
 const COUNT_DEFAULT: usize = 100;

@@ -2,7 +2,7 @@
 
 use super::args::{self, RefPolicy, is};
 use super::work;
-use super::{G, WRITE, WRITE_AND_READ, apply, find_group, notify, stream_at};
+use super::{G, WRITE, apply, find_group, notify, stream_at};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
@@ -16,12 +16,12 @@ use std::collections::BTreeSet;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xdel", -3, WRITE.and(Flags::FAST), xdel, "5.0.0", "Delete entries of a stream")
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xdelex", -5, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
+    CommandSpec::key(G, "xdelex", -5, WRITE.and(Flags::FAST).and(Flags::METERED), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
         .with_work(work::DELETE)
-        .changing_groups().with_events(Events::Direct),
-    CommandSpec::key(G, "xackdel", -6, WRITE_AND_READ.and(Flags::FAST).and(Flags::METERED), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
+        .with_events(Events::Direct),
+    CommandSpec::key(G, "xackdel", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
         .with_work(work::DELETE)
-        .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
+        .with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];
 
 /// The reply of XDELEX and XACKDEL for one ID.

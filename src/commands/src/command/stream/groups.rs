@@ -2,7 +2,7 @@
 
 use super::args::{self, is};
 use super::work;
-use super::{G, WRITE_AND_READ, apply, check_level, check_name, no_group, stream_at};
+use super::{G, WRITE, apply, check_level, check_name, no_group, stream_at};
 use crate::command::collections::remove_range;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
@@ -13,7 +13,7 @@ use ringdove_core::key_spec::KeySpec;
 use ringdove_store::value::stream::{Group, Header, Stream, StreamId, Update};
 use ringdove_store::{EntryKind, Keyspace};
 
-const GROW: Flags = WRITE_AND_READ.and(Flags::DENYOOM);
+const GROW: Flags = WRITE.and(Flags::DENYOOM);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -21,16 +21,16 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_subcommands(&[
             CommandSpec::key(G, "xgroup|create", -5, GROW, create, "5.0.0", "Create a consumer group")
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-create")),
-            CommandSpec::key(G, "xgroup|setid", -5, WRITE_AND_READ, set_id, "5.0.0", "Set the ID after which a group continues")
+            CommandSpec::key(G, "xgroup|setid", -5, WRITE, set_id, "5.0.0", "Set the ID after which a group continues")
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-setid")),
-            CommandSpec::key(G, "xgroup|destroy", 4, WRITE_AND_READ, destroy, "5.0.0", "Delete a group with its consumers and pending entries")
+            CommandSpec::key(G, "xgroup|destroy", 4, WRITE, destroy, "5.0.0", "Delete a group with its consumers and pending entries")
                 .with_work(work::DESTROY_GROUP)
-                .changing_groups().with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-destroy")),
+                .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-destroy")),
             CommandSpec::key(G, "xgroup|createconsumer", 5, GROW, create_consumer, "6.2.0", "Add a consumer to a group")
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-createconsumer")),
-            CommandSpec::key(G, "xgroup|delconsumer", 5, WRITE_AND_READ, delete_consumer, "5.0.0", "Delete a consumer with its pending entries")
+            CommandSpec::key(G, "xgroup|delconsumer", 5, WRITE, delete_consumer, "5.0.0", "Delete a consumer with its pending entries")
                 .with_work(work::DELETE_CONSUMER)
-                .changing_groups().with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-delconsumer")),
+                .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-delconsumer")),
             CommandSpec::session(G, "xgroup|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands"),
         ]),
 ];

@@ -26,8 +26,7 @@ mod work;
 
 use super::error::CommandError;
 use super::execution::Execution;
-use super::size::{self, ElementBound};
-use super::spec::{self, CommandSpec, ElementArg, Flags};
+use super::spec::{self, ElementArg, Flags};
 use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Classes;
@@ -39,18 +38,7 @@ const G: spec::Group = spec::Group::of_type("stream", "@stream", Classes::STREAM
     .with_element(ElementArg::Absent);
 /// A read that returns entries or names.
 const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
-/// Writes also change counters and indexes, so their records may be larger than their arguments.
-const WRITE: Flags = Flags::WRITE.and(Flags::UNBOUNDED_WRITES);
-/// A write whose reply may be longer than its arguments.
-const WRITE_AND_READ: Flags = WRITE.and(Flags::UNBOUNDED);
-
-impl CommandSpec {
-    /// Sets the size of a command that changes the state of groups. A transaction only counts the arguments of such a
-    /// command, so that the length of the stream doesn't matter.
-    const fn changing_groups(self) -> CommandSpec {
-        self.with_size(size::stored_and_arguments).with_elements(ElementBound::Zero)
-    }
-}
+const WRITE: Flags = Flags::WRITE;
 
 /// The stream at a key, if there is one. Refuses a value of another kind.
 #[inline]

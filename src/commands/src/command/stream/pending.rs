@@ -3,7 +3,7 @@
 use super::args::{self, is};
 use super::delivery::DELIVERIES_MAX;
 use super::work;
-use super::{G, READ, WRITE, WRITE_AND_READ, apply, find_group, group_at, quoted, reply};
+use super::{G, READ, WRITE, apply, find_group, group_at, quoted, reply};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
@@ -11,13 +11,14 @@ use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::value::stream::{GroupId, Pending, Stream, StreamId, Update};
+use std::ops::RangeInclusive;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xack", -4, WRITE.and(Flags::FAST), xack, "5.0.0", "Acknowledge entries, so that they are no longer pending in a group")
-        .changing_groups().with_events(Events::Silent).with_misses(Misses::AllKeys),
-    CommandSpec::key(G, "xnack", -7, WRITE_AND_READ.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
-        .changing_groups().with_events(Events::Silent),
+        .with_events(Events::Silent).with_misses(Misses::AllKeys),
+    CommandSpec::key(G, "xnack", -7, WRITE.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
+        .with_events(Events::Silent),
     CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED), xpending, "5.0.0", "Summarize or list the pending entries of a group")
         .with_work(work::PENDING),
 ];
@@ -92,28 +93,50 @@ pub(super) fn is_idle(pending: &Pending, idle_ms_min: u64, now_ms: u64) -> bool 
     pending.consumer.is_none() || now_ms.saturating_sub(pending.delivered_ms) >= idle_ms_min
 }
 
+/// The pending entries that XPENDING lists.
+pub(super) struct Query<'a> {
+    pub idle_ms_min: u64,
+    pub count: usize,
+    ids: RangeInclusive<StreamId>,
+    consumer: Option<&'a [u8]>,
+}
+
+impl<'a> Query<'a> {
+    /// Parses `[IDLE ms] start end count [consumer]`.
+    pub fn parse(words: &[&'a [u8]]) -> Result<Query<'a>, CommandError> {
+        let (idle_ms_min, rest) = match words {
+            rest if !(3..=6).contains(&rest.len()) => return Err(CommandError::Syntax),
+            [word, ms, rest @ ..] if is(word, "IDLE") => (args::count(ms)? as u64, rest),
+            rest => (0, rest),
+        };
+        let [first, last, count, consumer @ ..] = rest else { return Err(CommandError::Syntax) };
+        let (count, ids) = (args::count(count)?, args::range(first, last)?);
+        Ok(Query { idle_ms_min, count, ids, consumer: consumer.first().copied() })
+    }
+
+    /// The entries in the range that belong to the consumer, whether they are idle or not.
+    pub fn listed<'s>(&self, stream: &Stream<'s>, group: GroupId) -> Box<dyn Iterator<Item = Pending> + 's> {
+        match self.consumer.map(|name| stream.consumer(group, name)) {
+            None => Box::new(stream.pending_in(group, self.ids.clone())),
+            Some(Some(consumer)) => Box::new(stream.pending_of(group, consumer.id, self.ids.clone())),
+            Some(None) => Box::new(std::iter::empty()),
+        }
+    }
+}
+
 /// `XPENDING key group [[IDLE ms] start end count [consumer]]`
 fn xpending(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (idle_ms_min, rest) = match &e.args[3..] {
-        [] => return summary(e),
-        rest if !(3..=6).contains(&rest.len()) => return Err(CommandError::Syntax),
-        [word, ms, rest @ ..] if is(word, "IDLE") => (args::count(ms)? as u64, rest),
-        rest => (0, rest),
-    };
-    let [first, last, count, consumer @ ..] = rest else { return Err(CommandError::Syntax) };
-    let (count, ids) = (args::count(count)?, args::range(first, last)?);
+    if e.args.len() == 3 {
+        return summary(e);
+    }
+    let query = Query::parse(&e.args[3..])?;
     let (key, now_ms, start) = (e.key(1), e.keys.now_ms(), e.reply.out.len());
     let (stream, group) = group_at(e.keys, key, e.args[2])?;
-    let listed: &mut dyn Iterator<Item = Pending> =
-        match consumer.first().map(|name| stream.consumer(group.id, name)) {
-            None => &mut stream.pending_in(group.id, ids),
-            Some(Some(consumer)) => &mut stream.pending_of(group.id, consumer.id, ids),
-            Some(None) => &mut std::iter::empty(),
-        };
-    let idle = listed
+    let idle = query
+        .listed(&stream, group.id)
         .inspect(|_| e.budget.add(LOOKUP_STEPS / 4))
-        .filter(|pending| is_idle(pending, idle_ms_min, now_ms));
-    reply::all(&mut e.reply, start, idle.take(count), |out, pending| {
+        .filter(|pending| is_idle(pending, query.idle_ms_min, now_ms));
+    reply::all(&mut e.reply, start, idle.take(query.count), |out, pending| {
         out.array(4);
         reply::id(out, pending.id);
         out.bulk(owner(&stream, group.id, pending));

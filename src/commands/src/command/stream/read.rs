@@ -5,7 +5,7 @@ use super::delivery::{Delivery, Names};
 use super::reply::{self, List};
 use super::waiting;
 use super::work;
-use super::{G, READ, WRITE_AND_READ, check_name, group_at, no_key_or_group, stream_at};
+use super::{G, READ, WRITE, check_name, group_at, no_key_or_group, stream_at};
 use crate::command::blocking::{AwaitedKeys, Blocking, Sources, Until};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
@@ -25,11 +25,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Entries),
-    CommandSpec::key(G, "xreadgroup", -7, WRITE_AND_READ.and(Flags::METERED), read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
+    CommandSpec::key(G, "xreadgroup", -7, WRITE.and(Flags::METERED), read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
         .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Deliverable)
-        .changing_groups().with_events(Events::Direct).with_misses(Misses::AllKeys),
+        .with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];
 
 /// A read that may block writes its consumer's seen time at most this often while it finds nothing, because that write

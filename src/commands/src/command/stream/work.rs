@@ -2,9 +2,10 @@
 
 use super::args::{self, RefPolicy, is};
 use super::delivery::INDEXED_MAX;
+use super::pending::{Query, is_idle};
 use super::read::{Options, Source};
 use super::trim::Trim;
-use crate::command::work::estimates::{number, option};
+use crate::command::work::estimates::option;
 use crate::command::work::{Estimation, READ_STEPS, WRITE_STEPS, Work, sum};
 use ringdove_core::key::KeyRef;
 use ringdove_store::value::stream::{Group, Stream, StreamId};
@@ -49,12 +50,27 @@ pub const AUTO_CLAIM: Work = Work::Custom(|e| {
 });
 /// XPENDING. With IDLE, it may skip any number of pending entries.
 pub const PENDING: Work = Work::Custom(|e| {
-    of_group(e, 1, WRITE_STEPS, |stream, group| match &e.args[3..] {
-        [] => stream.consumer_count(group.id),
-        [word, _, count, ..] if !is(word, "IDLE") => {
-            stream.pending_count(group.id).min(number(count).unwrap_or(0) as usize)
-        }
-        _ => stream.pending_count(group.id),
+    let Some((stream, group)) = e
+        .value(e.args[1])
+        .and_then(|value| value.as_stream())
+        .and_then(|it| Some((it, it.group(e.args[2])?)))
+    else {
+        return 0;
+    };
+    let steps = |count: usize| of_stream(e, e.args[1], WRITE_STEPS, |_| count);
+    if e.args.len() == 3 {
+        return steps(stream.consumer_count(group.id));
+    }
+    let Ok(query) = Query::parse(&e.args[3..]) else { return 0 };
+    let len = stream.pending_count(group.id);
+    if query.idle_ms_min == 0 || query.count == 0 {
+        return steps(len.min(query.count));
+    }
+    e.probe((steps(len), len as u64), query.count, || {
+        let listed =
+            query.listed(&stream, group.id).map(|it| is_idle(&it, query.idle_ms_min, e.stored.now_ms));
+        // The search also ends with the range.
+        Some(listed.chain(std::iter::repeat(true)))
     })
 });
 /// XGROUP DESTROY.

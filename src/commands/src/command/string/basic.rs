@@ -23,7 +23,8 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "get", 2, PLAIN_READ, get, "1.0.0", "Get the value of a key"),
-    CommandSpec::key(S, "set", -3, WRITE.and(Flags::CHEAP).and(Flags::OPTION_RETURNS_VALUES), set, "1.0.0", "Set the string value of a key")
+    CommandSpec::key(S, "set", -3, WRITE.and(Flags::CHEAP), set, "1.0.0", "Set the string value of a key")
+        .with_bounded(|args| !args[3..].iter().any(|word| ["GET", "IFDEQ", "IFDNE"].iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))))
         .with_events(Events::Custom(events::set))
         .with_misses(Misses::If(events::has_get_option)),
     CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Set the value of a key, only if the key does not exist")

@@ -6,7 +6,6 @@ use super::events;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, string_or_empty};
-use crate::command::size::arguments;
 use crate::command::spec::{CommandSpec, Flags};
 use crate::command::work::{Estimation, Work, estimates};
 use ringdove_core::limits::VALUE_BYTES_MAX;
@@ -17,7 +16,6 @@ use ringdove_store::value::string::StringValue;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
         .with_work(Work::Custom(steps))
-        .with_size(up_to_last)
         .with_events(Events::Custom(events::bitfield)),
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),
 ];
@@ -153,11 +151,6 @@ fn needed(operations: &[Operation]) -> usize {
         Operation::Set(field, ..) | Operation::Increment(field, ..) => field.end(),
     });
     ends.max().unwrap_or(0)
-}
-
-fn up_to_last(args: &[&[u8]], stored: usize) -> usize {
-    let operations = args.get(2..).and_then(|args| parse(args, VALUE_BYTES_MAX as usize, true).ok());
-    arguments(args, 0) + stored.max(operations.map_or(0, |operations| needed(&operations)))
 }
 
 fn steps(e: &Estimation<'_>) -> u64 {

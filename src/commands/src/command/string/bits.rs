@@ -4,12 +4,10 @@ use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at, string_or_empty};
-use crate::command::size::{arguments, stored_and_arguments};
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::work::{Estimation, Work, estimates};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
-use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_store::value::string::StringValue;
 use ringdove_store::{Patch, Value};
@@ -23,7 +21,6 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
     CommandSpec::key(B, "setbit", 4, WRITE.and(Flags::METERED), setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
         .with_work(Work::Custom(|e| estimates::patch(e, estimates::number(e.args[2]).unwrap_or(0) / 8)))
-        .with_size(up_to_offset)
         .with_events(Events::Changed("setbit")),
     CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count set bits in a string")
         .with_work(Work::Custom(|e| selected(e, 2).map_or(0, |(_, range)| range.bytes().len() as u64))),
@@ -34,15 +31,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::READ_SOURCES)
         .with_keys(KeySpec::of_range(2, -1, 1))
         .with_changes(Changed::First)
-        .with_size(stored_and_arguments)
         .with_events(Events::Stored("set")),
 ];
-
-/// An upper bound on the bytes that SETBIT writes. The command pads the string with zeros up to its offset.
-fn up_to_offset(args: &[&[u8]], stored: usize) -> usize {
-    let end = args.get(2).and_then(|text| offset(parse_integer(text), VALUE_BYTES_MAX as usize).ok());
-    arguments(args, 0) + stored.max(end.map_or(0, |offset| offset / 8 + 1))
-}
 
 /// Checks that a bit offset lies within a string of `bytes_max` bytes.
 pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, CommandError> {

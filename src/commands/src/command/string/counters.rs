@@ -4,7 +4,6 @@ use super::long_double::Extended;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, string_at};
-use crate::command::size::arguments;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use ringdove_core::number::parse_integer;
 use ringdove_store::Value;
@@ -23,16 +22,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Decrement the integer value of a key by the given number")
         .with_events(Events::Changed("incrby")),
     CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::RETURNS_VALUES), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount")
-        .with_size(float)
         .with_events(Events::Changed("incrbyfloat")),
 ];
-
-/// An upper bound on the length of INCRBYFLOAT's result, which can be much longer than its arguments (as for `1e4000`).
-const FLOAT_BYTES_MAX: usize = 5 << 10;
-
-pub(in crate::command) fn float(args: &[&[u8]], _: usize) -> usize {
-    arguments(args, 0) + FLOAT_BYTES_MAX
-}
 
 fn incr(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     add(e, 1)

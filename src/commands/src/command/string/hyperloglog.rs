@@ -20,7 +20,6 @@ const H: Group = Group::of_strings("hyperloglog", "@hyperloglog");
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
-        .with_size(sketch)
         .with_events(Events::Changed("pfadd")),
     CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies)
         .with_work(estimates::SKETCHES),
@@ -28,14 +27,9 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::SKETCHES)
         .with_keys(KeySpec::ALL)
         .with_changes(Changed::First)
-        .with_size(sketch)
         .with_events(Events::Changed("pfadd"))
         .with_misses(Misses::AllKeys),
 ];
-
-fn sketch(_: &[&[u8]], stored: usize) -> usize {
-    stored.max(HEADER + DENSE)
-}
 
 const REGISTERS: usize = 1 << INDEX_BITS;
 /// The number of hash bits that select the register. The remaining bits determine the register's value.

@@ -1,6 +1,5 @@
 //! INCREX, which increments a counter within bounds and sets its expiry in one step, as a rate limiter needs.
 
-use super::counters::float;
 use super::long_double::Extended;
 use super::options::{ExpiryUnit, positive_expiry, unit_of};
 use crate::command::error::CommandError;
@@ -12,13 +11,11 @@ use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::Value;
 
-const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::OPTION_RETURNS_VALUES);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::STRING, "increx", -2, WRITE, increx, "8.8.0", "Increment the number at a key within optional bounds, and set its expiration")
-        // The reply consists of two numbers.
-        .with_size(|args, stored| 2 * float(args, stored))
         .with_events(Events::Custom(send_events)),
 ];
 

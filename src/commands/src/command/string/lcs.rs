@@ -8,7 +8,7 @@ use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 use ringdove_store::value::string::StringValue;
 
-const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[

@@ -4,10 +4,8 @@ use super::events;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, reply_range, string_at, string_or_empty};
-use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::work::{Work, estimates};
-use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_store::Patch;
 use std::ops::Range;
@@ -19,25 +17,14 @@ const S: Group = Group::STRING;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Append a value to a key")
         .with_work(Work::Custom(|e| estimates::patch(e, 0)))
-        .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::append)),
     CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key"),
     CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "setrange", 4, WRITE.and(Flags::METERED), setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
         .with_work(Work::Custom(|e| estimates::patch(e, estimates::number(e.args[2]).unwrap_or(0))))
-        .with_size(patched)
         .with_events(Events::Changed("setrange")),
 ];
-
-/// An upper bound on the bytes that SETRANGE writes. The command pads the string with zeros up to its offset.
-fn patched(args: &[&[u8]], stored: usize) -> usize {
-    let offset = args.get(2).and_then(|offset| parse_integer(offset));
-    let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    // Ignore an offset beyond the maximum length of a value, because the command refuses it.
-    let offset = offset.filter(|&offset| offset <= VALUE_BYTES_MAX as usize).unwrap_or_default();
-    stored_and_arguments(args, stored.max(offset))
-}
 
 fn append(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, tail, default_ms) = (e.key(1), e.args[2], e.default_expiry());

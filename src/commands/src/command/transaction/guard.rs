@@ -1,57 +1,90 @@
-//! Applies the limits of [`budget`](crate::command::budget) to a whole transaction. A transaction that exceeds its
-//! budget, or whose results don't fit into memory, is undone completely.
+//! Measures a transaction after each command, and undoes it completely once it exceeds a limit. The limits apply to its
+//! reply, to its writes, and to the work and the results that [`budget`](crate::command::budget) describes.
+//!
+//! The undo log makes a short transaction about a third more expensive, so a transaction that cannot reach a limit is
+//! not measured.
 
 use super::Part;
 use crate::command::budget::{Budget, Limit};
 use crate::command::error::CommandError;
 use crate::command::execution::Execution;
-use crate::command::spec::Flags;
+use crate::command::spec::{CommandSpec, Flags};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
+
+/// The maximum bytes of records that a transaction or a script may write. At `Level::FIRST`, they must fit in one
+/// message, together with the deduplication record of an exactly-once write.
+pub(in crate::command) const WRITTEN_BYTES_MAX: usize = OPERATION_RECORDS_BYTES_MAX - (128 << 10);
+/// A transaction of [bounded](CommandSpec::is_bounded) commands is measured only if it has more words or bytes than this.
+/// The most that such a command yields is a key of 64 KiB for two words, as RANDOMKEY does.
+const UNMEASURED_WORDS_MAX: usize = 1_024;
+const UNMEASURED_BYTES_MAX: usize = 1 << 20;
 
 /// Watches one transaction while its commands run.
 pub(super) struct Guard<'a> {
     /// The budget that all commands share.
     pub budget: Budget<'a>,
-    /// False if no command can exceed the budget. Such a transaction needs no undo log.
-    is_metered: bool,
+    /// False if the transaction cannot reach a limit.
+    is_measured: bool,
+    /// False if the transaction is not measured, if it only reads, or if the caller keeps an undo log.
     has_undo_log: bool,
     /// The offset of the transaction's reply in the output.
     start: usize,
+    /// The size of the log after the previous command.
+    logged_bytes: usize,
+    /// The size of the records that count toward [`WRITTEN_BYTES_MAX`].
+    written_bytes: usize,
 }
 
 impl<'a> Guard<'a> {
     /// Begins to watch. The caller must call [`Guard::end`] unless [`Guard::check`] fails.
-    pub fn begin(e: &mut Execution<'a, '_>, parts: &[Part<'_>], start: usize) -> Guard<'a> {
-        let is_metered = parts.iter().any(|part| part.spec.flags.has(Flags::METERED));
-        let has_undo_log = is_metered && e.spec.is_write() && !e.keys.has_undo_log();
+    pub fn begin(e: &mut Execution<'a, '_>, parts: &[Part<'_>]) -> Guard<'a> {
+        let is_measured = e.args.len() > UNMEASURED_WORDS_MAX
+            || e.args.iter().map(|word| word.len()).sum::<usize>() > UNMEASURED_BYTES_MAX
+            || !parts.iter().all(|part| part.spec.is_bounded(part.args));
+        let has_undo_log = is_measured && e.spec.is_write() && !e.keys.has_undo_log();
         if has_undo_log {
             e.keys.begin_transaction();
         }
-        Guard { budget: Budget::of_transaction(e.args), is_metered, has_undo_log, start }
+        let (start, logged_bytes) = (e.reply.out.len(), e.keys.logged_bytes());
+        let budget = Budget::of_transaction(e.args);
+        Guard { budget, is_measured, has_undo_log, start, logged_bytes, written_bytes: 0 }
     }
 
-    /// Whether a command has built a long reply, and has then replaced the reply by an error.
-    pub fn has_long_reply(&self) -> bool {
-        self.budget.exceeded() == Some(Limit::Reply)
-    }
-
-    /// Undoes the transaction and fails if the last command has exceeded a limit.
-    pub fn check(&self, e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-        let error = match self.budget.exceeded() {
-            _ if !self.is_metered => return Ok(()),
-            Some(Limit::Memory) => CommandError::ResultExceedsMemory,
-            Some(Limit::Reply) => {
-                CommandError::err("the transaction was undone, because a reply is too long")
-            }
-            None if e.check_work(&self.budget).is_ok() => return Ok(()),
-            Some(Limit::Work) | None => CommandError::err(
-                "the transaction was undone, because its commands repeat too much work; send fewer commands at a time",
-            ),
-        };
+    /// Undoes the transaction and fails if it exceeds a limit now that `command` has run.
+    pub fn check(&mut self, e: &mut Execution<'_, '_>, command: &CommandSpec) -> Result<(), CommandError> {
+        if !self.is_measured {
+            return Ok(());
+        }
+        let before = std::mem::replace(&mut self.logged_bytes, e.keys.logged_bytes());
+        if counts_records(command) {
+            self.written_bytes += self.logged_bytes.saturating_sub(before);
+        }
+        let Some(error) = self.exceeded(e) else { return Ok(()) };
         if self.has_undo_log {
             e.keys.roll_back();
         }
         e.reply.out.truncate(self.start);
         Err(error)
+    }
+
+    /// The error for the limit that the transaction has exceeded, if there is one.
+    fn exceeded(&self, e: &Execution<'_, '_>) -> Option<CommandError> {
+        let reason = match self.budget.exceeded() {
+            Some(Limit::Memory) => return Some(CommandError::ResultExceedsMemory),
+            Some(Limit::Reply) => "was undone, because a reply is too long",
+            None if self.written_bytes > WRITTEN_BYTES_MAX => {
+                "is too large: its writes exceed 64 MiB, so it was undone; send fewer commands at a time"
+            }
+            None if e.reply.out.len() - self.start > OPERATION_BYTES_MAX => {
+                "is too large: its reply exceeds 64 MiB, so it was undone; send fewer commands at a time"
+            }
+            None if e.check_work(&self.budget).is_ok() => return None,
+            Some(Limit::Work) | None => {
+                "was undone, because its commands repeat too much work; send fewer commands at a time"
+            }
+        };
+        Some(CommandError::err(format_args!("the transaction {reason}")))
     }
 
     /// Keeps the writes of the transaction.
@@ -60,4 +93,10 @@ impl<'a> Guard<'a> {
             e.keys.commit();
         }
     }
+}
+
+/// Whether the records of a command count toward [`WRITTEN_BYTES_MAX`]. The budget bounds those of a metered command on
+/// collections, such as SUNIONSTORE. Nodes that support collections accept the records of an operation in several messages.
+fn counts_records(command: &CommandSpec) -> bool {
+    !(command.flags.has(Flags::METERED) && command.group.kinds.iter().any(|kind| kind.is_aggregate()))
 }

@@ -10,8 +10,8 @@
 
 mod guard;
 mod list;
-pub(super) mod size;
 
+pub(super) use guard::WRITTEN_BYTES_MAX;
 pub use list::CommandList;
 pub(super) use list::next_command;
 
@@ -33,11 +33,9 @@ use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
-use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::Keyspace;
-use size::Size;
 
 const R: Group = Group::RINGDOVE;
 /// The index of the argument with the number of watched keys.
@@ -188,43 +186,16 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     let (watched, commands) = split(&e.args[WATCHED_AT..])?;
     let parts = validate(watched, commands, Some(slot), e.spec, spread, context.places)?;
-    let size = size::check(watched.iter().step_by(2).copied(), &parts, e.keys, e.map)?;
-
-    let start = e.reply.out.len();
     if has_changed(watched, e.keys, e.map)? {
         e.reply.null_array();
         return Ok(());
     }
-    let guard = Guard::begin(e, &parts, start);
-    let logged_bytes = e.keys.logged_bytes();
+    let mut guard = Guard::begin(e, &parts);
     e.reply.array(parts.len());
-    let (mut unbounded, mut is_full) = (Size::default(), false);
-    for part in parts {
-        let before = (e.reply.out.len(), e.keys.logged_bytes());
-        // Once a reply has been too long, skip the remaining reads whose size was not estimated in advance. Their
-        // replies would probably be discarded too.
-        let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
-        if !is_skipped {
-            run_part_within(&guard.budget, e.keys, e.map, part.spec, part.args, &mut e.reply);
-            guard.check(e)?;
-            is_full |= guard.has_long_reply();
-        }
-        if part.is_measured() {
-            let replied = e.reply.out.len() - before.0;
-            if !is_skipped && size.replied + unbounded.replied + replied <= OPERATION_BYTES_MAX {
-                unbounded.replied += replied;
-            } else {
-                is_full = true;
-                e.reply.out.truncate(before.0);
-                e.reply.error("ERR the reply is too long for a transaction; send fewer commands at a time");
-            }
-        }
-        if part.has_unbounded_writes() {
-            unbounded.written += e.keys.logged_bytes() - before.1;
-        }
+    for Part { spec, args } in parts {
+        run_part_within(&guard.budget, e.keys, e.map, spec, args, &mut e.reply);
+        guard.check(e, spec)?;
     }
-    debug_assert!(e.reply.out.len() - start - unbounded.replied <= size.replied, "{size:?}");
-    debug_assert!(e.keys.logged_bytes() - logged_bytes - unbounded.written <= size.written, "{size:?}");
     guard.end(e);
     Ok(())
 }

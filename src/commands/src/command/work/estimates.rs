@@ -2,32 +2,29 @@
 //! that parser.
 
 use super::{Estimation, Extent, READ_STEPS, SKIP_STEPS, WRITE_STEPS, Work, sum};
-use crate::command::budget::KEY_STEPS;
+use crate::command::budget::{KEY_STEPS, share_steps};
 use crate::command::keys::scan::ScanArgs;
 use ringdove_core::glob::wildcard_len;
 use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use ringdove_core::number::parse_integer;
-use ringdove_store::EntryKind;
 use ringdove_store::value::string::StringValue;
 
 /// The steps for visiting a key in a scan of the partition.
 const SCANNED_KEY_STEPS: u64 = 256;
 /// The steps for one member of an input of a union, an intersection, a difference or a sort.
-const COMBINE_STEPS: u64 = 2 * WRITE_STEPS;
+pub const COMBINE_STEPS: u64 = 2 * WRITE_STEPS;
 /// The steps for one byte of a serialized value, which may hold a compressed element in every few bytes.
 const PAYLOAD_BYTE_STEPS: u64 = 64;
 /// The steps for copying, hashing and logging one byte of a string's pages.
 const PAGE_BYTE_STEPS: u64 = 2;
 
-/// LREM usually removes few items, even if it may remove all. If it may remove at least this many, and the search takes at
-/// most [`COUNTING_STEPS_MAX`], its estimate counts the matching items.
-const COUNTED_MATCHES_MIN: u64 = 8_192;
-const COUNTING_STEPS_MAX: u64 = 4_000_000;
-
 /// Returns or processes the whole value at the first key.
 pub const READ_ALL: Work = Work::Custom(|e| e.first().all(READ_STEPS));
-/// Writes the whole value at the first key to another key.
-pub const COPY_ALL: Work = Work::Custom(|e| e.first().all(WRITE_STEPS / 2));
+/// Writes the whole value at the first key to another key, or shares the elements of a large collection with that key.
+pub const COPY_ALL: Work = Work::Custom(|e| match e.value(e.args[1]) {
+    Some(value) if e.stored.may_share && value.is_large_collection() => share_steps(&value),
+    value => value.as_ref().map(Extent::of).unwrap_or_default().all(WRITE_STEPS / 2),
+});
 /// Visits all bytes of all sources.
 pub const READ_SOURCES: Work = Work::Custom(|e| sum(e.sources().map(|source| source.all(READ_STEPS))));
 /// Merges the HyperLogLog sketches at all keys.
@@ -50,29 +47,20 @@ fn intersection(e: &Estimation<'_>) -> u64 {
     smallest.saturating_mul(count)
 }
 
-/// Like [`INTERSECTION`], but stops at a final LIMIT option. If the first members of the smallest source reach a small
-/// limit, the command does not visit the others.
+/// Like [`INTERSECTION`], but stops at a final LIMIT option.
 pub const COUNTED_INTERSECTION: Work = Work::Custom(|e| {
-    const PROBED_MAX: usize = 16;
-    let keys = || e.spec.keys.of(e.args);
-    let limit = option(&e.args[e.args.len() - 2..], "LIMIT")
-        .filter(|&limit| (1..=PROBED_MAX as u64).contains(&limit));
-    let is_reached = limit.filter(|_| keys().count() <= PROBED_MAX).is_some_and(|limit| {
-        let mut names: Vec<&[u8]> = keys().collect();
-        names.sort_unstable();
-        let set_at = |key: &&[u8]| {
-            e.value(key).and_then(|value| value.collection(value.kind())).filter(|_| !e.may_have_changed(key))
-        };
-        let Some(sets) = names.iter().map(set_at).collect::<Option<Vec<_>>>() else { return false };
-        let first = sets
-            .iter()
-            .min_by_key(|set| set.positions())
-            .into_iter()
-            .flat_map(|set| set.iter())
-            .take(PROBED_MAX);
-        first.filter(|member| sets.iter().all(|set| set.get(member.name).is_some())).count() as u64 >= limit
-    });
-    if is_reached { 0 } else { intersection(e) }
+    let Some(limit) = option(&e.args[e.args.len() - 2..], "LIMIT") else { return intersection(e) };
+    let len = e.sources().map(|set| set.len).min().unwrap_or(0);
+    e.probe((intersection(e), len), limit as usize, || {
+        // The command also sorts its keys, and so follows the same one of several equally small sets.
+        let mut keys: Vec<&[u8]> = e.spec.keys.of(e.args).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let sets = keys.iter().map(|key| e.value(key).and_then(|value| value.collection(value.kind())));
+        let mut sets = sets.collect::<Option<Vec<_>>>()?;
+        let smallest = sets.remove((0..sets.len()).min_by_key(|&at| sets[at].positions())?);
+        Some(smallest.iter().map(move |member| sets.iter().all(|set| set.get(member.name).is_some())))
+    })
 });
 /// Looks up the members of the first source in the other sources.
 pub const DIFFERENCE: Work = Work::Custom(|e| {
@@ -80,8 +68,6 @@ pub const DIFFERENCE: Work = Work::Custom(|e| {
     let first = passes.next().unwrap_or(0);
     sum(passes.map(|pass| pass.min(first))).saturating_add(first)
 });
-/// Sorts the collection at the first key. Every BY, GET or STORE option adds a lookup for each element.
-pub const SORT: Work = Work::Custom(|e| e.first().all(COMBINE_STEPS).saturating_mul(e.args.len() as u64 / 2));
 
 /// Removes as many elements as the argument after the key says, or else one.
 pub const POP: Work = Work::Custom(|e| {
@@ -97,22 +83,6 @@ pub const PICK: Work = Work::Custom(|e| match e.args.get(2).and_then(|count| par
     None => 0,
     Some(count @ 0..) => e.first().part(count.unsigned_abs(), WRITE_STEPS),
     Some(count) => e.first().draws(count.unsigned_abs(), WRITE_STEPS),
-});
-/// Compares the items of a list with an argument, up to the number in a MAXLEN option.
-pub const SEARCH: Work = Work::Custom(|e| {
-    let count_max = option(&e.args[3..], "MAXLEN").filter(|&count| count > 0 && !e.spec.is_write());
-    e.first().part(count_max.unwrap_or(u64::MAX), SKIP_STEPS)
-});
-/// Like [`SEARCH`], and removes as many items as the argument after the key says. A count of 0 means all.
-pub const SEARCH_AND_REMOVE: Work = Work::Custom(|e| {
-    let (list, count) = (e.first(), parse_integer(e.args[2]).filter(|&count| count != 0));
-    let mut removed = count.map_or(u64::MAX, i64::unsigned_abs).min(list.len);
-    if removed >= COUNTED_MATCHES_MIN && list.all(SKIP_STEPS) <= COUNTING_STEPS_MAX {
-        let items = e.value(e.args[1]).and_then(|value| value.collection(EntryKind::List));
-        let matches = items.map_or(0, |items| items.iter().filter(|item| item.value == e.args[3]).count());
-        removed = removed.min(matches as u64);
-    }
-    sum([list.all(SKIP_STEPS), list.part(removed, WRITE_STEPS / 2)])
 });
 
 /// HSCAN and similar commands.

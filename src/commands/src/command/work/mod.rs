@@ -5,10 +5,10 @@
 //! [`Work`]. The unit is the step of `budget.rs`, which is roughly a nanosecond.
 //!
 //! An estimate that is too high costs one hand-off between threads, whereas an estimate that is too low stalls other
-//! clients. Estimates therefore assume the worst about the contents of a collection, for example that a search finds
-//! nothing. They do assume that the elements of a collection have similar sizes. The bytes of single values and
-//! arguments are not counted unless the command processes them, because the size limits of operations and replies
-//! already bound the time for copying them.
+//! clients. Estimates therefore assume the worst about the contents of a collection. A search is taken to find nothing,
+//! unless a [probe](Estimation::probe) shows that it ends early. Estimates do assume that the elements of a collection
+//! have similar sizes. The bytes of single values and arguments are not counted unless the command processes them,
+//! because the size limits of operations and replies already bound the time for copying them.
 
 pub(super) mod estimates;
 #[cfg(test)]
@@ -22,7 +22,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::Access;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::string::StringValue;
-use ringdove_store::{Arena, Shard, Value};
+use ringdove_store::{Arena, EntryKind, Shard, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -36,6 +36,13 @@ pub(super) const WRITE_STEPS: u64 = 512;
 const FEW_ARGS_MAX: usize = 128;
 /// The assumed size of an element of a small collection, whose elements can only be counted by visiting them.
 const SMALL_ELEMENT_BYTES: u64 = 8;
+
+/// A probe takes at most this many steps.
+const PROBE_STEPS_MAX: u64 = 1_000_000;
+/// A search is probed only if it may take this many steps, so a probe that fails adds little to the search.
+const PROBED_STEPS_MIN: u64 = 4 * PROBE_STEPS_MAX;
+/// Once the estimate of a transaction has reached this many steps, it is long work anyway, so no further elements are compared.
+const EXAMINED_TRANSACTION_STEPS_MAX: u64 = 10 * PROBE_STEPS_MAX;
 
 /// How the work of a command depends on stored data. Every command also takes [`WRITE_STEPS`] for each argument.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +62,10 @@ pub struct Stored<'a> {
     pub shard: &'a Shard,
     /// The memory that holds the entries.
     pub arena: &'a Arena,
+    /// The wall time at which the command would run, in milliseconds.
+    pub now_ms: u64,
+    /// Whether the record of a copied collection is known to refer to its source, instead of repeating the elements.
+    pub may_share: bool,
 }
 
 /// The size of a value. A whole string has no elements.
@@ -103,6 +114,8 @@ pub(super) struct Estimation<'a> {
     added: Option<&'a BTreeMap<&'a [u8], u64>>,
     /// The sum of `added` over the keys that the estimate has looked at.
     added_steps: Cell<u64>,
+    /// The steps of the earlier commands of the transaction.
+    earlier_steps: u64,
 }
 
 impl<'a> Estimation<'a> {
@@ -155,6 +168,33 @@ impl<'a> Estimation<'a> {
         })
     }
 
+    /// Whether the estimate may take the time to compare stored elements.
+    pub fn may_examine(&self) -> bool {
+        self.earlier_steps < EXAMINED_TRANSACTION_STEPS_MAX
+    }
+
+    /// The steps for a search that takes `all_steps` if it visits all its `len` elements, but ends at its `wanted`th match.
+    /// If the search may be long, this function runs its beginning. `search` yields for each element whether it matches.
+    pub fn probe<I: Iterator<Item = bool>>(
+        &self,
+        (all_steps, len): (u64, u64),
+        wanted: usize,
+        search: impl FnOnce() -> Option<I>,
+    ) -> u64 {
+        let element_steps = all_steps.div_ceil(len.max(1)).max(1);
+        let probed_max = (PROBE_STEPS_MAX / element_steps) as usize;
+        if all_steps < PROBED_STEPS_MIN || !(1..=probed_max).contains(&wanted) || !self.may_examine() {
+            return all_steps;
+        }
+        // An earlier command of the transaction may remove the matches.
+        if self.spec.keys.of(self.args).any(|key| self.may_have_changed(key)) {
+            return all_steps;
+        }
+        let visits = (1..).zip(search().into_iter().flatten().take(probed_max));
+        let last = visits.filter(|&(_, is_match)| is_match).nth(wanted - 1);
+        last.map_or(all_steps, |(visited, _): (u64, bool)| visited * element_steps)
+    }
+
     fn steps(&self) -> u64 {
         let steps = match self.spec.work {
             Work::Arguments => 0,
@@ -183,7 +223,8 @@ impl CommandSpec {
         if !self.accepts(args.len()) {
             return 0;
         }
-        Estimation { spec: self, args, map, stored, added: None, added_steps: Cell::new(0) }.steps()
+        Estimation { spec: self, args, map, stored, added: None, added_steps: Cell::new(0), earlier_steps: 0 }
+            .steps()
     }
 
     /// Whether the command's [`CollectionRead`](super::CollectionRead) certainly takes at most `steps_max` steps.
@@ -218,11 +259,18 @@ pub(super) fn transaction(e: &Estimation<'_>) -> u64 {
         let args_steps = args.len() as u64 * WRITE_STEPS;
         let mut steps = args_steps;
         if is_estimated(spec) {
-            steps = Estimation { spec, args, added: Some(&added), added_steps: Cell::new(0), ..*e }.steps();
+            // A later command may visit the elements of a copy, so these count as added even if they are shared.
+            let stored = Stored { may_share: e.stored.may_share && left == 1, ..e.stored };
+            let (added, added_steps) = (Some(&added), Cell::new(0));
+            steps = Estimation { spec, args, map: e.map, stored, added, added_steps, earlier_steps: total }
+                .steps();
             (total, left) = (total.saturating_add(steps - args_steps), left - 1);
         }
         if spec.is_write() && left > 0 {
-            let adds = spec.flags.has(Flags::DENYOOM) || spec.extends(args);
+            // A command without DENYOOM may still move data between its keys, or add pending entries to a stream.
+            let adds = spec.flags.has(Flags::DENYOOM)
+                || spec.keys.of(args).nth(1).is_some()
+                || spec.group.kinds == [EntryKind::Stream];
             let steps = if adds { steps.saturating_add(estimates::bytes_of(args)) } else { 0 };
             for (key, _) in spec.accesses(args).filter(|(_, access)| *access != Access::Read) {
                 let sum = added.entry(key).or_default();

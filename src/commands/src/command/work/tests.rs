@@ -53,7 +53,8 @@ const LONG: &str = "
     XTRIM stream MAXLEN ~ 0 LIMIT 0; XTRIM stream MAXLEN 19999 ACKED; XDELEX stream DELREF IDS 9 1*9;
     XACKDEL stream g ACKED IDS 9 1*9; XAUTOCLAIM stream g bob 0 0 COUNT 20000; XPENDING stream g - + 20000;
     XPENDING stream g IDLE 1 - + 1; XGROUP DESTROY stream g; XGROUP DELCONSUMER stream g ann; XINFO GROUPS stream;
-    XINFO CONSUMERS stream behind; XINFO STREAM stream FULL COUNT 0";
+    XINFO CONSUMERS stream behind; XINFO STREAM stream FULL COUNT 0; SORT set BY nosort LIMIT 0 1;
+    SORT list BY nosort LIMIT 1 -1; SINTERCARD 2 set set LIMIT 9000; GEOSEARCH zset FROMMEMBER 1 BYRADIUS 1 km COUNT 9000 ANY";
 
 /// Bounded uses of the same data.
 const SHORT: &str = "
@@ -68,7 +69,9 @@ const SHORT: &str = "
     XRANGE stream - + COUNT 10; XRANGE stream 100 200; XREVRANGE stream 200 100; XREAD STREAMS stream 19990;
     XREAD STREAMS stream $; XREADGROUP GROUP behind ann COUNT 10 STREAMS stream >; XREADGROUP GROUP g ann STREAMS stream >;
     XACK stream g 1; XPENDING stream g; XPENDING stream g - + 10; XAUTOCLAIM stream g bob 0 0 COUNT 10;
-    XINFO STREAM stream; XINFO CONSUMERS stream g; XDELEX stream IDS 9 1*9; LRANGE set 0 -1; XRANGE list - +";
+    XINFO STREAM stream; XINFO CONSUMERS stream g; XDELEX stream IDS 9 1*9; LRANGE set 0 -1; XRANGE list - +;
+    SORT list BY nosort LIMIT 9000 2; SORT_RO zset BY nosort DESC LIMIT 0 2 GET #; SINTERCARD 2 set set LIMIT 40;
+    ZINTERCARD 2 set zset LIMIT 1; GEOSEARCH zset FROMMEMBER 1 BYRADIUS 1 km COUNT 2 ANY; XPENDING stream g IDLE 1 19990 + 1";
 
 fn node_with_data() -> TestNode {
     let mut node = TestNode::new(1);

@@ -113,7 +113,7 @@ impl Partition {
         if let Some(reason) = primary.obstacle_to(&cx, op) {
             return Executed::NotNow(reason);
         }
-        if op.spec.may_be_long(op.args) && cx.steps_of(op) > cx.lane.short_steps_max() {
+        if op.spec.may_be_long(op.args) && cx.steps_of(op, false) > cx.lane.short_steps_max() {
             return Executed::Long;
         }
         let cx = &mut cx;
