@@ -332,6 +332,11 @@ impl Arena {
         self.entry_bytes + self.index_bytes + self.bookkeeping_bytes()
     }
 
+    /// The number of bytes in values that have allocations of their own, such as long strings.
+    pub fn large_bytes(&self) -> u64 {
+        self.large_bytes
+    }
+
     /// The number of bytes taken from the system: [`bytes_held`](Arena::bytes_held) plus the free slots.
     pub fn bytes_resident(&self) -> u64 {
         self.block_bytes + self.large_bytes + self.index_bytes + self.bookkeeping_bytes()

@@ -12,6 +12,8 @@ use std::ops::Range;
 
 /// A shorter string stays whole, because rewriting it costs little more than rewriting one page.
 const PAGED_BYTES_MIN: usize = 4 << 10;
+/// A shorter string is converted without a check of the memory, as a short value is stored.
+const CHECKED_BYTES_MIN: usize = 256 << 10;
 
 /// Bytes that replace those from an offset on.
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +70,17 @@ impl Keyspace<'_> {
     /// (0 means never). A missing key counts as an empty string. A long string is converted to
     /// [pages](crate::value::paged_string) if the cluster's level allows that.
     ///
+    /// Returns the number of bytes that were copied. Returns `None`, and changes nothing, if a transaction has no
+    /// [room](Keyspace::room_bytes) for a conversion: the whole string stays in memory until the transaction ends.
+    ///
     /// The patches must ascend without overlapping. Callers check the limits and the kind of the live value first.
-    pub fn patch(&mut self, key: KeyRef<'_>, len_min: usize, patches: &[Patch<'_>], expire_at_ms: u64) {
+    pub fn patch(
+        &mut self,
+        key: KeyRef<'_>,
+        len_min: usize,
+        patches: &[Patch<'_>],
+        expire_at_ms: u64,
+    ) -> Option<usize> {
         debug_assert!(patches.is_sorted_by(|first, second| first.range().end <= second.at));
         let found = self.shard.find(self.arena, &key);
         let old: Option<StringValue<'_>> =
@@ -80,8 +91,13 @@ impl Keyspace<'_> {
         if !old.is_paged() && (len < PAGED_BYTES_MIN || self.context.level < Level::PAGED_STRINGS) {
             new.read(0..len, &mut bytes);
             self.put_at(found, key, Value::string(&bytes), expire_at_ms, None);
-            return;
+            return Some(len);
         }
+        let converted: usize = if old.is_paged() { 0 } else { old.len() };
+        if self.undo_log.is_some() && converted >= CHECKED_BYTES_MIN && converted as u64 > self.room_bytes() {
+            return None;
+        }
+        let (old_len, was_paged) = (old.len(), old.is_paged());
         let pages: Vec<PageNumber> = new.pages();
         let mut changes: Vec<u8> = Vec::with_capacity(pages.len() * (PAGE_BYTES + 8));
         for &number in &pages {
@@ -92,10 +108,14 @@ impl Keyspace<'_> {
             self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
         if self.undo_log.is_none() {
             self.change_at(found, key, EntryKind::PagedString, &changes, expire_at_ms, used);
-            return;
+        } else {
+            let head = self.changed_head(key, EntryKind::PagedString, expire_at_ms, used);
+            if !was_paged {
+                self.note_conversion(&key, old_len);
+            }
+            self.defer_pages(&key, &head, &pages, old_len);
+            self.change_with_undo_at(found, key, &head, &changes);
         }
-        let head = self.changed_head(key, EntryKind::PagedString, expire_at_ms, used);
-        self.defer_pages(&key, &head, &pages);
-        self.change_with_undo_at(found, key, &head, &changes);
+        Some(converted + changes.len())
     }
 }

@@ -178,6 +178,11 @@ impl<'a> Value<'a> {
         self.elements.map_or(self.bytes.len(), |elements| elements.bytes() as usize)
     }
 
+    /// Like [`len`](Value::len), but the same for both forms of a string.
+    pub fn content_len(&self) -> usize {
+        self.as_string().map_or(self.len(), |string| string.len())
+    }
+
     /// Whether the value has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -2,6 +2,7 @@
 
 use super::{CommandSpec, Flags, Route, all};
 use crate::session::testing::{TestNode, command, sent};
+use ringdove_core::ids::Level;
 use std::collections::BTreeSet;
 
 /// The commands without [`Flags::METERED`] that run at a partition. A new command either gets that flag and a case in
@@ -105,7 +106,6 @@ const AMPLIFIED: &[(&str, &str)] = &[
     ("2000 XPENDING stream g IDLE 99999 - + 1", UNDONE),
     ("400 XAUTOCLAIM stream g bob 99999 0 COUNT 9999", UNDONE),
     ("400 XTRIM stream MAXLEN 0 ACKED", UNDONE),
-    ("200 APPEND text x", UNDONE),
     ("200 SET text v IFDEQ 0123456789abcdef", UNDONE),
     ("20000 COPY set out REPLACE", UNDONE),
     ("50 XCLAIM large g bob 0 1", UNDONE),
@@ -201,6 +201,24 @@ fn amplified_commands_are_refused_and_write_nothing() {
         assert_eq!(ask(&mut node, &versions), before, "{form}, after {wrong:?}");
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// A change in place costs little, unless each repetition has to copy or create the string again.
+#[test]
+fn changes_of_strings_count_what_they_copy() {
+    let repeated = |node: &mut TestNode, forms: &str| {
+        let commands: Vec<Vec<String>> = forms.split(';').map(words).collect();
+        let copies = std::iter::repeat_n(commands, 200).flatten();
+        ask(node, &[words("MULTI")].into_iter().chain(copies).chain([words("EXEC")]).collect::<Vec<_>>())
+    };
+    let mut node = node_with_data();
+    node.table.level = Level::DURABLE;
+    assert!(repeated(&mut node, "APPEND text x").starts_with(UNDONE));
+    node.table.level = Level::NEWEST;
+    for forms in ["SETBIT out 8000000 1; DEL out", "COPY text out REPLACE; SETBIT out 0 1"] {
+        assert!(repeated(&mut node, forms).starts_with("-ERR the transaction"), "{forms}");
+    }
+    assert!(repeated(&mut node, "APPEND text x").starts_with("*200 "));
 }
 
 #[test]

@@ -49,8 +49,8 @@ fn records(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         e.reply.null();
         return Ok(());
     };
-    if view.value.len() > bytes_max {
-        e.reply.count(view.value.len() as u64);
+    if view.value.content_len() > bytes_max {
+        e.reply.count(view.value.content_len() as u64);
         return Ok(());
     }
     let mut records = Vec::new();

@@ -12,7 +12,7 @@ use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::resp::{LARGE_BYTES_MIN, Proto, ReplyWriter};
 use ringdove_store::value::string::StringValue;
-use ringdove_store::{EntryView, Keyspace, Value};
+use ringdove_store::{EntryView, Keyspace, Patch, Value};
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -162,6 +162,19 @@ impl<'a> Execution<'a, '_> {
             self.budget.add(value.len() as u64);
             self.keys.put(key, value, expire_at_ms);
         }
+    }
+
+    /// Changes parts of a string, as [`Keyspace::patch`] describes.
+    pub(super) fn patch(
+        &mut self,
+        key: KeyRef<'_>,
+        len_min: usize,
+        patches: &[Patch<'_>],
+        expire_at_ms: u64,
+    ) -> Result<(), CommandError> {
+        let copied: Option<usize> = self.keys.patch(key, len_min, patches, expire_at_ms);
+        self.budget.add(copied.ok_or(CommandError::ResultExceedsMemory)? as u64);
+        Ok(())
     }
 }
 

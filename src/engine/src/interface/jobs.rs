@@ -20,9 +20,7 @@
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
-use crate::lane::{
-    Absence, BusyLane, Job, LaneId, LaneInput, Parked, ScriptInProgress, Work, are_records_long,
-};
+use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Parked, RecordWork, ScriptInProgress, Work};
 use crate::message::{self, AppendError, Message, Records};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
@@ -167,7 +165,8 @@ impl Engine {
         let Some((partition, lane)) = self.enter(records.partition) else {
             return self.refuse_records(from, records);
         };
-        if !are_records_long(records, partition.partial_group.bytes(), steps_max)
+        let work = RecordWork::new(partition.replica.as_ref(), &lane.memory.arena, steps_max);
+        if !work.is_message_long(records, partition.partial_group.bytes())
             || !partition.expects(from, records)
         {
             return partition.records(lane, from, frame, records);

@@ -216,7 +216,7 @@ impl OpenRewrite {
                 if let Progress::Before(from) = progress
                     && let Some(entry) = shard.get(arena, KeyRef::new(*map, key))
                 {
-                    reader.add_rest(&entry, from.clone(), out);
+                    reader.add_rest(&entry, from.clone());
                 }
             }
             reader

@@ -10,15 +10,6 @@ use crate::partition::primary::Executed;
 use bytes::Bytes;
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::Unavailable;
-use ringdove_store::EntryKind;
-use ringdove_store::record::{self, Effect};
-
-/// The steps (about a nanosecond each) for applying one byte of the elements of a collection.
-const ELEMENT_BYTE_STEPS: u64 = 64;
-/// The steps for applying one byte of the pages of a string.
-const PAGE_BYTE_STEPS: u64 = 2;
-/// The steps for applying a record, apart from its elements.
-const RECORD_STEPS: u64 = 256;
 
 /// What a job does.
 pub(crate) enum Work {
@@ -73,36 +64,4 @@ impl Job {
         // Encoding a large result for the followers is long work too.
         lane.flush();
     }
-}
-
-/// Whether applying `message` takes more than `steps_max` steps. `earlier_bytes` is the size of the earlier parts of the
-/// same operation, which are applied together with the last part.
-#[inline]
-pub(crate) fn are_records_long(message: &Records<'_>, earlier_bytes: usize, steps_max: u64) -> bool {
-    let bytes = (earlier_bytes + message.records.len()) as u64;
-    if message.goes_on || message.count == 0 || bytes * ELEMENT_BYTE_STEPS <= steps_max {
-        return false;
-    }
-    steps_exceed(message.records, earlier_bytes as u64 * ELEMENT_BYTE_STEPS, steps_max)
-}
-
-/// Whether applying `records` takes more than `steps_max` steps.
-pub(crate) fn records_are_long(records: &[u8], steps_max: u64) -> bool {
-    records.len() as u64 * ELEMENT_BYTE_STEPS > steps_max && steps_exceed(records, 0, steps_max)
-}
-
-fn steps_exceed(mut records: &[u8], mut steps: u64, steps_max: u64) -> bool {
-    while steps <= steps_max
-        && let Ok(effect) = record::decode(&mut records)
-    {
-        steps += RECORD_STEPS;
-        if let Effect::Change { changes: value, kind, .. } | Effect::Put { value, kind, .. } = effect {
-            steps += match kind {
-                EntryKind::String => 0,
-                EntryKind::PagedString => value.len() as u64 * PAGE_BYTE_STEPS,
-                _ => value.len() as u64 * ELEMENT_BYTE_STEPS,
-            };
-        }
-    }
-    steps > steps_max
 }

@@ -76,6 +76,34 @@ fn patches_agree_with_a_model_in_and_outside_transactions() {
     }
 }
 
+/// The strings that such loops replace stay in memory until the transaction ends.
+#[test]
+fn a_transaction_pays_for_each_string_that_it_creates_or_converts_again() {
+    const LEN: usize = 300_000;
+    let [source, copy] = KEYS.map(|key| KeyRef::new(UNNAMED, key));
+    let mut primary = Primary::new();
+    primary.put(source.key, &vec![1; LEN]);
+    primary.log.set_sharing(true);
+    let mut keys = primary.keyspace();
+    let (value, patches) =
+        (keys.peek(source).expect("a string").value.to_buf(), [Patch { at: 0, bytes: b"!" }]);
+    keys.begin_transaction();
+    for round in 0..3 {
+        keys.put_copy(copy, source, &value, 0);
+        keys.patch(copy, 0, &patches, 0);
+        assert_eq!(keys.logged_bytes() / LEN, round);
+    }
+    for round in 3..6 {
+        keys.delete(copy);
+        keys.patch(copy, LEN, &[], 0);
+        assert_eq!(keys.logged_bytes() / LEN, round);
+    }
+    keys.arena_bytes_max = 0;
+    assert_eq!(keys.patch(source, 0, &patches, 0), None, "both forms do not fit");
+    keys.roll_back();
+    assert!(keys.patch(source, 0, &patches, 0) > Some(LEN));
+}
+
 #[test]
 fn pages_take_little_more_memory_than_their_string() {
     let mut primary = Primary::new();

@@ -14,17 +14,37 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(crate) struct DeferredPages {
     by_key: BTreeMap<(MapId, Box<[u8]>), BTreeSet<PageNumber>>,
+    /// The hashes of the keys whose strings the transaction has converted to pages.
+    converted: BTreeSet<u64>,
     /// The bytes that count as logged on behalf of these pages.
     bytes: usize,
 }
 
 impl Keyspace<'_> {
-    /// Notes that the transaction is about to change these pages, and logs the string's new version and expiry.
-    pub(crate) fn defer_pages(&mut self, key: &KeyRef<'_>, head: &EntryView<'_>, pages: &[PageNumber]) {
+    /// Notes that the transaction converts a whole string of `len` bytes. The first conversion at a key is free. Later
+    /// ones count as writes, which bounds the memory of the strings that a loop replaces.
+    pub(crate) fn note_conversion(&mut self, key: &KeyRef<'_>, len: usize) {
+        if let Some(undo_log) = &mut self.undo_log
+            && !undo_log.pages.converted.insert(key.hash)
+        {
+            undo_log.pages.bytes += len;
+        }
+    }
+
+    /// Notes that the transaction is about to change these pages of a string of `old_len` bytes, and logs the string's new
+    /// version and expiry. A page counts as a write when it is first changed, and whenever it is created.
+    pub(crate) fn defer_pages(
+        &mut self,
+        key: &KeyRef<'_>,
+        head: &EntryView<'_>,
+        pages: &[PageNumber],
+        old_len: usize,
+    ) {
         let Some(undo_log) = &mut self.undo_log else { return };
-        let DeferredPages { by_key, bytes } = &mut undo_log.pages;
+        let DeferredPages { by_key, bytes, .. } = &mut undo_log.pages;
         let deferred: &mut BTreeSet<PageNumber> = by_key.entry((key.map, key.key.into())).or_default();
-        *bytes += pages.iter().filter(|&&page| deferred.insert(page)).count() * PAGE_BYTES;
+        *bytes += pages.iter().filter(|&&page| deferred.insert(page) || page.start() >= old_len).count()
+            * PAGE_BYTES;
         let EntryView { map, expire_at_ms, version, .. } = *head;
         self.log.push_hashed(&Effect::Expire { map, key: key.key, expire_at_ms, version }, Some(key.hash));
     }

@@ -216,7 +216,7 @@ fn check_copied_bytes(
     }
     let whole = command.keys.iter().enumerate().filter(|&(index, _)| (spec.excerpts)(args, index).is_none());
     let mut values = whole.filter_map(|(_, &(map, key))| keys.look(KeyRef::new(map, key)));
-    if values.any(|view| view.value.len() > BYTES_MAX) { Err(too_large()) } else { Ok(()) }
+    if values.any(|view| view.value.content_len() > BYTES_MAX) { Err(too_large()) } else { Ok(()) }
 }
 
 impl Trial {

@@ -190,7 +190,7 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     });
     let replies: Vec<Option<i128>> = replies.collect();
     if !edit.is_empty() || needed > string.len() {
-        edit.store(e, key, needed, expire_at_ms);
+        edit.store(e, key, needed, expire_at_ms)?;
     }
     e.reply.array(replies.len());
     for reply in replies {

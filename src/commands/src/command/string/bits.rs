@@ -90,7 +90,7 @@ fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let was_set: bool = old & mask(offset) != 0;
     if was_set != is_set || offset / 8 >= string.len() {
         let new: u8 = if is_set { old | mask(offset) } else { old & !mask(offset) };
-        e.keys.patch(key, 0, &[Patch { at: offset / 8, bytes: &[new] }], expire_at_ms);
+        e.patch(key, 0, &[Patch { at: offset / 8, bytes: &[new] }], expire_at_ms)?;
     }
     e.reply.integer(i64::from(was_set));
     Ok(())

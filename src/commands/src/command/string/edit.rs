@@ -1,5 +1,6 @@
 //! Scattered changes of a string's bytes, which a command collects before it stores them.
 
+use crate::command::error::CommandError;
 use crate::command::execution::Execution;
 use ringdove_core::key::KeyRef;
 use ringdove_store::Patch;
@@ -34,9 +35,15 @@ impl Edit {
     }
 
     /// Applies the changes to the string at `key`, which is padded to at least `len_min` bytes.
-    pub fn store(&self, e: &mut Execution<'_, '_>, key: KeyRef<'_>, len_min: usize, expire_at_ms: u64) {
+    pub fn store(
+        &self,
+        e: &mut Execution<'_, '_>,
+        key: KeyRef<'_>,
+        len_min: usize,
+        expire_at_ms: u64,
+    ) -> Result<(), CommandError> {
         let patches: Vec<Patch<'_>> =
             self.0.iter().map(|(&at, byte)| Patch { at, bytes: std::slice::from_ref(byte) }).collect();
-        e.keys.patch(key, len_min, &patches, expire_at_ms);
+        e.patch(key, len_min, &patches, expire_at_ms)
     }
 }

@@ -247,7 +247,7 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if let Some(view) = view.filter(|view| is_dense(&view.value)) {
         let (edit, expire_at_ms) = (add_to_dense(&view.value, &e.args[2..]), view.expire_at_ms);
         if !edit.is_empty() {
-            edit.store(e, key, 0, expire_at_ms);
+            edit.store(e, key, 0, expire_at_ms)?;
         }
         e.reply.integer(i64::from(!edit.is_empty()));
         return Ok(());
@@ -315,7 +315,8 @@ mod tests {
                 let (sketch, mut added) = (StringValue::Whole { bytes: &dense, large: None }, Registers(registers.0.clone()));
                 let edit = add_to_dense(&sketch, &[&element]);
                 prop_assert_eq!(edit.is_empty(), !added.add(&element));
-                prop_assert!(edit.is_empty() || edit.read::<{ HEADER + DENSE }>(&sketch, 0)[..] == added.encode_densely());
+                let edited: [u8; HEADER + DENSE] = edit.read(&sketch, 0);
+                prop_assert!(edited[..] == added.encode_densely());
             }
             let error = (registers.count() as f64 - f64::from(elements)).abs() / f64::from(elements.max(100));
             prop_assert!(error < 0.05, "{} instead of {elements}", registers.count());

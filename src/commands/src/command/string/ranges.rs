@@ -31,7 +31,7 @@ fn append(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (old, expire_at_ms) = string_or_empty(e.keys, key, default_ms)?;
     let (at, len) = (old.len(), old.len() + tail.len());
     e.check_value_len(len)?;
-    e.keys.patch(key, len, &[Patch { at, bytes: tail }], expire_at_ms);
+    e.patch(key, len, &[Patch { at, bytes: tail }], expire_at_ms)?;
     e.reply.integer(len as i64);
     Ok(())
 }
@@ -76,7 +76,7 @@ fn setrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if !bytes.is_empty() {
         let end = at.checked_add(bytes.len()).filter(|&end| end <= bytes_max);
         len = len.max(end.ok_or(CommandError::ValueTooLong)?);
-        e.keys.patch(key, len, &[Patch { at, bytes }], expire_at_ms);
+        e.patch(key, len, &[Patch { at, bytes }], expire_at_ms)?;
     }
     e.reply.integer(len as i64);
     Ok(())

@@ -52,13 +52,10 @@ impl Reader {
         Reader { cursor, ..Reader::default() }
     }
 
-    /// Reads an entry wherever the cursor is. A small entry is appended at once, and a large collection is queued for
-    /// reading from the sort key `from` on.
-    pub fn add_rest(&mut self, entry: &EntryView<'_>, from: SortKey, out: &mut Vec<u8>) {
-        match entry.value.is_large_collection() {
-            true => self.large.push(Unread { from, ..Unread::of(entry.map, entry.key.into()) }),
-            false => record::encode(&whole(entry), out),
-        }
+    /// Queues an entry for reading, wherever the cursor is. A large collection is read from the sort key `from` on.
+    pub fn add_rest(&mut self, entry: &EntryView<'_>, from: SortKey) {
+        let from: SortKey = if entry.value.is_large_collection() { from } else { SortKey::new() };
+        self.large.push(Unread { from, ..Unread::of(entry.map, entry.key.into()) });
     }
 
     /// Whether everything was read.

@@ -4,7 +4,7 @@ use super::entries::{self, Kind};
 use super::locks::{Held, Locks};
 use super::step::{self, CallId, Prepare, TransactionId, Vote};
 use super::{AGAIN_US, WAIT, refuse, refuse_stuck};
-use crate::lane::{Activity, records_are_long};
+use crate::lane::{Activity, RecordWork};
 use crate::partition::primary::{Context, Executed, Primary, ReplyTo};
 use ringdove_commands::command::distributed::{Form, LockSet, Request, Trial, TrialError, TrialLimits};
 use ringdove_commands::command::{CommandError, Environment};
@@ -71,7 +71,7 @@ impl Primary {
             }
             return Err(NoTrial::NotRun(WAIT));
         }
-        if records_are_long(borrowed, cx.lane.short_steps_max()) {
+        if RecordWork::new(None, &cx.lane.memory.arena, cx.lane.short_steps_max()).is_long(borrowed) {
             return Err(NoTrial::NotRun(Executed::Long));
         }
         let fits = |&(map, _): &(_, &[u8])| {
@@ -240,7 +240,9 @@ impl Primary {
         let committed: Option<[&[u8]; 2]> = prepared.zip(lent).map(|((_, own), lent)| [own, lent]);
         let (mut records, mut notices): (Vec<u8>, Vec<Notice>) = Default::default();
         for (more_notices, more_records) in committed.into_iter().flatten().map(entries::decode_changes) {
-            if records_are_long(more_records, cx.lane.short_steps_max()) {
+            if RecordWork::new(Some(cx.replica), &cx.lane.memory.arena, cx.lane.short_steps_max())
+                .is_long(more_records)
+            {
                 return Executed::Long;
             }
             records.extend_from_slice(more_records);
