@@ -62,8 +62,9 @@ impl Engine {
     /// See [`Backend::take_pushes`](ringdove_commands::session::Backend::take_pushes).
     pub(crate) fn take_pushes(&mut self, now: Now, connection: ConnectionId, replied_before: u64) -> Pushes {
         self.node.view.set_now(now);
-        // The connection's own writes may have invalidated keys.
-        self.collect();
+        // The connection's own writes may have invalidated keys, and the keys that its scripts have read must be
+        // registered before those reads end.
+        self.collect_all();
         self.node.take_pushes(connection, replied_before)
     }
 
