@@ -245,6 +245,10 @@ impl Node {
                     let operation = router.awaited(from, forward_id);
                     if let Some(command) = operation.and_then(|forwarded| local_command(forwarded.reply_to)) {
                         clients.tracking.track_reported(command, partition, epoch, keys);
+                        // A local report cannot end the wait, because it may belong to a run before a redirection.
+                        if let Some(script) = clients.tracking.scripts_mut(command) {
+                            script.is_awaited = false;
+                        }
                     }
                 }
                 Item::Cleared => clients.tracking.invalidate_all(),

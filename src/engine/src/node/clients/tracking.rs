@@ -150,7 +150,6 @@ impl Tracking {
         let is_outdated =
             self.coverage.get(partition.index()).is_some_and(|own| own.is_some_and(|own| own != epoch));
         let Some(script) = self.scripts_mut((connection, number)) else { return };
-        script.is_awaited = false;
         script.is_incomplete |= is_outdated;
         keys.into_iter().for_each(|key| self.track(connection, number, partition, key));
     }
