@@ -226,6 +226,7 @@ impl Engine {
                     self.message(from, message);
                 }
             }
+            LaneInput::Order(from, order) => self.order(from, order),
             LaneInput::Acked(from, mark) => {
                 lane.enter(mark.partition)
                     .into_iter()
@@ -317,6 +318,7 @@ impl Engine {
             }
         }
         absence.take_inputs().into_iter().for_each(|input| self.tell_lane(id, input));
+        self.tick_seals();
         let mut rest_us = 0;
         for &(primary, partition) in &absence.refused {
             let peers = &mut self.node.peers;

@@ -1,13 +1,17 @@
 //! Executes the orders of the controller, in particular seals. A seal is a replica's promise to accept no more records
 //! of an epoch. It is reported to the controller once the leases that this node granted to the old primary have
 //! expired.
+//!
+//! Orders and reports for the partitions of a busy lane wait for that lane. The controller's repetitions would not be
+//! enough, because a long script keeps its lane busy nearly all the time.
 
 use super::Engine;
 use crate::controller::{Order, Report, Sealed, SealedPartition};
-use crate::lane::NodeView;
+use crate::lane::{LaneId, LaneInput, NodeView};
 use crate::message::Message;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A seal that is reported to the controller once a lease has run out.
 struct PendingSeal {
@@ -26,10 +30,17 @@ pub(super) struct PendingSeals {
 }
 
 impl PendingSeals {
-    /// Adds a seal. It replaces an earlier seal of the same kind, from the same controller, for the same old primary.
+    /// Adds a seal. For its partitions, it replaces earlier seals of the same kind, from the same controller, for the same
+    /// old primary.
     fn insert(&mut self, seal: PendingSeal) {
         let key = |seal: &PendingSeal| (seal.deposed, seal.controller, seal.recovery);
-        self.pending.retain(|pending| key(pending) != key(&seal));
+        let named: BTreeSet<PartitionId> = seal.partitions.iter().map(|&(id, _)| id).collect();
+        self.pending.retain_mut(|pending| {
+            key(pending) != key(&seal) || {
+                pending.partitions.retain(|(id, _)| !named.contains(id));
+                !pending.partitions.is_empty()
+            }
+        });
         self.pending.push(seal);
     }
 
@@ -55,7 +66,10 @@ impl Engine {
             Order::Seal { deposed, partitions } => self.seal(from, deposed, partitions, false),
             Order::SealEligible { deposed, partitions } => self.seal(from, deposed, partitions, true),
             Order::Merge { partition, .. } | Order::Handover { partition, .. }
-                if self.lanes.is_busy(partition) => {}
+                if let Some(absence) = self.lanes.absence_of(partition) =>
+            {
+                absence.queue(LaneInput::Order(from, order));
+            }
             Order::Merge { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.send_delta(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
@@ -77,9 +91,21 @@ impl Engine {
         mut partitions: Vec<(PartitionId, Epoch)>,
         recovery: bool,
     ) {
+        let mut busy: BTreeMap<LaneId, Vec<(PartitionId, Epoch)>> = BTreeMap::new();
+        for sealed in partitions.extract_if(.., |(id, _)| self.lanes.is_busy(*id)) {
+            self.lanes
+                .lane_id(sealed.0)
+                .into_iter()
+                .for_each(|lane| busy.entry(lane).or_default().push(sealed));
+        }
+        for (lane, partitions) in busy {
+            let order: Order = match recovery {
+                true => Order::SealEligible { deposed, partitions },
+                false => Order::Seal { deposed, partitions },
+            };
+            self.tell_lane(lane, LaneInput::Order(controller, order));
+        }
         let Engine { lanes, node, .. } = self;
-        // The controller repeats the order for the partitions of busy lanes.
-        partitions.retain(|&(id, _)| !lanes.is_busy(id));
         // Promise at most the next epoch, because a promise of an epoch that is never reached would close the partition
         // forever. If this node's table is outdated, it requests the newer table and receives the order again.
         let before = partitions.len();
@@ -112,9 +138,16 @@ impl Engine {
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
         let (me, now) = (self.node.view.me, self.node.view.now);
-        for PendingSeal { controller, deposed, recovery, partitions, .. } in
-            self.seals.take_ready(now.mono_us)
-        {
+        for mut seal in self.seals.take_ready(now.mono_us) {
+            let PendingSeal { controller, deposed, recovery, .. } = seal;
+            let partitions: Vec<(PartitionId, Epoch)> =
+                seal.partitions.extract_if(.., |(id, _)| !self.lanes.is_busy(*id)).collect();
+            if !seal.partitions.is_empty() {
+                self.seals.pending.push(seal);
+                if partitions.is_empty() {
+                    continue;
+                }
+            }
             if recovery {
                 let mut held = Vec::new();
                 for (id, epoch) in partitions {

@@ -1,6 +1,7 @@
 //! What the engine keeps in place of a busy lane: the lane's last figures, and the input that waits for its return.
 
 use super::{Lane, ScriptInProgress, Survey};
+use crate::controller::Order;
 use crate::message::AppendError;
 use crate::partition::Partition;
 use crate::partition::primary::ReplyTo;
@@ -72,6 +73,8 @@ impl Gone {
 pub(crate) enum LaneInput {
     /// An encoded message about one partition.
     Message(NodeId, Vec<u8>),
+    /// An order for partitions of the lane, and the node whose controller has given it.
+    Order(NodeId, Order),
     /// A follower has acknowledged records.
     Acked(NodeId, Mark),
     /// A follower has refused records.

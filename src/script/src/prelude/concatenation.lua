@@ -39,7 +39,7 @@ local function join_any(line, count, values)
       while first > 1 and as_string(values[first - 1]) do first -= 1 end
       values[last + 1] = right
       right, last = concat(values, "", first, last + 1), first - 1
-    elseif getmetatable(left) and type(left) ~= "string" or getmetatable(right) and type(right) ~= "string" then
+    elseif getmetatable(left) ~= nil and type(left) ~= "string" or getmetatable(right) ~= nil and type(right) ~= "string" then
       right, last = left .. right, last - 1
     else
       local culprit = type(if as_string(left) then right else left)

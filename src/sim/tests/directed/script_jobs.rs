@@ -3,6 +3,7 @@
 use crate::script::Stage;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, reply};
 use ringdove_sim::workload::Connections;
 
@@ -115,5 +116,24 @@ fn a_script_that_runs_out_of_time_is_never_told_to_retry() {
             let error = String::from_utf8(reply(&mut stage.cluster, script).unwrap()).unwrap();
             assert!(error.starts_with(TIMED_OUT), "{nodes} nodes, jobs of {job_us} µs: {error}");
         }
+    }
+}
+
+/// Regression: a lane that was in a job dropped the orders to seal, and a long script is nearly always in a job.
+#[test]
+fn a_long_script_delays_no_failover_in_its_lane() {
+    for seed in 0..3 {
+        let mut stage = stage(seed, 3);
+        let (survivor, dead) = (stage.primary(), stage.other());
+        let script = stage.send(survivor, &["EVAL", ENDLESS, "1", "{t}"]);
+        stage.cluster.run(SECOND_US / 4);
+        let table = stage.cluster.engine(survivor).table();
+        assert!(table.partitions.iter().any(|held| held.primary == dead && held.isr.contains(&survivor)));
+        stage.cluster.crash(dead);
+        let has_moved = |cluster: &Cluster| {
+            cluster.engine(survivor).table().partitions.iter().all(|held| held.primary != dead)
+        };
+        assert!(stage.cluster.run_until(6 * SECOND_US, has_moved), "seed {seed}");
+        assert_eq!(reply(&mut stage.cluster, script), None, "the script has ended too early");
     }
 }

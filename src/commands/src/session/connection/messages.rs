@@ -11,22 +11,32 @@ use ringdove_core::resp::{LARGE_BYTES_MIN, ReplyWriter};
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 impl Connection {
-    /// Whether a message may be put into the output now. If not, that may change when output has been written or a
+    /// Whether the connection can take a pub/sub message now. If not, that may change when output has been written or a
     /// reply has arrived.
     pub fn takes_messages(&self) -> bool {
         let pipeline = &self.pipeline;
-        let first_pending = pipeline.next - pipeline.pending.len() as u64;
-        first_pending >= pipeline.messages_after
-            && pipeline.split.is_none()
-            && pipeline.output_len() < OUTPUT_BYTES_MAX
-            && !pipeline.closing
+        let has_place: bool = pipeline.awaited_by_messages().is_none_or(|at| {
+            matches!(pipeline.pending[at].state, State::Confirming(_) | State::Ready(_))
+                && pipeline.pending_bytes < OUTPUT_BYTES_MAX
+        });
+        has_place && pipeline.has_room_for_pushes()
     }
 
-    /// Appends a pub/sub message to the output, and marks the output to be sent at once.
+    /// Whether an invalidation or a line of MONITOR may be put into the output now.
+    pub(super) fn takes_pushes(&self) -> bool {
+        self.pipeline.awaited_by_messages().is_none() && self.pipeline.has_room_for_pushes()
+    }
+
+    /// Appends a pub/sub message to the output, and marks the output to be sent at once. If a change of subscriptions is
+    /// not confirmed yet, the message follows that confirmation. Later changes can thus neither delay nor drop it.
     pub fn put_message(&mut self, message: &Delivery) {
-        let Pipeline { session, output, large_output, is_due, .. } = &mut self.pipeline;
+        let awaited: Option<usize> = self.pipeline.awaited_by_messages();
+        let Pipeline { session, output, large_output, pending, pending_bytes, is_due, .. } =
+            &mut self.pipeline;
+        let mut held: Vec<u8> = Vec::new();
         let Delivery { kind, pattern, channel, payload } = message;
-        let mut writer = ReplyWriter::new(output, session.proto());
+        let mut writer =
+            ReplyWriter::new(if awaited.is_some() { &mut held } else { output }, session.proto());
         writer.push(if pattern.is_some() { 4 } else { 3 });
         writer.bulk(match kind {
             Kind::Channel => b"message",
@@ -37,18 +47,34 @@ impl Connection {
             writer.bulk(pattern);
         }
         writer.bulk(channel);
-        if payload.len() < LARGE_BYTES_MIN {
+        if payload.len() < LARGE_BYTES_MIN || awaited.is_some() {
             writer.bulk(payload);
         } else {
             // All subscribers share the payload, also while it is being sent.
             let at = writer.bulk_framing(payload.len());
             large_output.push(Splice { at, bytes: payload.clone() });
         }
+        *pending_bytes += held.len();
+        match awaited.map(|at| &mut pending[at].state) {
+            Some(State::Confirming(reply)) => reply.append(&mut held),
+            Some(State::Ready(reply)) => reply.extend_from_slice(&held),
+            state => debug_assert!(state.is_none(), "the connection takes no messages"),
+        }
         *is_due = true;
     }
 }
 
 impl Pipeline {
+    /// The index in `pending` of the last command whose reply must precede new messages.
+    fn awaited_by_messages(&self) -> Option<usize> {
+        let first_pending: u64 = self.next - self.pending.len() as u64;
+        self.messages_after.min(self.next).checked_sub(first_pending + 1).map(|at| at as usize)
+    }
+
+    fn has_room_for_pushes(&self) -> bool {
+        self.split.is_none() && self.output_len() < OUTPUT_BYTES_MAX && !self.closing
+    }
+
     /// Sends the confirmations in `scratch` once the publishers at all nodes count the changed subscriptions.
     pub(super) fn confirm_subscriptions(&mut self, host: &mut impl Host) {
         if self.session.is_authenticated() && host.share_subscriptions(op_id(self.next, 0)) {

@@ -44,7 +44,7 @@ impl Connection {
     #[inline]
     pub fn put_pushes(&mut self, host: &mut impl Host) {
         if self.pipeline.has_pushes || self.pipeline.session.hooks.has(Hooks::TRACKING) {
-            self.pipeline.has_pushes = !self.takes_messages();
+            self.pipeline.has_pushes = !self.takes_pushes();
             if !self.pipeline.has_pushes {
                 self.pipeline.put_pushes(host);
             }
