@@ -12,7 +12,7 @@ use ringdove_testkit::tools;
 
 const LEN_DEFAULT: usize = 5_000;
 
-pub fn bench() -> Result<(), Failure> {
+fn bench() -> Result<(), Failure> {
     let file = costs::file()?;
     let cases = Case::all(&file);
     let missing = commands_without_case(&cases);
@@ -45,19 +45,9 @@ pub fn bench() -> Result<(), Failure> {
         println!("| `{command}` | {small_us:.0} µs | {large_us:.0} µs | {growth} | {valkey} |");
         failures.extend(costs.is_excessive().then(|| format!("{command}: its time grows too much")));
     }
-    if failures.is_empty() {
-        Ok(())
-    } else {
-        Err(failures
-            .join(
-                "
-",
-            )
-            .into())
-    }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }
 
-#[allow(dead_code)] // TMP
 fn main() {
     results::run("command_costs", bench);
 }

@@ -42,13 +42,6 @@ mod joining;
 mod key_types;
 mod large_collections;
 mod large_transactions;
-#[path = "../../benches/command_costs.rs"]
-mod tmp_bench; // TMP
-#[test]
-#[ignore]
-fn tmp_run() {
-    tmp_bench::bench().unwrap()
-} // TMP
 mod leaving;
 mod levels;
 mod long_scripts;

@@ -4,9 +4,10 @@ use ringdove::{Client, ClientConfig, Error, Event, Node, Subscription};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::program::ringdove;
-use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::tools;
 use ringdove_testkit::wait::eventually;
+use rustix::process::Signal;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -228,4 +229,23 @@ fn the_command_line_publishes_and_subscribes() {
     assert_eq!(lines.next().expect("a line").expect("text"), "news hello");
     listens.kill().expect("ours");
     listens.wait().expect("ended");
+}
+
+/// Regression: the message waited for the confirmation, and was dropped because its channel was left meanwhile.
+#[test]
+fn a_message_is_delivered_while_another_subscription_waits_for_a_silent_node() {
+    let cluster = Cluster::start(3);
+    let (mut subscriber, mut publisher) = (subscribed(&cluster, 0), cluster.connect(0));
+    cluster.nodes[2].signal(Signal::STOP);
+    subscriber.send(&encode(&["SUBSCRIBE", "other"])).expect("sent");
+    eventually("the subscription exists", HEAL_DEADLINE, || {
+        let Ok(Reply::Bulk(info)) = publisher.words("INFO stats") else { panic!("no INFO") };
+        let info = String::from_utf8_lossy(&info).into_owned();
+        if info.contains("pubsub_channels:2") { Ok(()) } else { Err(info) }
+    });
+    assert!(matches!(publisher.words("PUBLISH news last"), Ok(Reply::Integer(1..))));
+    subscriber.send(&encode(&["UNSUBSCRIBE", "news"])).expect("sent");
+    let kinds: Vec<String> = (0..2).map(|_| texts(subscriber.reply().expect("a reply")).remove(0)).collect();
+    cluster.nodes[2].signal(Signal::CONT);
+    assert_eq!(kinds, ["subscribe", "message"]);
 }

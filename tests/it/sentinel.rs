@@ -61,14 +61,8 @@ impl Setting {
 
     fn listener(self, node: &Process, subscription: &str) -> Resp {
         let mut resp = self.sentinel(node);
-        let words: Vec<&str> = subscription.split(' ').collect();
-        // Without the password for data, a command may have ten words.
-        let names_max =
-            if matches!(self, Setting::SeparatePassword | Setting::Open) { 9 } else { words.len() };
-        for names in words[1..].chunks(names_max) {
-            resp.send(&encode(&[&words[..1], names].concat())).unwrap();
-            names.iter().for_each(|name| assert!(hear(&mut resp).contains(name)));
-        }
+        expect(&mut resp, subscription, "subscribe");
+        subscription.split(' ').skip(2).for_each(|name| assert!(hear(&mut resp).contains(name)));
         resp
     }
 }

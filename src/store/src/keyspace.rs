@@ -9,7 +9,6 @@ use crate::record::{Effect, Limits, RecordLog};
 use crate::shard::{ScanLimit, Shard, now_s};
 use crate::undo_log::UndoLog;
 use crate::usage::Usage;
-use crate::value::collection::Collection;
 use crate::value::stream::BLOCK_LEN_DEFAULT;
 use crate::value::{EntryKind, Value, ValueBuf};
 use ringdove_core::database::DatabaseMaps;
@@ -21,15 +20,6 @@ use ringdove_core::notifications::{Classes, Notifications};
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
-
-/// Upper bounds on the size of a value in a reply, in bytes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ReplyLen {
-    /// The bound for the whole value.
-    pub whole: usize,
-    /// The bound for any single element of the value.
-    pub element: usize,
-}
 
 /// The context of a command: everything it needs besides the entries.
 #[derive(Clone, Copy, Debug)]
@@ -220,20 +210,6 @@ impl<'a> Keyspace<'a> {
     pub fn next_entropy(&mut self) -> u64 {
         self.context.entropy = mix(self.context.entropy, u64::MAX / 2);
         self.context.entropy
-    }
-
-    /// Upper bounds on the reply size of the value at `key`, even if the value has expired. Both are 0 if the key has
-    /// no entry. Doesn't count as a lookup.
-    pub fn reply_len(&self, key: &KeyRef<'_>) -> ReplyLen {
-        /// Protocol overhead in a reply for the name and the value of one element.
-        const OVERHEAD_BYTES: usize = 32;
-        let Some((_, id)) = self.shard.find(self.arena, key) else { return ReplyLen::default() };
-        let value = self.arena.view(id).value;
-        let elements = value.collection(value.kind()).as_ref().map_or(0, Collection::positions);
-        let whole = value.len() + elements * OVERHEAD_BYTES;
-        let element =
-            value.elements.map_or(whole, |elements| elements.element_bytes_max() + 2 * OVERHEAD_BYTES);
-        ReplyLen { whole, element }
     }
 
     /// The wall time of the batch, in milliseconds.

@@ -60,7 +60,7 @@ pub use block::PreparedBlock;
 pub use entry::{EntryView, prefetch as prefetch_entry};
 pub use eviction::{Candidate, Coldness, EvictionPolicy};
 pub use expiry::{Swept, TimelySweep};
-pub use keyspace::{Keyspace, KeyspaceContext, ReplyLen};
+pub use keyspace::{Keyspace, KeyspaceContext};
 pub use patch::Patch;
 pub use ringdove_core::key::KeyRef;
 pub use ringdove_core::large::{LargeInput, LargeValue};

@@ -114,7 +114,7 @@ impl<'a> Batch<'a> {
             let args_at = self.args.len();
             let common = match trust {
                 Trust::Authenticated => decoder.decode_common(rest, &mut front, &mut self.args),
-                Trust::Unauthenticated => None,
+                Trust::Unauthenticated | Trust::Sentinel => None,
             };
             let Some(consumed) = common else {
                 return match decoder.decode(rest, trust) {

@@ -357,6 +357,8 @@ impl Connection {
             }
             let trust = if pipeline.session.is_authenticated() {
                 Trust::Authenticated
+            } else if super::sentinel::is_admitted(&pipeline.session, host) {
+                Trust::Sentinel
             } else {
                 Trust::Unauthenticated
             };

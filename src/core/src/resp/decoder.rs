@@ -18,6 +18,8 @@ pub type CommonArgs<'a> = ArrayVec<&'a [u8], COMMON_ARGS_MAX>;
 pub(super) const LINE_BYTES_MAX: usize = 64 * 1024;
 /// The number of arguments a command may have before the connection is authenticated.
 const UNTRUSTED_ARGS_MAX: i64 = 10;
+/// The number of arguments for a client of Sentinel. Lettuce subscribes to more than a dozen events in one command.
+const SENTINEL_ARGS_MAX: i64 = 64;
 /// The number of bytes an argument may have before the connection is authenticated.
 const UNTRUSTED_BULK_BYTES_MAX: i64 = 16_384;
 
@@ -53,6 +55,8 @@ pub enum Trust {
     Authenticated,
     /// The client is not authenticated yet, and may only send commands just large enough to authenticate.
     Unauthenticated,
+    /// The client is not authenticated, but may use the node as a sentinel.
+    Sentinel,
 }
 
 /// A protocol violation. The client receives the text as an error, and the connection is closed.
@@ -270,7 +274,8 @@ impl Decoder {
             if count > self.limits.args_max as i64 {
                 return Err(self.exceed(Limit::Arguments(self.limits.args_max), rest, next, invalid));
             }
-            if trust == Trust::Unauthenticated && count > UNTRUSTED_ARGS_MAX {
+            let args_max = if trust == Trust::Sentinel { SENTINEL_ARGS_MAX } else { UNTRUSTED_ARGS_MAX };
+            if trust != Trust::Authenticated && count > args_max {
                 return Err(self.exceed(
                     UNAUTHENTICATED_LIMIT,
                     rest,
@@ -305,7 +310,7 @@ impl Decoder {
                         invalid,
                     ));
                 }
-                if trust == Trust::Unauthenticated && length > UNTRUSTED_BULK_BYTES_MAX {
+                if trust != Trust::Authenticated && length > UNTRUSTED_BULK_BYTES_MAX {
                     return Err(self.exceed(
                         UNAUTHENTICATED_LIMIT,
                         rest,
