@@ -106,10 +106,9 @@ impl Engine {
     pub fn begin_segment(&mut self, now: Now) {
         let omits_catalog = self.config().mutation.is(Mutant::SegmentWithoutCatalog);
         let since = if omits_catalog { self.table().version } else { TableVersion(0) };
-        for table in [Some(self.table().clone()), self.installer.table().cloned()].into_iter().flatten() {
-            // Other threads may have added records since the last write, and a segment must begin with the table.
-            self.journal_table_ahead(&table, since);
-        }
+        // Other threads may have added records since the last write, and a segment must begin with the table. The journal
+        // may have the latest table already, and a replay of an older one would discard the records of new learners.
+        self.journal_table_ahead(&self.latest_table().clone(), since);
         self.journal_identity(now, self.node.recovery.former_level(&self.node.view));
     }
 
