@@ -194,6 +194,12 @@ impl NodeView {
         self.now.mono_us < self.majority_until_us
     }
 
+    /// Whether this node has regained its majority, but still lacks a table that was made in the meantime.
+    #[inline]
+    pub fn has_missed_tables(&self) -> bool {
+        self.table.version < self.missed_version
+    }
+
     /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0
     /// for other code. A node that had lost its majority may have missed an acknowledged change when it made that choice.
     pub fn lacks_catalog(&self, required: TableVersion) -> bool {

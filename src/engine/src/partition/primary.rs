@@ -477,7 +477,8 @@ impl Primary {
         if short {
             return Some(Unavailable::NoReplicas);
         }
-        (!lane.view.sees_majority()).then_some(Unavailable::NoPrimary)
+        // A missed table may have deposed this primary. Its writes would then make the replica useless for a recovery.
+        (!lane.view.sees_majority() || lane.view.has_missed_tables()).then_some(Unavailable::NoPrimary)
     }
 
     /// Whether a read may log records although there are too few replicas.
