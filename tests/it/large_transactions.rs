@@ -64,7 +64,6 @@ fn a_transaction_that_exceeds_a_limit_has_no_effect() {
     for (commands, error) in [
         ("GET {k}string", "its reply exceeds 64 MiB"),
         ("HGETALL {k}hash", "its reply exceeds 64 MiB"),
-        ("COPY {k}string {k}copy#", "its writes exceed 64 MiB"),
         ("HEXPIRE {k}hash 100# FIELDS 1 field", "its writes exceed 64 MiB"),
         ("LMOVE {k}list {k}list LEFT RIGHT", "its writes exceed 64 MiB"),
         ("COPY {k}string {k}copy0 REPLACE", "too much work"),
@@ -74,13 +73,13 @@ fn a_transaction_that_exceeds_a_limit_has_no_effect() {
         assert_eq!(resp.words(versions).unwrap(), before, "{commands}");
     }
     // A short transaction is measured too, if its commands use stored values.
-    for commands in [
-        "SET {k}string v NX GET",
-        "HPEXPIRE {k}hash 100000# FIELDS 1 field",
-        "RENAME {k}string {k}to; RENAME {k}to {k}string",
-    ] {
+    for commands in ["SET {k}string v NX GET", "HPEXPIRE {k}hash 100000# FIELDS 1 field"] {
         let refusal = transact(&mut resp, "SET {k}marker v", commands, 20).unwrap_err();
         assert!(refusal.contains("exceed"), "{commands}: {refusal}");
         assert_eq!(resp.words(versions).unwrap(), before, "{commands}");
+    }
+    // A copy shares the memory of a large string, and its record refers to the source key.
+    for commands in ["COPY {k}string {k}copy#", "RENAME {k}string {k}to; RENAME {k}to {k}string"] {
+        assert!(transact(&mut resp, "SET {k}marker v", commands, 20).is_ok(), "{commands}");
     }
 }

@@ -288,7 +288,7 @@ fn a_password_is_replaced_while_a_node_runs() {
 fn parameters_are_checked_as_at_the_start() {
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
-    for value in ["1tb", "512"] {
+    for value in ["1tb", "128gb"] {
         let refused = ringdove().args(["node", "--max-memory", value]).output().expect("the program runs");
         let refused = String::from_utf8_lossy(&refused.stderr).into_owned();
         let reply = resp.call(&["CONFIG", "SET", "maxmemory", value]).unwrap();

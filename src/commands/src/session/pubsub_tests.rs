@@ -6,12 +6,16 @@ use ringdove_core::pubsub::{NAME_BYTES_MAX, Publication, SUBSCRIPTIONS_MAX};
 
 /// Publishes as another client, and passes messages to the connection while the connection accepts them.
 fn publish(node: &mut TestNode, connection: &mut Connection, sharded: bool, channel: &str, payload: &str) {
+    enqueue(node, sharded, channel, payload);
+    take(node, connection);
+}
+
+fn enqueue(node: &mut TestNode, sharded: bool, channel: &str, payload: &str) {
     let (channel, payload) = (channel.as_bytes(), payload.as_bytes());
     let TestNode { registry, messages, .. } = node;
     registry.publish(&Publication { sharded, channel, payload }, |sink, message| {
         messages.push_back((sink, message));
     });
-    take(node, connection);
 }
 
 fn take(node: &mut TestNode, connection: &mut Connection) {
@@ -119,7 +123,7 @@ fn no_message_comes_before_its_confirmation_or_after_its_end() {
     assert_eq!(sent(&mut connection), ">3 $7 message $1 b $1 1");
     connection.receive(b"UNSUBSCRIBE b\r\n", &mut node);
     node.registry.subscribe(7, ringdove_core::pubsub::Kind::Channel, b"b");
-    publish(&mut node, &mut connection, false, "b", "2");
+    enqueue(&mut node, false, "b", "2");
     node.registry.unsubscribe(7, ringdove_core::pubsub::Kind::Channel, b"b");
     node.release(0, &mut connection);
     take(&mut node, &mut connection);

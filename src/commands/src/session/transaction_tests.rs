@@ -511,7 +511,7 @@ fn an_oversized_transaction_is_refused() {
         repeated(&mut node, &mut connection, command, times).chars().take(40).collect::<String>()
     };
     assert_eq!(run("SETRANGE k 1000000 x", 1), "*1 :1000001");
-    assert_eq!(run("COPY k k2{k} REPLACE", 80), "-ERR the transaction was undone, because");
+    assert_eq!(run("COPY k k2{k} REPLACE", 80), "-ERR the transaction is too large: its w");
     for command in ["GET k", "GETEX k"] {
         assert_eq!(run(command, 80), "-ERR the transaction is too large: its r", "{command}");
     }
@@ -644,7 +644,7 @@ fn many_commands_that_store_or_insert_fit() {
     assert!(popped.starts_with("*2 :100 *200 "), "{popped:.80}");
     run(&format!("SADD {{k}}long {}", "x".repeat(60_000)), 1);
     assert!(
-        run("SUNIONSTORE {k}d {k}long\r\nSPOP {k}d", 1_200).starts_with("-ERR the transaction was undone")
+        run("SUNIONSTORE {k}d {k}long\r\nSPOP {k}d", 1_200).starts_with("-ERR the transaction is too large")
     );
 }
 

@@ -102,7 +102,7 @@ fn a_partial_write_needs_memory_only_for_its_own_bytes() {
         number += 2;
     }
     let before = cluster.engine(node).stats().evicted;
-    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::NoEviction] {
+    for policy in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
         cluster.input(node, |engine, _| engine.configure(|config| config.eviction = policy));
         let patched = call(&mut cluster, node, number, &[b"SETRANGE", b"long", b"3000000", b"x"]);
         assert_eq!(patched, b":3145728\r\n", "{}", patched.escape_ascii());

@@ -79,6 +79,8 @@ impl Stage {
 #[test]
 fn a_change_is_replicated_without_the_rest_of_its_string() {
     let mut stage = Stage::new(1, EngineConfig::default(), Level::NEWEST);
+    // Compaction would add whole strings to the journals.
+    stage.cluster.disks.values_mut().for_each(|disk| disk.is_behind = true);
     let long = "x".repeat(300_000);
     let script =
         "EVAL for\ti=1,3000\tdo\tredis.call('SETBIT',KEYS[1],i,$bit)redis.call('APPEND',KEYS[1],'')end 1 k";
