@@ -42,18 +42,9 @@ fn only_long_work_runs_in_jobs() {
     fill(&mut resp, "{a}list");
     assert_eq!(len(&resp.words("LRANGE {a}list 0 99").unwrap()), 100);
     assert_eq!(jobs(node), 0);
-    // A short script continues in a job if the system suspends its thread for a whole time slice.
-    let runs_without_job = |_| {
-        let before = jobs(node);
-        let reply = resp.call(&["EVAL", "return redis.call('LLEN', KEYS[1])", "1", "{a}list"]).unwrap();
-        assert_eq!(reply, Reply::Integer(LEN as i64));
-        jobs(node) == before
-    };
-    assert!((0..100).any(runs_without_job));
 
-    let before = jobs(node);
     assert_eq!(len(&resp.words("LRANGE {a}list 0 -1").unwrap()), LEN);
-    assert_eq!(jobs(node), before + 1);
+    assert_eq!(jobs(node), 1);
 
     // The script is undone at its long command. In jobs, it then pauses several times before the next such command.
     let script = "local runs = redis.call('INCR', '{a}runs')
@@ -64,7 +55,7 @@ fn only_long_work_runs_in_jobs() {
         return runs";
     assert_eq!(resp.call(&["EVAL", script, "1", "{a}list"]).unwrap(), Reply::Integer(1));
     assert_eq!(resp.words("LLEN {a}copy").unwrap(), Reply::Integer(LEN as i64));
-    assert!(jobs(node) > before + 1);
+    assert!(jobs(node) > 1);
 
     // A short command wakes a blocked command that is long work.
     let (before, mut waiter) = (jobs(node), cluster.connect(0));

@@ -29,6 +29,19 @@ fn start(stage: &mut Stage, code: &str) -> u64 {
 }
 
 #[test]
+fn a_short_script_takes_no_job() {
+    let mut stage = stage(1, 1);
+    let node = stage.primary();
+    stage.cluster.input(node, |engine, _| engine.set_stopwatch(CountingStopwatch::shared(1)));
+    let jobs = |stage: &Stage| stage.cluster.engine(stage.primary()).stats().jobs;
+    let short = start(&mut stage, "return redis.call('SET', '{t}a', 'new')");
+    assert_eq!((stage.wait(short).as_str(), jobs(&stage)), ("+OK", 0));
+    let long = start(&mut stage, "for i = 1, 1e6 do end return 1");
+    assert_eq!(stage.wait(long), ":1");
+    assert!(jobs(&stage) > 0);
+}
+
+#[test]
 fn long_work_late_in_a_script_repeats_nothing() {
     for work in [
         "redis.call('MSET', unpack(keys))",
