@@ -121,8 +121,8 @@ impl<'a> Op<'a> {
         if self.spec.flags.has(Flags::BLOCKING) { command::wait_ms(self.spec, self.args) * 1_000 } else { 0 }
     }
 
-    /// The total length of the arguments. Eviction frees this much memory before a write. The [size](CommandSpec::size)
-    /// of the resulting value may be much larger, but most of that value may be in memory already.
+    /// The total length of the arguments. Eviction frees this much memory before a write. The resulting value
+    /// may be much larger, but most of that value may be in memory already.
     #[inline]
     pub fn bytes(&self) -> usize {
         let mut bytes = 0;
