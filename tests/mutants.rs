@@ -16,14 +16,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
 const KNOWN_SEEDS: [(Mutant, u64); 10] = [
     (Mutant::ForgetDecisionEarly, 11),
-    (Mutant::CountStaleAcks, 190),
-    (Mutant::RaiseUnasked, 174),
-    (Mutant::TakeSilenceForDeath, 7),
-    (Mutant::CountMembersForVoters, 7),
-    (Mutant::DeliverUncommitted, 6),
-    (Mutant::ScriptOnOldTable, 14),
-    (Mutant::ReplyUnsynced, 44),
-    (Mutant::KeepEmptyCluster, 21),
+    (Mutant::CountStaleAcks, 65),
+    (Mutant::RaiseUnasked, 102),
+    (Mutant::ResurrectDeleted, 9),
+    (Mutant::RelyOnLeavers, 8),
+    (Mutant::CountMembersForVoters, 15),
+    (Mutant::ScriptOnOldTable, 11),
+    (Mutant::ReplyUnsynced, 106),
+    (Mutant::KeepEmptyCluster, 13),
     (Mutant::GiveWayWithData, 13),
 ];
 
