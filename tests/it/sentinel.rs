@@ -2,6 +2,7 @@
 //! sources describe them. `tests/chaos/sentinel.rs` runs the real clients of Python and JavaScript.
 
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::http;
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::resp::{Resp, encode};
@@ -160,6 +161,9 @@ fn fail_over(mode: &str, setting: Setting) {
 
     let listen = |node| SUBSCRIPTIONS.map(|subscription| setting.listener(node, subscription));
     let listeners: Vec<Resp> = cluster.nodes.iter().flat_map(listen).collect();
+    eventually("the master may fail", HEAL_DEADLINE, || {
+        cluster.nodes.iter().try_for_each(|node| http::succeeds(node.admin, "/readyz?safe-to-stop=1"))
+    });
     master.kill();
     for mut listener in listeners {
         listener.set_timeout(HEAL_DEADLINE).unwrap();

@@ -44,8 +44,18 @@ impl Cluster {
     pub fn with_flags(count: usize, flags: &[&str]) -> Cluster {
         let cluster = Cluster::launch(count, flags, None);
         cluster.settle();
+        cluster.has_voters();
         cluster.nodes.iter().for_each(Process::serve);
         cluster
+    }
+
+    /// Waits until a cluster of three or more nodes has several voters. Replicas may be complete before that.
+    fn has_voters(&self) {
+        let count_at = |node: &Process| match node.status()?.voters.len() {
+            count @ 0..3 if self.nodes.len() >= 3 => Err(format!("{count} voters")),
+            _ => Ok(()),
+        };
+        eventually("enough members vote", HEAL_DEADLINE, || self.nodes.iter().try_for_each(count_at));
     }
 
     /// Starts `count` nodes with data directories, and waits until they [serve](Cluster::serves).
