@@ -22,7 +22,7 @@ pub(super) fn find(number: u8, is_of_dragonfly: bool) -> Option<(&'static str, S
         (30, true) => Some(("JSON documents of Dragonfly", |file| file.string())),
         (31, true) => Some(("hashes with Dragonfly's expiries of fields", |file| file.strings(3))),
         (32, true) => Some(("sets with Dragonfly's expiries of members", |file| file.strings(2))),
-        // A script, its start and its interval, its keys, and its arguments.
+        // The fields are the script, the start time and the interval, the keys, and the arguments.
         (64, false) => Some(("cron jobs of KeyDB", |file| {
             file.string()?;
             file.take(16)?;
