@@ -112,6 +112,12 @@ impl Index {
         self.segments.get(self.segment_of(prefix))
     }
 
+    /// The entries whose hashes have this prefix.
+    pub(crate) fn with_prefix(&self, prefix: u32) -> impl Iterator<Item = EntryId> {
+        let slots = self.segment_at(prefix).into_iter().flat_map(move |segment| segment.iter_from(prefix));
+        slots.take_while(move |&(_, found, _)| found == prefix).map(|(_, _, id)| id)
+    }
+
     /// The position of a key's entry, its id and its bytes.
     #[inline(always)]
     pub(crate) fn find<'a>(

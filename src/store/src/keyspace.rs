@@ -417,25 +417,30 @@ impl<'a> Keyspace<'a> {
         next % Shard::CURSOR_END
     }
 
-    /// A random live entry of any map; `None` if there is none.
-    pub fn random(&self, entropy: u64) -> Option<EntryView<'_>> {
-        self.shard.assert_not_paused();
-        self.random_where(entropy, |_| true)
+    /// Like [`scan`](Self::scan), for a caller that needs only the entries of `map`. Entries of other maps may be
+    /// visited too.
+    pub fn scan_map(
+        &self,
+        map: MapId,
+        cursor: u64,
+        count: usize,
+        mut visit: impl FnMut(&EntryView<'_>),
+    ) -> u64 {
+        let next = self.shard.scan_map(self.arena, map, cursor..Shard::CURSOR_END, count, |view| {
+            if self.is_live(view) {
+                visit(view);
+            }
+        });
+        next % Shard::CURSOR_END
     }
 
     /// A random live entry of one map; `None` if there is none.
     pub fn random_in(&self, map: MapId, entropy: u64) -> Option<EntryView<'_>> {
-        self.shard.assert_not_paused();
-        if self.shard.len_of(map) == 0 {
-            return None;
-        }
-        self.random_where(entropy, |view| view.map == map)
-    }
-
-    fn random_where(&self, entropy: u64, accept: impl Fn(&EntryView<'_>) -> bool) -> Option<EntryView<'_>> {
         const TRIES: u64 = 32;
-        let accept = |view: &EntryView<'_>| self.is_live(view) && accept(view);
-        for attempt in 0..TRIES {
+        self.shard.assert_not_paused();
+        let accept = |view: &EntryView<'_>| view.map == map && self.is_live(view);
+        // A listed map has too small a share of the index to be found by sampling.
+        for attempt in 0..if self.shard.is_listed(map) { 0 } else { TRIES } {
             let position = self.shard.index().random(mix(entropy, attempt))?;
             let view = self.arena.view(self.shard.id(position));
             if accept(&view) {
@@ -447,8 +452,7 @@ impl<'a> Keyspace<'a> {
         let mut found = None;
         for (mut cursor, end) in [(start, 1 << 32), (0, start)] {
             while found.is_none() && cursor < end {
-                let limit = ScanLimit { count: 64, bytes: usize::MAX };
-                cursor = self.shard.scan_range(self.arena, cursor..end, limit, |view| {
+                cursor = self.shard.scan_map(self.arena, map, cursor..end, 64, |view| {
                     if found.is_none() && accept(view) {
                         found = Some(*view);
                     }

@@ -19,10 +19,12 @@ use ringdove_core::time::Now;
 use smallvec::SmallVec;
 use std::ops::Range;
 
+mod listings;
 mod named;
 mod prefetch;
 mod transaction;
 
+use listings::Listings;
 use named::NamedEntries;
 pub(crate) use transaction::TakenOut;
 
@@ -121,31 +123,28 @@ impl Shard {
 
     /// The number of entries in one map.
     pub fn len_of(&self, map: MapId) -> usize {
-        match map {
-            MapId(0) => self.len() - self.named.maps().map(|(_, len)| len).sum::<usize>(),
-            _ => self.named.len_of(map),
-        }
+        self.named.len_of(map, self.len())
     }
 
     /// The number of entries that clients can see, which excludes the state of distributed transactions.
     pub fn key_count(&self) -> usize {
-        self.len() - self.named.len_of(MapId::TRANSACTIONS)
-    }
-
-    /// Visits the entries of [`MapId::TRANSACTIONS`].
-    pub fn each_transaction_entry(&self, arena: &Arena, mut visit: impl FnMut(&EntryView<'_>)) {
-        self.named.transaction_hashes().for_each(|hash| self.with_hash(arena, hash, &mut visit));
+        self.len() - self.len_of(MapId::TRANSACTIONS)
     }
 
     /// The named maps that have entries here.
     pub fn named_maps(&self) -> impl Iterator<Item = MapId> + '_ {
-        self.named.maps().map(|(map, _)| map).filter(|&map| map != MapId::TRANSACTIONS)
+        self.named.maps().filter(|&map| map != MapId::TRANSACTIONS)
     }
 
     /// The number of bytes taken: the entries, including the unused space in their slots, and the index. Cleared
-    /// entries that are still being freed aren't included.
+    /// entries that are still being freed aren't included. Neither are the listings, which only the arena counts, because
+    /// they depend on the order of earlier writes.
     pub fn bytes(&self) -> u64 {
-        self.entry_bytes + self.noted_bytes - self.noted_freeing
+        self.entry_bytes + self.noted_bytes - self.noted_freeing - self.listing_bytes()
+    }
+
+    fn listing_bytes(&self) -> u64 {
+        self.named.listings().map_or(0, Listings::bytes)
     }
 
     /// The size in bytes of the entries including the unused space in their slots, but not the index.
@@ -286,9 +285,7 @@ impl Shard {
     /// Visits the entries whose keys have this [hash](KeyRef::hash). There is at most one unless hashes collide.
     pub fn with_hash(&self, arena: &Arena, hash: u64, mut visit: impl FnMut(&EntryView<'_>)) {
         self.assert_not_paused();
-        let prefix = (hash >> 32) as u32;
-        let Some(segment) = self.index.segment_at(prefix) else { return };
-        for (_, _, id) in segment.iter_from(prefix).take_while(|&(_, found, _)| found == prefix) {
+        for id in self.index.with_prefix((hash >> 32) as u32) {
             let entry = arena.view(id);
             if KeyRef::new(entry.map, entry.key).hash == hash {
                 visit(&entry);
@@ -485,8 +482,8 @@ impl Shard {
         self.empty_trash(arena, budget);
     }
 
-    /// Housekeeping in bounded steps: frees cleared entries, and moves entries out of blocks that the arena wants to
-    /// release. Returns true if there is nothing left to do here for now.
+    /// Housekeeping in bounded steps: frees cleared entries, lists small maps, and moves entries out of blocks that the
+    /// arena wants to release. Returns true if there is nothing left to do here for now.
     ///
     /// Call it regularly for every shard, not only on primaries. `budget` is the number of entries to free; one call
     /// also moves up to about `budget / 3` KiB.
@@ -501,7 +498,7 @@ impl Shard {
         } else {
             self.tidy_from = 0;
         }
-        self.trash.is_none() && self.tidy_from == 0
+        self.list_small_maps(arena, budget) && self.trash.is_none() && self.tidy_from == 0
     }
 
     /// Continues moving entries out of the blocks that the arena wants to release, up to about `budget_kib` KiB. Each
@@ -660,10 +657,9 @@ impl Shard {
         value_hash: u64,
         due_s: u32,
     ) -> IndexPosition {
-        let position = self.index.insert((hash >> 32) as u32, id, due_s);
-        if map != MapId(0) {
-            self.named.add(map, hash);
-        }
+        let prefix: u32 = (hash >> 32) as u32;
+        let position = self.index.insert(prefix, id, due_s);
+        self.named.add(map, prefix, self.index.len());
         self.digest.add(entry::digest_with(arena.bytes(id), hash, value_hash));
         position
     }
@@ -683,10 +679,9 @@ impl Shard {
         if self.index.len() == 0 {
             debug_assert_eq!(self.digest, Digest::default(), "an empty shard has the digest zero");
         }
-        let map = entry::map(bytes);
-        if map != MapId(0) {
-            self.named.remove(map, hash);
-        }
+        let (map, prefix) = (entry::map(bytes), (hash >> 32) as u32);
+        let is_shared = || self.index.with_prefix(prefix).any(|id| entry::map(arena.bytes(id)) == map);
+        self.named.remove(map, prefix, self.index.len(), is_shared);
         self.note_index(arena);
         id
     }
@@ -757,17 +752,12 @@ impl Shard {
 
     /// Deletes the entries of a map that are older than a version. Returns whether there were any.
     fn clear_older(&mut self, arena: &mut Arena, map: MapId, version: Version) -> bool {
-        let (positions, _) = self.index.positions_from(0, usize::MAX);
-        let ids = positions.into_iter().map(|(_, id)| id).filter(|&id| {
-            let bytes = arena.bytes(id);
-            entry::map(bytes) == map && entry::version(bytes) < version
-        });
-        let ids: Vec<EntryId> = ids.collect();
+        let mut ids: Vec<EntryId> = self.ids_of(arena, map);
+        ids.retain(|&id| entry::version(arena.bytes(id)) < version);
         for &id in &ids {
-            let key = arena.view(id).key.to_vec();
-            let key = KeyRef::new(map, &key);
-            if let Some((position, _)) = self.find(arena, &key) {
-                self.remove(arena, position, key.hash);
+            let key = KeyRef::new(map, arena.view(id).key);
+            if let (hash, Some((position, _))) = (key.hash, self.find(arena, &key)) {
+                self.remove(arena, position, hash);
             }
         }
         !ids.is_empty()
@@ -776,9 +766,9 @@ impl Shard {
     /// Empties the index; the memory is freed by [`empty_trash`](Shard::empty_trash).
     fn discard_all(&mut self, arena: &mut Arena) {
         let segments = self.index.take();
+        self.named = NamedEntries::default();
         self.add_trash(arena, segments, self.entry_bytes - self.trash_bytes());
         self.digest = Digest::default();
-        self.named = NamedEntries::default();
         self.tidy_from = 0;
     }
 
@@ -815,7 +805,7 @@ impl Shard {
     pub(crate) fn note_index(&mut self, arena: &mut Arena) {
         let trash_bytes =
             self.trash.as_ref().map_or(0, |trash| trash.segments.iter().map(Segment::bytes).sum());
-        let bytes = self.index.bytes() + trash_bytes;
+        let bytes = self.index.bytes() + self.listing_bytes() + trash_bytes;
         if bytes != self.noted_bytes {
             arena.note_index_bytes(self.noted_bytes, bytes);
             self.noted_bytes = bytes;

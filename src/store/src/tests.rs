@@ -10,6 +10,7 @@ use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod expiring_elements;
+mod listings;
 mod paged_strings;
 mod range_deletes;
 mod sharing;

@@ -134,14 +134,10 @@ impl Keyspace<'_> {
         if self.shard.len_of(map) == self.shard.len() {
             return self.take_all_out();
         }
-        let (positions, _) = self.shard.index().positions_from(0, usize::MAX);
-        for (_, id) in positions {
-            if entry::map(self.arena.bytes(id)) == map {
-                let key = KeyRef::new(map, self.arena.view(id).key);
-                let (hash, found) = (key.hash, self.shard.find(self.arena, &key));
-                if let Some((position, _)) = found {
-                    self.take_out_with_undo(position, hash);
-                }
+        for id in self.shard.ids_of(self.arena, map) {
+            let key = KeyRef::new(map, self.arena.view(id).key);
+            if let (hash, Some((position, _))) = (key.hash, self.shard.find(self.arena, &key)) {
+                self.take_out_with_undo(position, hash);
             }
         }
     }

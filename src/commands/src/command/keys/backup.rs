@@ -22,7 +22,7 @@ const LARGE_BYTES: usize = 256 << 10;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does")
-        .with_work(estimates::SCAN_KEYS),
+        .with_work(estimates::SCAN_MAPS),
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does")
         .with_work(estimates::UP_TO_BYTES),
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),

@@ -34,7 +34,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::FIND_KEY),
     per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
     per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
-        .with_work(estimates::ALL_KEYS)
+        .with_work(estimates::ALL_MAPS)
         .with_events(Events::Silent),
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases"),
     per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys")
@@ -145,7 +145,7 @@ impl Page {
     ) -> Page {
         let (mut page, glob) = (Page::default(), pattern.map(Glob::new));
         let mut writer = ReplyWriter::new(&mut page.found, Proto::default());
-        page.next = keys.scan(cursor, count, |view| {
+        page.next = keys.scan_map(map, cursor, count, |view| {
             page.seen += 1;
             let right_kind = view.map == map
                 && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(view.value.type_name().as_bytes()));
@@ -172,7 +172,7 @@ fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -
     let (map, mut found, mut count, mut cursor, mut steps) = (e.map, Vec::new(), 0, 0, 0);
     let mut writer = ReplyWriter::new(&mut found, e.reply.proto);
     loop {
-        cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
+        cursor = e.keys.scan_map(map, cursor, STEP_ENTRIES, |view| {
             steps += LOOKUP_STEPS + view.key.len() as u64;
             if view.map == map && count < count_max && select(view.key) {
                 count += 1;
@@ -243,7 +243,7 @@ pub(in crate::command) fn count_keys_in_slot(e: &mut Execution<'_, '_>) -> Resul
     let slot = slot_argument(e.args)?;
     let (map, mut count, mut cursor) = (e.map, 0, 0);
     loop {
-        cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
+        cursor = e.keys.scan_map(map, cursor, STEP_ENTRIES, |view| {
             count += i64::from(view.map == map && Slot::of(view.key) == slot);
         });
         if cursor == 0 {

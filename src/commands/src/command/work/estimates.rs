@@ -95,14 +95,20 @@ pub const SCAN_ELEMENTS: Work = Work::Custom(|e| {
 /// SCAN.
 pub const SCAN_KEYS: Work =
     Work::Custom(|e| ScanArgs::parse(e.args).map_or(0, |scan| keys(e, scan.count as u64, scan.pattern)));
-/// Matches all keys of the partition against the first argument.
+/// Like SCAN, over all maps of the partition.
+pub const SCAN_MAPS: Work =
+    Work::Custom(|e| ScanArgs::parse(e.args).map_or(0, |scan| entries(e, scan.count as u64, None)));
+/// Matches all keys of the command's map against the first argument.
 pub const MATCH_KEYS: Work = Work::Custom(|e| keys(e, u64::MAX, Some(e.args[1])));
-/// Visits all keys of the partition.
+/// Visits all keys of the command's map.
 pub const ALL_KEYS: Work = Work::Custom(|e| keys(e, u64::MAX, None));
+/// Visits all keys of the partition.
+pub const ALL_MAPS: Work = Work::Custom(|e| entries(e, u64::MAX, None));
 /// Visits keys until one belongs to the command's map.
 pub const FIND_KEY: Work = Work::Custom(|e| {
     let shard = e.stored.shard;
-    keys(e, shard.len().checked_div(shard.len_of(e.map)).unwrap_or(0) as u64, None)
+    let count: usize = if shard.is_listed(e.map) { 1 } else { shard.len() / shard.len_of(e.map) };
+    keys(e, count as u64, None)
 });
 /// Serializes the value at the first key, up to the number of bytes in the last required argument.
 pub const UP_TO_BYTES: Work = Work::Custom(|e| {
@@ -119,8 +125,18 @@ pub fn patch(e: &Estimation<'_>, offset: u64) -> u64 {
     PAGE_BYTE_STEPS * (if string.is_paged() { 0 } else { len } + padding + bytes_of(e.args))
 }
 
-/// The steps for visiting up to `count` keys of the partition.
+/// The steps for visiting up to `count` keys in a scan of the command's map.
 fn keys(e: &Estimation<'_>, count: u64, pattern: Option<&[u8]>) -> u64 {
+    /// Each key of a listed map takes a lookup in the index.
+    const LISTED_FACTOR: u64 = 4;
+    match e.stored.shard.is_listed(e.map) {
+        true => entries(e, count.min(e.stored.shard.len_of(e.map) as u64) * LISTED_FACTOR, pattern),
+        false => entries(e, count, pattern),
+    }
+}
+
+/// The steps for visiting up to `count` keys of the partition.
+fn entries(e: &Estimation<'_>, count: u64, pattern: Option<&[u8]>) -> u64 {
     let all = Extent { len: e.stored.shard.len() as u64, bytes: e.stored.shard.entry_bytes() };
     // Only the size of whole entries is known. Usually, most of that belongs to the values.
     let key_bytes = (all.bytes / all.len.max(1)).min(KEY_BYTES_MAX.into());

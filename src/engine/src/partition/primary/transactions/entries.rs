@@ -105,7 +105,7 @@ fn decode_decided(value: &[u8]) -> Option<Participants> {
 /// Decodes all entries of the partition.
 pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
     let (mut entries, mut invalid, now_us) = (Vec::new(), 0, cx.lane.view.now.mono_us);
-    cx.replica.shard.each_transaction_entry(&cx.lane.memory.arena, |view| {
+    cx.replica.shard.entries_of(&cx.lane.memory.arena, MapId::TRANSACTIONS).for_each(|view| {
         let decoded = postcard::from_bytes::<(u8, TransactionId)>(view.key).ok().and_then(|(kind, id)| {
             Some(match kind == Kind::Prepared as u8 {
                 true => {
