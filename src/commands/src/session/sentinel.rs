@@ -336,6 +336,18 @@ mod tests {
     }
 
     #[test]
+    fn a_subscription_from_before_auth_counts_after_auth() {
+        let mut node = TestNode::new(1);
+        (node.password, node.is_sentinel_open) = (Some(b"data".to_vec()), true);
+        let mut connection = node.connect();
+        for (commands, listeners) in [("HELLO 3\r\nSUBSCRIBE news", 0), ("AUTH wrong", 0), ("AUTH data", 1)] {
+            connection.receive(format!("{commands}\r\n").as_bytes(), &mut node);
+            assert_eq!(node.registry().listeners(Kind::Channel, b"news"), listeners, "{commands}");
+        }
+        assert!(sent(&mut connection).ends_with("+OK"));
+    }
+
+    #[test]
     fn access_to_the_sentinel_opens_nothing_else() {
         let mut node = TestNode::new(1);
         node.password = Some(b"data".to_vec());

@@ -7,10 +7,13 @@
 use super::log::Reason;
 use super::stored_name;
 use crate::command::CommandError;
+use crate::command::lookup;
+use crate::command::permissions::check_permission;
 use crate::command::permissions::hash_password;
 use crate::session::hooks::Hooks;
 use crate::session::state::{Access, Session};
 use crate::session::{Backend, Host, Telemetry};
+use bytes::Bytes;
 use ringdove_core::acl::{DEFAULT_USER, KeyAccess, PasswordHash, User};
 use ringdove_core::catalog::{UserId, UsersVersion};
 use ringdove_core::ids::{Incarnation, TableVersion};
@@ -104,11 +107,13 @@ impl Session {
             },
         }
         let user = user.filter(|user| !user.is_unrestricted());
-        // A client that is not authenticated can only have subscribed to the events of Sentinel.
-        if self.is_authenticated()
-            && user.is_some_and(|user| !may_keep_subscriptions(user, self.info.id.0, host.registry()))
-        {
-            return Err(Revoked);
+        // A client that is not authenticated receives only the events of Sentinel, whatever it has subscribed to.
+        if self.is_authenticated() && !self.info.subscriptions.is_none() {
+            if user.is_some_and(|user| !may_keep_subscriptions(user, self.info.id.0, host.registry())) {
+                return Err(Revoked);
+            }
+            promote_subscriptions(user.map(|user| &**user), self.info.id.0, host.registry());
+            crate::session::pubsub::update_access(self);
         }
         self.login.restricted = user.map(|user| RunAs { user: user.clone(), version: catalog.version() });
         self.login.verified = Some((incarnation, id));
@@ -186,4 +191,16 @@ fn may_keep_subscriptions(user: &User, sink: u64, registry: &Registry) -> bool {
         };
         registry.names_of(sink, kind).all(|name| is_allowed(name))
     })
+}
+
+/// Turns the subscriptions that a client has made as a client of Sentinel into ordinary ones, as far as its user may make
+/// them. `user` is `None` if the user is unrestricted.
+fn promote_subscriptions(user: Option<&User>, sink: u64, registry: &mut Registry) {
+    for (kind, command) in [(Kind::Channel, b"subscribe".as_slice()), (Kind::Pattern, b"psubscribe")] {
+        let Some(spec) = lookup(command) else { continue };
+        let is_allowed =
+            |name: &&Bytes| user.is_none_or(|user| check_permission(user, spec, &[command, name]).is_ok());
+        let names: Vec<Bytes> = registry.names_of(sink, kind).filter(is_allowed).cloned().collect();
+        names.iter().for_each(|name| registry.subscribe(sink, kind, name));
+    }
 }

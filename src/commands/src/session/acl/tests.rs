@@ -468,3 +468,15 @@ fn a_selector_that_could_not_be_saved_is_refused() {
     connection.receive(b"ACL SETUSER e \"(~a) +get)\"\r\n", &mut node);
     assert!(sent(&mut connection).ends_with("Syntax error"));
 }
+
+#[test]
+fn a_login_extends_a_subscription_to_sentinel_only_if_the_user_may_subscribe() {
+    for (rules, listeners) in [("&* +psubscribe", 1), ("&* +publish +subscribe", 0)] {
+        let mut pair = Pair::new(rules);
+        (pair.node.password, pair.node.is_sentinel_open) = (Some(b"data".to_vec()), true);
+        pair.user = pair.node.connect();
+        pair.user("PSUBSCRIBE * => *3 $10 psubscribe $1 * :1\nAUTH u pw => +OK");
+        let registry = crate::session::Host::registry(&mut pair.node);
+        assert_eq!(registry.listeners(ringdove_core::pubsub::Kind::Pattern, b"*"), listeners, "{rules}");
+    }
+}

@@ -215,6 +215,9 @@ impl Pipeline {
         if op == SessionOp::Reset {
             // The client has given up its login itself, so the next command must not take that for a revocation.
             let _never_revoked = self.session.follow_users(host);
+        } else if !self.session.info.subscriptions.is_none() {
+            // After a login, the new user's permissions apply to the subscriptions at once.
+            self.follow_users(host);
         }
         match outcome? {
             Answer::Written => self.push_scratch(wants_reply),
