@@ -309,7 +309,7 @@ impl Engine {
             match executed {
                 Executed::NotNow(_) | Executed::Full | Executed::Long => {
                     // A script keeps its deadline, so that it gains no time if it has to start again.
-                    if absence.kill_switch.is_none() {
+                    if !absence.runs_script() {
                         parked.deadline_us += duration_us;
                     }
                     self.node.router.park_first(parked);

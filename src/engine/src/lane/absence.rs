@@ -124,6 +124,11 @@ pub(crate) struct Absence {
 }
 
 impl Absence {
+    /// Whether the job starts or resumes a script.
+    pub(crate) fn runs_script(&self) -> bool {
+        self.kill_switch.is_some()
+    }
+
     /// `script` is the script that the job starts or resumes.
     pub(crate) fn new(lane: &mut Lane, job: BusyLane, script: Option<ScriptInProgress>) -> Absence {
         let paused = lane.partitions.iter().filter_map(Partition::script_in_progress);

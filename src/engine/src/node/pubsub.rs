@@ -216,8 +216,8 @@ impl Node {
     ) {
         self.share_topics();
         let PubSub { registry, sharing, .. } = &mut self.pubsub;
-        let sends_all = has_gap && held < sharing.version();
-        sharing.grant(registry, &mut self.peers, self.view.now.mono_us, from, asked_us, sends_all);
+        let before_gap: Option<TopicsVersion> = has_gap.then_some(held);
+        sharing.grant(registry, &mut self.peers, self.view.now.mono_us, from, asked_us, before_gap);
         self.handle_topics_noted(from, held);
     }
 

@@ -137,7 +137,8 @@ impl TopicSharing {
         }
     }
 
-    /// Grants a lease. A node with too many topics grants none, so the other nodes send it every message.
+    /// Grants a lease. A node with too many topics grants none, so the other nodes send it every message. If the
+    /// holder may have missed a change, `before_gap` is the version that it has.
     pub(super) fn grant(
         &mut self,
         registry: &Registry,
@@ -145,14 +146,14 @@ impl TopicSharing {
         now_us: u64,
         to: NodeId,
         asked_us: u64,
-        sends_all: bool,
+        before_gap: Option<TopicsVersion>,
     ) {
         let topics = registry.topics();
         if topics.bytes() > TOPICS_BYTES_MAX {
             return;
         }
         let holder = self.holders.entry(to).or_default();
-        let (after, counts) = if !sends_all {
+        let (after, counts) = if before_gap.is_none_or(|held| held >= self.version) {
             (self.version, Vec::new())
         } else if now_us >= holder.resends_at_us && peers.has_capacity(to) {
             // Allow a microsecond for each byte, so that repeated requests cannot fill a slow link.
@@ -163,11 +164,6 @@ impl TopicSharing {
         };
         holder.leased_until_us = now_us + COPY_LEASE_US;
         peers.send(to, &self.update(registry, after, Some(asked_us), &counts));
-    }
-
-    /// The current version of this node's topics.
-    pub(super) fn version(&self) -> TopicsVersion {
-        self.version
     }
 
     /// Applies another node's update to the copy of its topics.
