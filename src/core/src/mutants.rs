@@ -23,6 +23,8 @@ pub enum Mutant {
     UndoForgetsElement,
     /// The messages of a script are published before its writes are committed.
     PublishBeforeCommit,
+    /// A blocked command continues after its user has lost the permission.
+    BlockedKeepsPermission,
     /// A subscription is confirmed before the other nodes have noted it.
     ConfirmSubscriptionAtOnce,
     /// A primary looks a script up in a partition table that is older than the table of the client's node.
@@ -200,7 +202,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 44] = [
+    pub const ALL: [Mutant; 45] = [
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
@@ -238,6 +240,7 @@ impl Mutant {
         Mutant::ScriptOnOldTable,
         Mutant::ExecSkipsChecks,
         Mutant::ConfirmSubscriptionAtOnce,
+        Mutant::BlockedKeepsPermission,
         Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
         Mutant::ForgetLocks,

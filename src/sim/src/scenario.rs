@@ -485,6 +485,7 @@ impl Run {
                     self.workload.catalog.step(&mut self.cluster)?;
                     self.workload.caches.step(&mut self.cluster)?;
                     self.workload.subscribers.step(&mut self.cluster)?;
+                    self.workload.users.step(&mut self.cluster)?;
                     self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }

@@ -357,7 +357,8 @@ impl Faults {
             let Some(away) = self.spec_of(node) else { return SECOND_US };
             self.operator.stopping.push((node, until_us));
             self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(3) });
-            return 5 * SECOND_US;
+            // The stand-ins' snapshots are deferred for 5 s, and links are to break during that time.
+            return cluster.random.between(SECOND_US, 5 * SECOND_US);
         }
         let Some(node_spec) = self.kill_one(cluster, node) else { return SECOND_US };
         if is_second {
@@ -395,7 +396,10 @@ impl Faults {
                 .iter()
                 .all(|held| held.ack_set().chain([held.primary]).all(|node| live.contains(&node)))
         });
-        if !is_served || (second.steps == 0 && has_single_copy(cluster, one)) {
+        if !is_served
+            || !self.operator.stopping.is_empty()
+            || (second.steps == 0 && has_single_copy(cluster, one))
+        {
             return POLL_US;
         }
         if second.steps > 0 {

@@ -35,9 +35,9 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Creates a set whose IDs differ from those of the default set.
-    pub(super) fn secondary() -> Connections {
-        Connections { set: 1, ..Connections::default() }
+    /// Creates the set with this number. The default set has the number 0.
+    pub(super) fn of_set(set: u64) -> Connections {
+        Connections { set, ..Connections::default() }
     }
 
     /// Whether a reply is for a connection of this set.

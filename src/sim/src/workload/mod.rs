@@ -12,6 +12,7 @@
 //! - Scripts and functions that are loaded at one node, and called through all nodes.
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
 //! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
+//! - Users who lose their permissions while they are blocked (`users.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
@@ -37,6 +38,7 @@ mod tracked_engine;
 mod transactions;
 mod transfers;
 mod uniques;
+mod users;
 mod verdicts;
 
 pub use connections::Connections;
@@ -212,6 +214,7 @@ pub struct Workload {
     pub(crate) caches: caches::Caches,
     pub(crate) transactions: transactions::Transactions,
     pub(crate) subscribers: subscribers::Subscribers,
+    pub(crate) users: users::Users,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -262,6 +265,7 @@ impl Workload {
             caches: caches::Caches::new(seed, config.splits || config.evicts_all),
             transactions: transactions::Transactions::new(cluster, seed, config.splits || config.evicts_all),
             subscribers: subscribers::Subscribers::new(seed),
+            users: users::Users::new(seed, config.splits),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -282,6 +286,7 @@ impl Workload {
         self.stopping = true;
         self.catalog.stop();
         self.caches.stop();
+        self.users.stop();
     }
 
     /// Records which side of a split each node is on, and which replicas are in sync.
@@ -383,10 +388,13 @@ impl Workload {
         while !cluster.replies.is_empty() || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
             self.transactions.take_replies(cluster)?;
+            self.users.take_replies(cluster);
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
             let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
-                !CatalogWorkload::owns(request_id.sink) && !self.transactions.owns(request_id.sink)
+                !CatalogWorkload::owns(request_id.sink)
+                    && !self.transactions.owns(request_id.sink)
+                    && !self.users.owns(request_id.sink)
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {
                 if request_id.sink == subscribers::SINK {

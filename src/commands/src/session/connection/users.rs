@@ -3,9 +3,10 @@
 
 use super::{Connection, Pipeline};
 use crate::command::{CommandError, CommandList, CommandSpec};
-use crate::session::Host;
 use crate::session::acl::Revoked;
 use crate::session::hooks::Hooks;
+use crate::session::{Backend, Host};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::ReplyWriter;
 
 /// A command that waits for a key, kept so that its permissions can be checked again.
@@ -63,6 +64,9 @@ impl Pipeline {
 
     /// Cancels the blocked command if its user may no longer run it.
     fn check_blocked(&mut self, host: &mut impl Host) {
+        if host.backend().mutation().is(Mutant::BlockedKeepsPermission) {
+            return;
+        }
         let Some(blocked) = self.blocked.as_mut().filter(|blocked| blocked.denial.is_none()) else { return };
         let args = blocked.command.next(&mut 0).unwrap_or_default();
         let checked = self.session.check_user(blocked.spec, &args, &self.telemetry, host);

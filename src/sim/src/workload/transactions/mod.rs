@@ -89,7 +89,7 @@ impl Transactions {
             cluster.wake_after(0, TOKEN);
         }
         let (clients, calls, operations, ledger) = Default::default();
-        let connections = Connections::secondary();
+        let connections = Connections::of_set(1);
         Transactions { random, clients, connections, calls, operations, ledger, number: 0, audit: None }
     }
 
