@@ -10,6 +10,9 @@ pub enum Mutant {
     /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
     /// it), and does not ask for a snapshot.
     StandInForgets,
+    /// A primary that may have been deposed deletes expired entries. This mutant is for
+    /// `src/sim/tests/directed/lost_directory.rs`.
+    ExpireWhileDeposed,
     /// The fast path for reads sees the changes of a paused script. This mutant, the next three and
     /// `PublishBeforeCommit` are for `src/sim/tests/directed/script.rs`.
     ReadDuringScript,

@@ -3,7 +3,7 @@
 use crate::journal::{Buffer, Compaction, Item, Position, Replay};
 use crate::lane::Lanes;
 use crate::node::DiscardedData;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::mutants::Mutant;
 
 /// What the engine has read from the journal, and what it still has to write or sync.
@@ -23,9 +23,20 @@ pub(super) struct JournalState {
     synced: Position,
     /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
     journaled_ahead_ms: i64,
+    /// The level of the last partition table that the replay has found, if the node returns to that cluster.
+    level_at_start: Option<Level>,
 }
 
 impl JournalState {
+    /// The level of the segments that begin before the node has entered a cluster. The Raft log may propose a higher level.
+    pub(super) fn level_at_start(&self) -> Level {
+        self.level_at_start.unwrap_or(Level::FIRST)
+    }
+
+    pub(super) fn set_level_at_start(&mut self, level: Level) {
+        self.level_at_start = Some(level);
+    }
+
     /// The state that was replayed from the journal, until its replicas are moved into the partitions.
     #[inline]
     pub(super) fn replay(&self) -> Option<&Replay> {

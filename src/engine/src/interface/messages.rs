@@ -221,6 +221,10 @@ impl Engine {
             self.node.stats.refused.oversize += 1;
             return;
         }
+        if self.node.is_implausible_version(ack.table_version) {
+            self.node.stats.refused.sequence += 1;
+            return;
+        }
         let marks = match self.node.peers.acked(from, self.node.view.now.mono_us, &ack) {
             Err(AckFault::Impossible) => return self.node.stats.refused.sequence += 1,
             Err(AckFault::UnexpectedAnswer) => return self.node.stats.refused.unasked += 1,

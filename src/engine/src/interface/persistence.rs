@@ -109,7 +109,9 @@ impl Engine {
         // Other threads may have added records since the last write, and a segment must begin with the table. The journal
         // may have the latest table already, and a replay of an older one would discard the records of new learners.
         self.journal_table_ahead(&self.latest_table().clone(), since);
-        self.journal_identity(now, self.node.recovery.former_level(&self.node.view));
+        let is_member: bool = self.table().incarnation.0 != 0;
+        let level: Level = if is_member { self.table().level } else { self.journal_state.level_at_start() };
+        self.journal_identity(now, level);
     }
 
     /// Appends everything that the journal knows about this directory and its peers, as far as `level` has items for it.

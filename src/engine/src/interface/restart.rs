@@ -151,6 +151,7 @@ impl Engine {
             met,
         };
         self.node.start_recovery(stored, processes);
+        self.journal_state.set_level_at_start(level);
         self.journal_identity(now, level);
         true
     }

@@ -144,6 +144,8 @@ impl Engine {
         }
         self.node.publish_cluster_events(&before, &table);
         self.journal_entry();
+        // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
+        self.journal_notes();
     }
 
     fn enter_incarnation(&mut self, table: &Table) {

@@ -196,8 +196,17 @@ impl NodeView {
 
     /// Whether this node has regained its majority, but still lacks a table that was made in the meantime.
     #[inline]
-    pub fn has_missed_tables(&self) -> bool {
+    fn has_missed_tables(&self) -> bool {
         self.table.version < self.missed_version
+    }
+
+    /// Whether another node may have taken over this node's partitions without this node's knowledge.
+    ///
+    /// **Invariant:** a primary logs no record while this is true, not even the delete of an expired entry. The record
+    /// would fork its log from that of its successor, and its replica would be useless for a recovery.
+    #[inline]
+    pub fn may_be_deposed(&self) -> bool {
+        !self.sees_majority() || self.has_missed_tables()
     }
 
     /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0

@@ -309,11 +309,6 @@ impl Recovery {
         self.former_table(view).incarnation
     }
 
-    /// The cluster's level or, while this node is returning, the level in its directory.
-    pub(crate) fn former_level(&self, view: &NodeView) -> Level {
-        self.former_table(view).level
-    }
-
     /// The cluster's partition table or, while this node is returning, the table in its directory.
     pub(crate) fn former_table<'a>(&'a self, view: &'a NodeView) -> &'a Table {
         self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table)

@@ -305,8 +305,10 @@ impl Partition {
         let is_sealed = self.promised > self.epoch;
         let (primary, cx) = self.as_primary(lane)?;
         let may = !is_sealed
-            && primary.handover.is_none()
-            && !primary.is_short(cx.lane)
+            && primary.obstacle_to_logging(cx.lane, false).is_none_or(|reason| {
+                reason == Unavailable::NoPrimary
+                    && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
+            })
             && !primary.has_paused_script()
             && cx.lane.view.pause.mode_at(cx.lane.view.now.wall_ms).is_none();
         may.then_some((primary, cx))
@@ -464,26 +466,32 @@ impl Primary {
             // The outcome of an operation executed now would be unknown to its client.
             return Some(Unavailable::NoPrimary);
         }
-        let short = self.is_short(lane);
         if !op.spec.is_write() {
-            let is_obstructed = (short && !self.may_keep_house(cx)) || self.handover.is_some();
-            let changes = is_obstructed && read_would_write(lane, replica, op);
-            let reason = if short { Unavailable::NoReplicas } else { Unavailable::TryAgain };
-            return changes.then_some(reason);
+            return self.obstacle_to_housekeeping(cx).filter(|_| read_would_write(lane, replica, op));
         }
         if self.handover.is_some() || replica.tail.bytes() > lane.view.config.tail_bytes_max {
             return Some(Unavailable::TryAgain);
         }
-        if short {
-            return Some(Unavailable::NoReplicas);
-        }
-        // A missed table may have deposed this primary. Its writes would then make the replica useless for a recovery.
-        (!lane.view.sees_majority() || lane.view.has_missed_tables()).then_some(Unavailable::NoPrimary)
+        self.obstacle_to_logging(lane, false)
     }
 
-    /// Whether a read may log records although there are too few replicas.
-    fn may_keep_house(&self, cx: &Context<'_>) -> bool {
-        self.stall.is_some() && cx.replica.tail.bytes() <= cx.lane.view.config.tail_bytes_max
+    /// The reason why no record may be logged now. `tolerates_few_replicas` waives the minimum number of replicas.
+    #[inline]
+    fn obstacle_to_logging(&self, lane: &LaneState, tolerates_few_replicas: bool) -> Option<Unavailable> {
+        if self.is_short(lane) && !tolerates_few_replicas {
+            Some(Unavailable::NoReplicas)
+        } else if self.handover.is_some() {
+            Some(Unavailable::TryAgain)
+        } else {
+            lane.view.may_be_deposed().then_some(Unavailable::NoPrimary)
+        }
+    }
+
+    /// The reason why a read may not log records now. A stalled primary allows them despite too few replicas.
+    #[inline]
+    fn obstacle_to_housekeeping(&self, cx: &Context<'_>) -> Option<Unavailable> {
+        let has_room: bool = cx.replica.tail.bytes() <= cx.lane.view.config.tail_bytes_max;
+        self.obstacle_to_logging(cx.lane, self.stall.is_some() && has_room)
     }
 
     /// Whether a write fits in memory and on disk on all nodes that hold a replica.

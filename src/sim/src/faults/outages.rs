@@ -198,6 +198,15 @@ impl Faults {
         if may_split {
             return SECOND_US;
         }
+        // A new link makes the stand-ins of an absent node attach to their primaries again.
+        if by_majority
+            && !self.restarts.is_empty()
+            && cluster.random.per_million(300_000)
+            && let (Some(one), Some(other)) = (cluster.random.pick(&live), cluster.random.pick(&live))
+        {
+            tracing::info!(at_us = now_us, %one, %other, "fault: link broken");
+            cluster.break_link(one, other);
+        }
         match cluster.random.below(100) {
             15..35 if is_calm && by_majority && left_us > 40 * SECOND_US => {
                 let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));

@@ -164,6 +164,19 @@ fn the_replica_of_a_witness_cluster_returns(seed: u64, mutation: Mutation) {
     audit(&mut stage.cluster, stage.nodes[1], 0);
 }
 
+/// Keys expire while a data node is paused. Its successor is lost before it resumes.
+fn a_deposed_primary_resumes_with_expired_keys(seed: u64, mutation: Mutation) {
+    let mut stage = Stage::new(seed, mutation, &[100, 100, 0]);
+    stage.cluster.monitor = None;
+    stage.expect(0, "SET soon# 1 PX 3000", "+OK");
+    stage.cluster.pause(stage.nodes[0], 12 * SECOND_US);
+    stage.cluster.run(11 * SECOND_US + SECOND_US / 2);
+    stage.kill([1]);
+    stage.cluster.run(45 * SECOND_US);
+    assert!(stage.offline().is_empty(), "partitions are offline");
+    audit(&mut stage.cluster, stage.nodes[0], 0);
+}
+
 /// While a member is away, the other nodes restart in turn, and more writes are acknowledged after each restart.
 fn stand_ins_and_their_primaries_restart(seed: u64, mutation: Mutation) {
     for count in [3, 5] {
@@ -231,6 +244,8 @@ scenarios! {
     a_witness_cluster_continues_from_its_absent_replica: the_replica_of_a_witness_cluster_returns,
         [committing_alone_is_noticed: CommitAlone "was committed",
          forgetting_a_removed_replica_is_noticed: ForgetRemoved "stays offline"];
+    a_deposed_primary_keeps_its_replicas_usable: a_deposed_primary_resumes_with_expired_keys,
+        [expiry_at_a_deposed_primary_is_noticed: ExpireWhileDeposed "are offline"];
     #[ignore = "CI runs it"]
     restarts_lose_no_records_of_stand_ins: stand_ins_and_their_primaries_restart,
         [dropping_the_records_of_a_removed_learner_is_noticed: FormerLearnerForgets "without the directory"];

@@ -372,10 +372,8 @@ impl Primary {
         let is_read: bool = !op.spec.is_write() && publications.is_empty();
         let obstacle = match written_bytes {
             // Even a script that only reads may have deleted expired entries.
-            Some(_) if self.is_short(cx.lane) && !(is_read && self.may_keep_house(cx)) => {
-                Some(Unavailable::NoReplicas)
-            }
-            Some(_) if self.handover.is_some() => Some(Unavailable::TryAgain),
+            Some(_) if is_read => self.obstacle_to_housekeeping(cx),
+            Some(_) => self.obstacle_to_logging(cx.lane, false),
             // No commit will prove that this node was still the primary when the script decided to publish.
             None if !publications.is_empty() && !self.leased(cx.lane) => Some(Unavailable::NoPrimary),
             _ => None,
