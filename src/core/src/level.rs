@@ -65,6 +65,8 @@ impl Level {
     pub const PAGED_STRINGS: Level = Level(5);
     /// From this level on, the record of a renamed or copied large string may refer to the source key.
     pub const SHARED_STRINGS: Level = Level(5);
+    /// From this level on, a node that refuses a forwarded operation says what the operation has waited for.
+    pub const WAIT_REASONS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -45,9 +45,10 @@ mod sharing;
 mod steps;
 mod tables;
 mod timers;
+mod waiting;
 
 use crate::config::EngineConfig;
-use crate::lane::{Gone, Lane, LaneId, LaneInput, LaneState, Lanes, NodeView, Parked, PeerViews};
+use crate::lane::{Gone, Lane, LaneId, LaneInput, LaneState, Lanes, NodeView, PeerViews};
 use crate::membership::{GossipId, MembershipConfig};
 use crate::node::{Node, send_build};
 use crate::partition::Partition;
@@ -61,12 +62,12 @@ use jobs::Jobs;
 use journal_state::JournalState;
 use outages::Outages;
 pub use restart::Arrival;
-use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
+use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{RequestId, Unavailable};
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Member, Table, TableEntry};
@@ -312,7 +313,7 @@ impl Engine {
         }
         self.tell_lanes(&LaneInput::LinkUp(peer));
         self.node.joining.request_soon();
-        self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
+        self.node.queues.mark_all_runnable(self.node.waiting.partitions());
         self.settle();
     }
 
@@ -322,7 +323,7 @@ impl Engine {
         self.collect_all();
         self.node.link_down(now, peer);
         self.tell_lanes(&LaneInput::LinkDown);
-        self.node.router.drop_held(peer);
+        self.node.waiting.drop_held(peer);
         self.unblock(Gone::Node(peer));
         self.node.abort_forwarded_to(peer);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
@@ -393,39 +394,17 @@ impl Engine {
         }
         let overtakes = self.node.view.config.mutation.is(Mutant::ReadDuringScript)
             && self.lanes.get(op.partition.index()).and_then(Partition::paused_script).is_some();
-        let attempt = if self.node.router.is_held_up(op.partition) && !overtakes {
-            Executed::NotNow(Unavailable::TryAgain)
-        } else {
-            self.attempt(op, ReplyTo::Local(request_id), deadline_us, out)
+        let attempt = match self.reason_to_queue(op.partition, true).filter(|_| !overtakes) {
+            Some(reason) => Executed::NotNow(reason),
+            None => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };
         match attempt {
             Executed::Done => Submitted::Done,
             Executed::Failed(outcome) => Submitted::Failed(outcome),
             Executed::Waiting(bytes) => Submitted::Pending(bytes),
-            Executed::NotNow(reason) => self.park(request_id, op, deadline_us, reason, out),
+            Executed::NotNow(reason) => self.park_submitted(request_id, op, deadline_us, reason, out),
             Executed::Full | Executed::Long => unreachable!("`attempt` handles these results itself"),
         }
-    }
-
-    /// Queues an operation of a local client that can't run now, or refuses it if it may not wait.
-    #[inline(never)]
-    fn park(
-        &mut self,
-        request_id: RequestId,
-        op: &Op<'_>,
-        deadline_us: u64,
-        reason: Unavailable,
-        out: &mut Vec<u8>,
-    ) -> Submitted {
-        let is_full = self.node.router.len() >= self.node.view.config.waiting_max;
-        let refusal = self.fail_fast_reason(op.partition).or(is_full.then_some(Unavailable::TryAgain));
-        if let Some(reason) = refusal {
-            return Submitted::Failed(self.node.refuse_at_once(op, reason, out));
-        }
-        self.node.stats.parked += 1;
-        let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.view.table.places));
-        self.node.router.park(Parked { reply_to, op, deadline_us, reason });
-        Submitted::Pending(0)
     }
 
     /// Cancels the blocked operations (such as `BLPOP`) of the connection `sink`, whose client is gone. This includes

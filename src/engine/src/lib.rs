@@ -4,8 +4,8 @@
 //! the resulting work as [`Output`](interface::Output) values. The server and the simulator both drive this one type.
 //!
 //! Behind the `Engine`, each [`lane`] holds a group of [partitions](partition), which execute and replicate writes. The
-//! [`node`] does everything that concerns the whole process. It routes operations ([`router`]), talks to other nodes
-//! ([`peers`], [`message`]), takes part in gossip ([`membership`]), and runs the [`controller`] while it is the Raft
+//! [`node`] does everything that concerns the whole process. It routes operations ([`router`]), holds those that
+//! cannot run yet ([`waiting`]), talks to other nodes ([`peers`], [`message`]), takes part in gossip ([`membership`]), and runs the [`controller`] while it is the Raft
 //! leader. [`journal`] defines what the node writes to its data directory.
 //!
 //! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
@@ -26,3 +26,4 @@ pub mod peers;
 pub mod router;
 pub mod sink;
 pub mod stats;
+pub mod waiting;

@@ -749,7 +749,8 @@ pub enum ForwardOutcome {
     Done,
     /// Not executed, because the route was stale. Contains the version of the answering node's partition table.
     Stale(TableVersion),
-    /// Not executed, because `patience_ms` ran out. Contains the reason to give the client.
+    /// Not executed, because `patience_ms` ran out. Contains the kind of refusal. From level 5 on, the reply is the
+    /// encoded [`WaitReason`](crate::waiting::WaitReason).
     Expired(Unavailable),
     /// Unknown: the primary was deposed while the operation waited for its commit.
     InDoubt,

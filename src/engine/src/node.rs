@@ -75,6 +75,7 @@ use crate::message::Message;
 use crate::peers::Peers;
 use crate::router::Router;
 use crate::stats::Stats;
+use crate::waiting::Waiting;
 use addresses::Addresses;
 use catalog::CatalogClient;
 use clients::Clients;
@@ -118,6 +119,8 @@ pub struct Node {
     pub(crate) clock: ClockSync,
     /// Operations that were forwarded to other nodes, or are queued until they can run.
     pub(crate) router: Router,
+    /// The operations that have not run yet.
+    pub(crate) waiting: Waiting,
     /// Subscriptions, and publications in flight.
     pub(crate) pubsub: PubSub,
     /// The cached scripts, and the SCRIPT and FUNCTION commands in progress.
@@ -172,6 +175,7 @@ impl Node {
             addresses: Addresses::default(),
             clock: ClockSync::new(me),
             router: Router::default(),
+            waiting: Waiting::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
             clients: Clients::default(),
@@ -203,6 +207,8 @@ impl Node {
         }
         let peers = &mut self.peers;
         let mut work = outbox.collect(|node, to| peers.take_output(node, to));
+        self.waiting.recall(work.to_retry.drain(..));
+        self.waiting.add_steps(&mut work.steps);
         self.queues.append(&mut work);
         if let Some(failed) = work.cross_slot_script {
             self.cross_slot_scripts.note(*failed, self.view.now.mono_us);
@@ -257,7 +263,7 @@ impl Node {
         self.view.table.members.len() == 1
             && self.view.table.maps.is_empty()
             && self.addresses.maintains_none()
-            && self.router.is_empty()
+            && self.pending_operations() == 0
             && self.catalog.is_idle()
             && self.clients.is_idle()
             && !self.departure.is_requested()
@@ -272,6 +278,9 @@ impl Node {
 
     /// Whether there is output for the driver, or queued work.
     pub(crate) fn wants_flush(&self) -> bool {
-        !self.queues.is_empty() || self.peers.wants_flush() || self.pubsub.registry().has_changes()
+        !self.queues.is_empty()
+            || self.waiting.has_work()
+            || self.peers.wants_flush()
+            || self.pubsub.registry().has_changes()
     }
 }

@@ -1,4 +1,4 @@
-//! Tracks the operations that are forwarded to another node's primary, or parked (queued until they can run).
+//! Tracks the operations that are forwarded to another node's primary.
 //!
 //! An operation is forwarded to its partition's primary. A node without a link to the primary relays the operation
 //! through one other member. A node that is not the primary answers "stale" with the version of its partition table,
@@ -12,14 +12,14 @@ mod relays;
 mod routes;
 pub(crate) mod script_tags;
 
-use crate::lane::Parked;
 use crate::partition::primary::ReplyTo;
 use crate::router::relays::Relays;
-use crate::router::routes::{Routes, Ticket};
+use crate::router::routes::Routes;
+use crate::waiting::{Ticket, Waiting};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its
 /// timeout needs this time to arrive.
@@ -54,8 +54,7 @@ impl Forwarded {
     }
 }
 
-/// The operations that are in flight to another node, parked until their partition can run them, or held until a link
-/// has room for their replies.
+/// The operations that are in flight to another node.
 #[derive(Debug, Default)]
 pub struct Router {
     /// The relays for primaries to which this node has no link.
@@ -70,24 +69,12 @@ pub struct Router {
     /// The earliest time at which an answer can become overdue.
     due_us: u64,
     forwarded: HashedMap<Forwarded>,
-    parked: BTreeMap<PartitionId, VecDeque<Parked>>,
-    parked_count: usize,
-    /// The partitions at which an operation of another node has been parked since the last [`Router::unpark`].
-    parked_for_others: BTreeSet<PartitionId>,
-    /// Operations of other nodes that wait until there is room for their replies.
-    held: BTreeMap<NodeId, VecDeque<Parked>>,
-    held_count: usize,
 }
 
 impl Router {
-    /// How many operations are in flight, parked or held.
-    pub fn len(&self) -> usize {
-        self.forwarded.len() + self.routes.returned_count + self.parked_count + self.held_count
-    }
-
-    /// Whether no operation is in flight, parked or held.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    /// How many operations are in flight.
+    pub fn in_flight(&self) -> usize {
+        self.forwarded.len()
     }
 
     /// Returns a new id for a forwarded operation or a publication.
@@ -142,10 +129,9 @@ impl Router {
 
     /// Takes all operations sent to `node`, in the order they were sent. Each comes with a flag that is false if a
     /// retry would change the order of its connection's commands. `me` is the local node.
-    pub fn lost(&mut self, me: NodeId, node: NodeId) -> Vec<(Forwarded, bool)> {
+    pub(crate) fn lost(&mut self, me: NodeId, node: NodeId, waiting: &Waiting) -> Vec<(Forwarded, bool)> {
         let lost = self.take(|forwarded| forwarded.to == node);
-        let returned = self.routes.closed.values().flat_map(|closure| closure.returned.values());
-        let keeps_order = script_tags::keeps_order(me, &lost, self.parked.values().flatten().chain(returned));
+        let keeps_order = script_tags::keeps_order(me, &lost, waiting.iter());
         lost.into_iter().zip(keeps_order).collect()
     }
 
@@ -212,149 +198,6 @@ impl Router {
     pub fn forwarded_for(&self, reply_to: ReplyTo) -> Option<(u64, &Forwarded)> {
         let mut all = self.forwarded.iter().map(|(&id, forwarded)| (id, forwarded));
         all.find(|(_, forwarded)| forwarded.reply_to == reply_to)
-    }
-
-    /// Removes and returns the parked or held blocking operations whose requesters are gone.
-    pub fn take_waiting(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<Parked> {
-        let gone = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
-        let mut taken = Vec::new();
-        let mut take = |queue: &mut VecDeque<Parked>| {
-            let (gone, rest): (Vec<_>, _) = std::mem::take(queue).into_iter().partition(gone);
-            *queue = rest.into();
-            taken.extend(gone);
-            !queue.is_empty()
-        };
-        self.parked.retain(|_, queue| take(queue));
-        self.held.retain(|_, queue| take(queue));
-        self.parked_count = self.parked.values().map(VecDeque::len).sum();
-        self.held_count = self.held.values().map(VecDeque::len).sum();
-        taken
-    }
-
-    /// Parks an operation until its partition can run it.
-    pub fn park(&mut self, parked: Parked) {
-        self.queue_for(&parked).push_back(parked);
-    }
-
-    /// Parks an operation ahead of all others of its partition.
-    pub fn park_first(&mut self, parked: Parked) {
-        self.queue_for(&parked).push_front(parked);
-    }
-
-    /// Counts an operation that is about to be parked, and returns its queue.
-    fn queue_for(&mut self, parked: &Parked) -> &mut VecDeque<Parked> {
-        let partition: PartitionId = parked.op.encoded().partition();
-        if let ReplyTo::Node(..) = parked.reply_to {
-            self.parked_for_others.insert(partition);
-        }
-        self.parked_count += 1;
-        self.parked.entry(partition).or_default()
-    }
-
-    /// Removes and returns the operation that is parked at a partition for `reply_to`.
-    pub fn take_parked(&mut self, partition: PartitionId, reply_to: ReplyTo) -> Option<Parked> {
-        let queue = self.parked.get_mut(&partition)?;
-        let taken = queue.remove(queue.iter().position(|parked| parked.reply_to == reply_to)?);
-        if queue.is_empty() {
-            self.parked.remove(&partition);
-        }
-        self.parked_count -= 1;
-        taken
-    }
-
-    /// How many operations are parked.
-    pub fn parked_count(&self) -> usize {
-        self.parked_count
-    }
-
-    /// Whether a new operation of a local client has to be parked, because it would overtake earlier operations.
-    #[inline]
-    pub fn is_held_up(&self, partition: PartitionId) -> bool {
-        (self.parked_count | self.routes.closed.len()) != 0
-            && (self.parked.contains_key(&partition) || self.routes.is_closed(partition))
-    }
-
-    /// As [`Router::is_held_up`], for an operation of another node. Such an operation never waits for a closed route, nor
-    /// behind the local operations that do, because the route may be waiting for that very operation or for its sender.
-    pub fn holds_up_others(&self, partition: PartitionId) -> bool {
-        self.parked.contains_key(&partition)
-            && (!self.routes.is_closed(partition) || self.parked_for_others.contains(&partition))
-    }
-
-    /// The partitions for which [`Router::is_held_up`] is true. A partition may appear twice.
-    pub fn held_up_partitions(&self) -> impl Iterator<Item = PartitionId> {
-        self.parked.keys().chain(self.routes.closed.keys()).copied()
-    }
-
-    /// Opens the routes that have drained, and parks their returned operations ahead of the later ones. Returns the
-    /// partitions that should be retried at once.
-    pub fn reopen_routes(&mut self) -> Vec<PartitionId> {
-        let mut runnable: Vec<PartitionId> = Vec::new();
-        if self.routes.closed.is_empty() {
-            return runnable;
-        }
-        for (partition, closure) in self.routes.reopen() {
-            closure.returned.into_values().rev().for_each(|parked| self.park_first(parked));
-            runnable.extend((!closure.should_pause).then_some(partition));
-        }
-        runnable
-    }
-
-    /// Moves the `count` operations that were parked last at a partition ahead of the others.
-    pub fn move_ahead(&mut self, partition: PartitionId, count: usize) {
-        if let Some(queue) = self.parked.get_mut(&partition) {
-            queue.rotate_right(count.min(queue.len()));
-        }
-    }
-
-    /// Takes everything parked at a partition, in order.
-    pub fn unpark(&mut self, partition: PartitionId) -> VecDeque<Parked> {
-        self.parked_for_others.remove(&partition);
-        let queue = self.parked.remove(&partition).unwrap_or_default();
-        self.parked_count -= queue.len();
-        queue
-    }
-
-    /// Holds an operation of `node` until there is room for its reply.
-    pub fn hold(&mut self, node: NodeId, parked: Parked) {
-        self.held_count += 1;
-        self.held.entry(node).or_default().push_back(parked);
-    }
-
-    /// Whether operations of `node` are held: later ones must not overtake them.
-    pub fn has_held(&self, node: NodeId) -> bool {
-        self.held.contains_key(&node)
-    }
-
-    /// The nodes whose operations are held.
-    pub fn held_nodes(&self) -> Vec<NodeId> {
-        self.held.keys().copied().collect()
-    }
-
-    /// Takes the next held operation of `node`, if `may` allows it to run.
-    pub fn next_held(&mut self, node: NodeId, may: impl FnOnce(&Parked) -> bool) -> Option<Parked> {
-        let queue = self.held.get_mut(&node)?;
-        let next = queue.pop_front_if(|next| may(next))?;
-        self.held_count -= 1;
-        if queue.is_empty() {
-            self.held.remove(&node);
-        }
-        Some(next)
-    }
-
-    /// Drops the held operations of `node`, which no longer waits for them.
-    pub fn drop_held(&mut self, node: NodeId) {
-        self.held_count -= self.held.remove(&node).map_or(0, |queue| queue.len());
-    }
-
-    /// The partitions with parked operations.
-    pub fn parked_partitions(&self) -> Vec<PartitionId> {
-        self.parked.keys().copied().collect()
-    }
-
-    /// The deadline of the first operation that is parked at a partition.
-    pub fn first_deadline_us(&self, partition: PartitionId) -> Option<u64> {
-        Some(self.parked.get(&partition)?.front()?.deadline_us)
     }
 }
 

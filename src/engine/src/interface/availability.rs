@@ -4,6 +4,7 @@
 
 use super::Engine;
 use crate::lane::NodeView;
+use crate::waiting::WaitReason;
 use ringdove_core::ids::{Epoch, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::Unavailable;
@@ -16,16 +17,16 @@ impl Engine {
         let checked: Vec<PartitionId> = match node.reaches_all() {
             // If all members are reachable, a partition can only be unavailable if it has parked operations or was
             // unavailable before.
-            true => self.outages.partitions().chain(node.router.parked_partitions()).collect(),
+            true => self.outages.partitions().chain(node.waiting.partitions()).collect(),
             false => node.view.table.partition_ids().collect(),
         };
         // `obstacle` depends on the lanes' view of the node.
         self.update_lanes();
-        let unserved = checked.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
+        let unserved = checked.iter().filter_map(|&id| Some((id, self.obstacle(id)?.unavailable())));
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
         self.outages.update(self.node.view.now.mono_us, unserved);
         for id in checked {
-            let gives_up = self.fail_fast_reason(id) == Some(Unavailable::NoPrimary);
+            let gives_up = self.fail_fast_reason(id) == Some(WaitReason::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {
                 partition.give_up(gives_up);
             }
@@ -43,7 +44,7 @@ impl Engine {
     }
 
     /// The reason why operations on a partition can't be served, as far as this node can tell.
-    fn obstacle(&self, id: PartitionId) -> Option<Unavailable> {
+    fn obstacle(&self, id: PartitionId) -> Option<WaitReason> {
         let NodeView { me, ref table, .. } = *self.node.view;
         let assignment = table.assignment(id)?;
         let primary = assignment.primary;
@@ -52,15 +53,15 @@ impl Engine {
             return partition.obstacle(lane);
         }
         let is_reached = assignment.epoch > Epoch(0) && table.is_live(primary) && self.node.reaches(primary);
-        (!is_reached).then_some(Unavailable::NoPrimary)
+        (!is_reached).then_some(WaitReason::NoPrimary)
     }
 
     /// Returns the reason to refuse an operation instead of parking it, if its partition is unavailable and has been so
     /// for at least the operation timeout.
-    pub(super) fn fail_fast_reason(&self, id: PartitionId) -> Option<Unavailable> {
+    pub(super) fn fail_fast_reason(&self, id: PartitionId) -> Option<WaitReason> {
         let reason = self.obstacle(id)?;
         let NodeView { config, .. } = &*self.node.view;
-        let is_long = self.outages.lasted_us(id, reason) >= self.node.view.current_timeout_us();
+        let is_long = self.outages.lasted_us(id, reason.unavailable()) >= self.node.view.current_timeout_us();
         (is_long && !config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
     }
 }

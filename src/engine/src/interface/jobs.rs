@@ -20,16 +20,16 @@
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
-use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Parked, RecordWork, ScriptInProgress, Work};
+use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, RecordWork, ScriptInProgress, Work};
 use crate::message::{self, AppendError, Message, Records};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
+use crate::waiting::{Parked, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
@@ -133,14 +133,13 @@ impl Engine {
         let now_us = self.node.view.now.mono_us;
         let is_resting = self.lanes.lane_of(op.partition).state.rests_until_us > now_us;
         if is_resting || self.jobs.postponed.is_some() || now_us < self.jobs.none_until_us {
-            return Executed::NotNow(Unavailable::TryAgain);
+            return Executed::NotNow(WaitReason::Job);
         }
         if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
             self.lanes().free_memory_for_write(op.partition, op.bytes());
         }
         let owned = OwnedOp::new(op, &self.node.view.table.places);
-        let work =
-            Work::operation(Parked { reply_to, op: owned, deadline_us, reason: Unavailable::TryAgain });
+        let work = Work::operation(Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job });
         let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
         let script = op.spec.flags.has(Flags::SCRIPT).then(|| {
             let paused = self.lanes.get(op.partition.index()).and_then(Partition::script_in_progress);
@@ -312,7 +311,7 @@ impl Engine {
                     if !absence.runs_script() {
                         parked.deadline_us += duration_us;
                     }
-                    self.node.router.park_first(parked);
+                    self.node.waiting.park_first(parked);
                 }
                 executed => self.conclude(parked.reply_to, executed, &reply),
             }
@@ -358,14 +357,5 @@ impl Engine {
 
     fn set_rest(&mut self, id: LaneId, until_us: u64) {
         self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.state.rests_until_us = until_us);
-    }
-
-    /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.
-    fn run_parked_of(&mut self, id: LaneId) {
-        let mut partitions = self.node.router.parked_partitions();
-        partitions.retain(|&partition| self.lanes.lane_id(partition) == Some(id));
-        partitions.sort_by_key(|&partition| self.node.router.first_deadline_us(partition));
-        partitions.into_iter().for_each(|partition| self.run_parked(partition));
-        self.settle();
     }
 }

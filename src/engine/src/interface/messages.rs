@@ -56,7 +56,7 @@ impl Engine {
                 let deadline_us = now.mono_us + patience_us.min(patience_us_max);
                 match arrival {
                     Arrival::Again => self.node.stats.refused.sequence += 1,
-                    Arrival::Runnable if !self.node.router.has_held(from) => {
+                    Arrival::Runnable if !self.node.waiting.has_held(from) => {
                         self.run_forwarded(reply_to, op, deadline_us);
                     }
                     _ => self.node.hold(from, reply_to, op, deadline_us),

@@ -132,7 +132,7 @@ impl Engine {
 
     /// The number of operations that wait for another node's reply, for their partition, or for room on a link.
     pub fn waiting(&self) -> usize {
-        self.node.router.len()
+        self.node.pending_operations()
     }
     /// Whether a majority of the members answers, if this cluster needs one.
     pub fn sees_majority(&self) -> bool {

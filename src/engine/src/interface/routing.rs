@@ -1,15 +1,14 @@
-//! Routes operations. Each operation runs on this node, is forwarded to its primary, or is parked (queued) until it can
-//! run.
+//! Routes operations. Each operation runs on this node, is forwarded to its primary, or waits (`waiting.rs`).
 
 use super::{Engine, append_error};
-use crate::lane::{HELD_BACK_BYTES_MIN, Lanes, Parked};
+use crate::lane::{HELD_BACK_BYTES_MIN, Lanes};
 use crate::message::ForwardOutcome;
-use crate::node::{Interest, MISDIRECTED, NO_LINK};
+use crate::node::{Interest, MISDIRECTED};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
+use crate::waiting::{Parked, WaitReason};
 use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// The largest reply buffer that is kept for reuse, in bytes.
@@ -41,7 +40,7 @@ impl Engine {
             None => {
                 if self.lanes.is_busy(op.partition) {
                     return match self.leads(op.partition) {
-                        true => Executed::NotNow(Unavailable::TryAgain),
+                        true => Executed::NotNow(WaitReason::Job),
                         false => self.node.forward(op, reply_to, deadline_us, out),
                     };
                 }
@@ -85,7 +84,7 @@ impl Engine {
     }
 
     /// Retries a parked operation. Returns the reason if the operation has to wait longer.
-    pub(super) fn try_run(&mut self, parked: &mut Parked) -> Option<Unavailable> {
+    pub(super) fn try_run(&mut self, parked: &mut Parked) -> Option<WaitReason> {
         if let ReplyTo::Local(_) = parked.reply_to
             && let Some(partition) = parked.op.encoded().moved_to(&self.node.view.table)
         {
@@ -93,7 +92,7 @@ impl Engine {
         }
         let Parked { reply_to, ref op, deadline_us, .. } = *parked;
         match reply_to {
-            ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(Unavailable::TryAgain),
+            ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(WaitReason::FullLink),
             _ => self.run_encoded(op.encoded(), reply_to, deadline_us),
         }
     }
@@ -101,49 +100,22 @@ impl Engine {
     /// Runs an operation that another node sent; answers or parks it.
     pub(super) fn run_forwarded(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
-        let has_to_wait =
-            self.must_queue(op, reply_to) && self.node.router.len() < self.node.view.config.waiting_max;
-        if has_to_wait && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened)) {
+        if let Some(reason) = self.must_queue(op, reply_to)
+            && self.node.has_room_to_wait()
+            && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened))
+        {
             match self.node.view.now.mono_us < deadline_us {
-                true => self.node.router.park(parked(Unavailable::TryAgain)),
-                false => self.node.expire(reply_to, op, Unavailable::TryAgain),
+                true => self.node.waiting.park(parked(reason)),
+                false => self.node.expire(reply_to, op, reason),
             }
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
         }
     }
 
-    /// Runs the operations of other nodes that were held back because the link had no room for their replies, as far as
-    /// there is room now.
-    pub(super) fn run_held(&mut self) {
-        for node in self.node.router.held_nodes() {
-            loop {
-                let (now_us, has_capacity) = (self.node.view.now.mono_us, self.node.peers.has_capacity(node));
-                let next =
-                    self.node.router.next_held(node, |next| has_capacity || now_us >= next.deadline_us);
-                let Some(Parked { reply_to, op, deadline_us, reason }) = next else { break };
-                match now_us >= deadline_us {
-                    true => self.node.expire(reply_to, op.encoded(), reason),
-                    false => self.run_forwarded(reply_to, op.encoded(), deadline_us),
-                }
-            }
-        }
-    }
-
-    /// Whether an operation has to wait behind the earlier operations of its partition. The steps that release locks do
-    /// not, because those operations may be waiting for the locks.
-    #[inline]
-    pub(super) fn must_queue(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
-        let is_held_up: bool = match reply_to {
-            ReplyTo::Node(..) => self.node.router.holds_up_others(op.partition()),
-            ReplyTo::Local(_) | ReplyTo::Nobody => self.node.router.is_held_up(op.partition()),
-        };
-        is_held_up && (!op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
-    }
-
     /// Whether this node is the primary of a partition. If the partition's lane is busy, that includes a role that the
     /// lane has not begun or ended yet.
-    fn leads(&self, partition: PartitionId) -> bool {
+    pub(super) fn leads(&self, partition: PartitionId) -> bool {
         match self.lanes.busy_figures(partition) {
             Some(figures) => figures.is_primary || self.node.view.is_led_here(partition),
             None => self.lanes.get(partition.index()).is_some_and(Partition::is_primary),
@@ -156,7 +128,7 @@ impl Engine {
 
     /// Runs an operation and answers it, unless the reply waits for its commit. Returns the reason if it
     /// can't run now.
-    fn run_encoded(&mut self, op: EncodedOp<'_>, reply_to: ReplyTo, deadline_us: u64) -> Option<Unavailable> {
+    fn run_encoded(&mut self, op: EncodedOp<'_>, reply_to: ReplyTo, deadline_us: u64) -> Option<WaitReason> {
         if matches!(reply_to, ReplyTo::Node(..)) && op.wants_relay() && !self.leads(op.partition()) {
             return self.node.relay(op, reply_to, deadline_us);
         }
@@ -180,7 +152,7 @@ impl Engine {
         let has_script =
             |lanes: &Lanes| lanes.get(op.partition().index()).and_then(Partition::paused_script).is_some();
         if self.is_input_overlong() && self.leads(op.partition()) && !has_script(&self.lanes) {
-            return Some(Unavailable::TryAgain);
+            return Some(WaitReason::Overload);
         }
         let mut out = std::mem::take(&mut self.scratch);
         let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
@@ -212,37 +184,6 @@ impl Engine {
             // before the next operation runs.
             (Executed::Waiting(bytes), ReplyTo::Node(..)) if bytes >= HELD_BACK_BYTES_MIN => self.collect(),
             _ => {}
-        }
-    }
-
-    /// Parks an operation that can't run now, or refuses it.
-    pub(super) fn park_or_refuse(&mut self, parked: Parked) {
-        let partition = parked.op.encoded().partition();
-        let wants_relay = parked.op.encoded().wants_relay();
-        // A node that forwarded an operation routes it again by itself. Only two nodes park an operation on behalf of
-        // another node: the primary, and a relay whose link to the primary is full.
-        let parks_for_others =
-            self.leads(partition) || (wants_relay && parked.reason == Unavailable::TryAgain);
-        let fail_fast_reason = self.fail_fast_reason(partition);
-        let is_overdue = self.node.view.is_overdue(parked.deadline_us)
-            && (self.node.view.in_minority() || !self.is_paused_script(&parked));
-        let node = &mut self.node;
-        match parked.reply_to {
-            ReplyTo::Node(..) if !parks_for_others => {
-                let no_link = wants_relay && parked.reason == Unavailable::NoPrimary;
-                let version = if no_link { NO_LINK } else { node.view.table.version };
-                node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
-            }
-            _ if fail_fast_reason.is_some()
-                || is_overdue
-                || node.router.len() >= node.view.config.waiting_max =>
-            {
-                node.expire(parked.reply_to, parked.op.encoded(), fail_fast_reason.unwrap_or(parked.reason));
-            }
-            _ => {
-                node.stats.parked += 1;
-                node.router.park(parked);
-            }
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Gives paused scripts their turns, and kills scripts. `partition/primary/script.rs` explains how scripts pause.
 
 use super::Engine;
-use crate::lane::{LaneId, LaneInput, Parked, ScriptInProgress};
+use crate::lane::{LaneId, LaneInput, ScriptInProgress};
 use crate::partition::Partition;
+use crate::waiting::Parked;
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::PartitionId;
@@ -40,11 +41,11 @@ impl Engine {
             return self.node.queues.mark_runnable(id);
         };
         self.lanes.lane_of(id).state.scripts.grant_turn(id);
-        if let Some(mut parked) = self.node.router.take_parked(id, reply_to)
+        if let Some(mut parked) = self.node.waiting.take_parked(id, reply_to)
             && let Some(reason) = self.try_run(&mut parked)
         {
             parked.reason = reason;
-            self.node.router.park_first(parked);
+            self.node.waiting.park_first(parked);
         }
         let Some((partition, lane)) = self.enter(id) else { return };
         if lane.scripts.take_turn(id) {

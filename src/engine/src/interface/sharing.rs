@@ -119,7 +119,8 @@ impl Engine {
         if self.sharing.view_version.replace(version) != Some(version) {
             self.update_lanes();
         }
-        let lanes = self.node.router.held_up_partitions().filter_map(|id| self.lanes.lane_id(id));
+        let held_up = self.node.waiting.partitions().chain(self.node.router.routes.closed());
+        let lanes = held_up.filter_map(|id| self.lanes.lane_id(id));
         let with_parked = lanes.fold(LaneSet::default(), LaneSet::with);
         for id in LaneSet(std::mem::replace(&mut self.sharing.with_parked, with_parked).0 ^ with_parked.0) {
             self.lanes.lane(id);

@@ -3,18 +3,25 @@
 
 use super::Engine;
 use crate::lane::LaneInput;
+use crate::waiting::Parked;
 
 /// The most rounds of steps and answers per call. A transaction whose partitions have no other replicas needs six.
 const ROUNDS_MAX: usize = 8;
 
 impl Engine {
+    /// Whether distributed transactions have steps to send or answers to receive.
+    #[inline]
+    pub(super) fn has_steps(&self) -> bool {
+        self.node.waiting.has_steps() || self.node.queues.has_answers()
+    }
+
     /// Sends the queued steps, and passes the queued answers to their partitions.
     #[inline(never)]
     pub(super) fn run_steps(&mut self) {
         for _ in 0..ROUNDS_MAX {
             // A step may depend on a write in another lane, so it must follow that write in the journal.
             self.lanes.journal();
-            let (steps, answers) = self.node.queues.take_steps();
+            let (steps, answers) = (self.node.waiting.take_steps(), self.node.queues.take_answers());
             for (call, reply) in answers {
                 if let Some(lane) = self.lanes.lane_id(call.partition()) {
                     self.tell_lane(lane, LaneInput::StepAnswered(call, reply));
@@ -22,12 +29,12 @@ impl Engine {
             }
             for step in steps {
                 match self.must_queue(step.op.encoded(), step.reply_to) {
-                    true => self.park_or_refuse(step),
-                    false => self.run(step),
+                    Some(reason) => self.park_or_refuse(Parked { reason, ..step }),
+                    None => self.run(step),
                 }
             }
             self.collect();
-            if !self.node.queues.has_steps() {
+            if !self.has_steps() {
                 return;
             }
         }

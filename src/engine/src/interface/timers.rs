@@ -39,7 +39,7 @@ impl Engine {
         self.lanes().lanes_mut().for_each(|lane| lane.tick_digests());
         self.announce_delays();
         self.node.tick_forwarded(now);
-        self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
+        self.node.queues.mark_all_runnable(self.node.waiting.partitions());
         let is_provisional = self.node.joining.is_provisional(&self.node.view);
         self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
         self.tick_membership(now);

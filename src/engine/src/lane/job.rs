@@ -4,12 +4,12 @@
 //! that moment, and nothing else changes the lane until it returns. To the rest of the cluster, a job therefore looks
 //! like an instant operation whose messages are slow.
 
-use super::{Lane, LaneId, Parked};
+use super::{Lane, LaneId};
 use crate::message::Records;
 use crate::partition::primary::Executed;
+use crate::waiting::{Parked, WaitReason};
 use bytes::Bytes;
 use ringdove_core::ids::NodeId;
-use ringdove_core::outcome::Unavailable;
 
 /// What a job does.
 pub(crate) enum Work {
@@ -21,7 +21,7 @@ pub(crate) enum Work {
 
 impl Work {
     pub(crate) fn operation(parked: Parked) -> Work {
-        Work::Operation { parked, executed: Executed::NotNow(Unavailable::TryAgain), reply: Vec::new() }
+        Work::Operation { parked, executed: Executed::NotNow(WaitReason::Job), reply: Vec::new() }
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) use job::Work;
 pub use lanes::{LaneStore, Lanes};
 pub use memory::Memory;
 pub use node_view::NodeView;
-pub use outbox::{ForNode, Outbox, Parked, ToPeer};
+pub use outbox::{ForNode, Outbox, ToPeer};
 pub(crate) use outbox::{HELD_BACK_BYTES_MIN, forward_reply};
 pub use peer_view::{PeerView, PeerViews, Returns};
 pub use prefetch::prefetch;

@@ -3,13 +3,14 @@
 
 use crate::config::EngineConfig;
 use crate::node::Interest;
+use crate::waiting::WaitReason;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::pubsub::{Census, Subscribers};
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
@@ -159,21 +160,21 @@ impl NodeView {
     }
 
     /// The error for a client whose operation on a partition did not run.
-    pub fn refusal(&self, partition: PartitionId, reason: Unavailable) -> Failure {
+    pub fn refusal(&self, partition: PartitionId, reason: WaitReason) -> Failure {
         let error = match reason {
-            Unavailable::NoPrimary if !self.sees_majority() => {
+            WaitReason::NoPrimary if !self.sees_majority() => {
                 "CLUSTERDOWN No majority of the cluster's members answers this node"
             }
-            Unavailable::NoPrimary if self.table.is_dead(partition) => {
+            WaitReason::NoPrimary if self.table.is_dead(partition) => {
                 "CLUSTERDOWN This key's partition is offline: no live node has all of its data. If the nodes that had it \
                  are gone for good, see `ringdove accept-loss --help`"
             }
-            Unavailable::NoPrimary if self.is_led_here(partition) => {
+            WaitReason::NoPrimary if self.is_led_here(partition) => {
                 "CLUSTERDOWN The other nodes with a replica of this key don't answer, and have not been replaced yet"
             }
             _ => reason.resp_error(),
         };
-        Failure { outcome: OpOutcome::NotRun(reason), error }
+        Failure { outcome: OpOutcome::NotRun(reason.unavailable()), error }
     }
 
     /// Whether `node` is this process, or an earlier process of its data directory.

@@ -3,42 +3,23 @@
 use super::Activity;
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records};
-use crate::partition::primary::{CallId, ReplyTo};
+use crate::partition::primary::CallId;
 use crate::peers::Mark;
+use crate::waiting::Parked;
 use bytes::Bytes;
 use ringdove_commands::command::CrossSlotScript;
-use ringdove_commands::op::{Failure, OwnedOp, ReplyBytes};
+use ringdove_commands::op::{Failure, ReplyBytes};
 use ringdove_core::frame::empty;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::limits::{BATCH_BYTES_MAX, OPERATION_BYTES_MAX};
 use ringdove_core::notifications::Notice;
-use ringdove_core::outcome::{RequestId, Unavailable};
+use ringdove_core::outcome::RequestId;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Replies that wait for a commit or a lease count towards the limit on a peer's bytes in flight only from this size
 /// on. Such long replies are rare.
 pub(crate) const HELD_BACK_BYTES_MIN: usize = 4 << 10;
 const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be forwarded; ask for fewer keys at a time\r\n";
-
-/// An operation that cannot run yet.
-#[derive(Clone, Debug)]
-pub struct Parked {
-    /// The receiver of the reply.
-    pub reply_to: ReplyTo,
-    /// The operation.
-    pub op: OwnedOp,
-    /// When the operation times out, on the boot-time clock.
-    pub deadline_us: u64,
-    /// The reason that the client is given if the operation times out.
-    pub reason: Unavailable,
-}
-
-impl Parked {
-    /// Parks a local client's operation.
-    pub fn new(request_id: RequestId, op: OwnedOp, deadline_us: u64) -> Parked {
-        Parked { reply_to: ReplyTo::Local(request_id), op, deadline_us, reason: Unavailable::TryAgain }
-    }
-}
 
 /// Outgoing messages of partitions. The node collects them before anything is sent.
 #[derive(Debug, Default)]

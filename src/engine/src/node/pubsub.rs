@@ -258,7 +258,7 @@ impl Node {
         // slowly.
         let is_slow =
             |peer: &Peer| peer.linked && now.mono_us < peer.heard_us + SILENCE_US && !peer.has_capacity();
-        if self.pubsub.publications() + self.router.len() >= self.view.config.waiting_max
+        if self.pubsub.publications() + self.pending_operations() >= self.view.config.waiting_max
             || self.peers.iter().any(|(_, peer)| is_slow(peer))
         {
             // No subscriber has received the message, so the publisher may send it again.

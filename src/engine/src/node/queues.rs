@@ -2,15 +2,15 @@
 //!
 //! | queue | filled by | emptied by |
 //! |---|---|---|
-//! | `runnable`, `to_retry` | routing, timers, lanes | `Engine::settle`, after each input |
-//! | `steps`, `answers` | distributed transactions | `Engine::settle`, after each input |
+//! | `runnable` | routing, timers, lanes | `Engine::settle`, after each input |
+//! | `answers` | distributed transactions | `Engine::settle`, after each input |
 //! | `reports` | lanes, requests of operators | `Node::send_reports`, after each input |
 //! | `pulls` | messages that mention a newer partition table | `Node::send_pulls`, at most ten times a second |
 //! | `completions`, `outputs` | all parts of the node | the driver, after each input |
 
 use super::Output;
 use crate::controller::Report;
-use crate::lane::{ForNode, Outbox, Parked};
+use crate::lane::{ForNode, Outbox};
 use crate::partition::primary::CallId;
 use crate::peers::Peers;
 use ringdove_commands::op::{Failure, ReplyBytes};
@@ -30,11 +30,7 @@ pub(crate) struct WorkQueues {
     completions: VecDeque<(RequestId, ReplyBytes)>,
     /// Partitions whose parked (queued) operations may run now.
     runnable: BTreeSet<PartitionId>,
-    /// Operations to run again: the node that they were sent to has not answered, or is no longer primary.
-    to_retry: VecDeque<Parked>,
-    /// The steps of distributed transactions that are to be sent.
-    steps: VecDeque<Parked>,
-    /// The answers to such steps, for the partitions that have sent them.
+    /// The answers to the steps of distributed transactions, for the partitions that have sent those steps.
     answers: VecDeque<(CallId, ReplyBytes)>,
     /// Reports for the controller.
     reports: Vec<Report>,
@@ -56,22 +52,13 @@ impl WorkQueues {
     }
 
     /// Schedules another attempt for the operations that are parked at these partitions.
-    pub(crate) fn mark_all_runnable(&mut self, partitions: Vec<PartitionId>) {
+    pub(crate) fn mark_all_runnable(&mut self, partitions: impl Iterator<Item = PartitionId>) {
         self.runnable.extend(partitions);
     }
 
-    /// Queues an operation to be routed again.
-    pub(crate) fn retry(&mut self, operation: Parked) {
-        self.to_retry.push_back(operation);
-    }
-
-    /// Moves the work that a lane has produced into the queues. Keyspace events stay in `work`.
+    /// Moves the work that a lane has produced into the queues. Operations and keyspace events stay in `work`.
     pub(crate) fn append(&mut self, work: &mut ForNode) {
-        self.to_retry.append(&mut work.to_retry);
-        if !work.steps.is_empty() || !work.answers.is_empty() {
-            self.steps.append(&mut work.steps);
-            self.answers.append(&mut work.answers);
-        }
+        self.answers.append(&mut work.answers);
         self.runnable.append(&mut work.runnable);
         self.reports.append(&mut work.reports);
         self.pulls.append(&mut work.pulls);
@@ -85,21 +72,21 @@ impl WorkQueues {
         }
     }
 
-    /// Takes the runnable partitions and the operations to retry.
+    /// Takes the runnable partitions.
     #[inline]
-    pub(crate) fn take_operations(&mut self) -> (BTreeSet<PartitionId>, VecDeque<Parked>) {
-        (std::mem::take(&mut self.runnable), std::mem::take(&mut self.to_retry))
+    pub(crate) fn take_runnable(&mut self) -> BTreeSet<PartitionId> {
+        std::mem::take(&mut self.runnable)
     }
 
-    /// Whether distributed transactions have steps to send or answers to receive.
+    /// Whether distributed transactions have answers to receive.
     #[inline]
-    pub(crate) fn has_steps(&self) -> bool {
-        !self.steps.is_empty() || !self.answers.is_empty()
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.answers.is_empty()
     }
 
-    /// Takes the steps of distributed transactions, and the answers to earlier steps.
-    pub(crate) fn take_steps(&mut self) -> (VecDeque<Parked>, VecDeque<(CallId, ReplyBytes)>) {
-        (std::mem::take(&mut self.steps), std::mem::take(&mut self.answers))
+    /// Takes the answers to the steps of distributed transactions.
+    pub(crate) fn take_answers(&mut self) -> VecDeque<(CallId, ReplyBytes)> {
+        std::mem::take(&mut self.answers)
     }
 
     #[inline]
@@ -127,8 +114,7 @@ impl WorkQueues {
         self.completions.is_empty()
             && self.outputs.is_empty()
             && self.runnable.is_empty()
-            && self.to_retry.is_empty()
-            && !self.has_steps()
+            && self.answers.is_empty()
             && self.reports.is_empty()
             && self.pulls.is_empty()
     }

@@ -3,17 +3,17 @@
 
 use super::Node;
 use crate::interface::append_error;
-use crate::lane::Parked;
 use crate::message::{ForwardOutcome, Message};
 use crate::partition::primary::{Executed, IN_DOUBT, ReplyBytes, ReplyTo};
 use crate::router::Forwarded;
 use crate::router::script_tags::own_number;
+use crate::waiting::{Parked, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::table::Assignment;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
@@ -45,21 +45,24 @@ impl Node {
     ) -> Executed {
         let assignment = self.view.table.assignment(op.partition).filter(|owned| owned.epoch > Epoch(0));
         let Some(&Assignment { primary, epoch, .. }) = assignment else {
-            return Executed::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(WaitReason::NoPrimary);
         };
         // The node's table may still name the local node as primary, although the partition has already received a
         // newer table and stepped down.
         let is_here = primary == self.view.me;
         if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.view.table.is_live(primary) {
-            return Executed::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(WaitReason::NoPrimary);
         }
         let Some(to) = self.next_hop(primary, op.partition) else {
-            return Executed::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(WaitReason::NoPrimary);
         };
         let (partition, runs_scripts): (PartitionId, bool) = (op.partition, op.spec.flags.has(Flags::SCRIPT));
         let is_ordered: bool = op.wait_us() == 0 && !op.spec.flags.has(Flags::DISTRIBUTED);
-        if !self.peers.has_capacity(to) || (is_ordered && self.router.routes.is_closed(partition)) {
-            return Executed::NotNow(Unavailable::TryAgain);
+        if !self.peers.has_capacity(to) {
+            return Executed::NotNow(WaitReason::FullLink);
+        }
+        if is_ordered && self.router.routes.is_closed(partition) {
+            return Executed::NotNow(WaitReason::Rerouting);
         }
         let mut op = if op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) && op.exactly_once.is_none() {
             let exactly_once = Some(self.router.script_tags.issue(&self.view, op.partition, deadline_us));
@@ -127,18 +130,18 @@ impl Node {
         op: EncodedOp<'_>,
         reply_to: ReplyTo,
         deadline_us: u64,
-    ) -> Option<Unavailable> {
+    ) -> Option<WaitReason> {
         let Node { view, peers, .. } = self;
         let assignment = view.table.assignment(op.partition()).filter(|owned| owned.epoch > Epoch(0));
-        let Some(&Assignment { primary, .. }) = assignment else { return Some(Unavailable::NoPrimary) };
+        let Some(&Assignment { primary, .. }) = assignment else { return Some(WaitReason::NoPrimary) };
         // Don't relay to a primary that may just have died, because the outcome would be in doubt. It is better for the
         // client to wait for the next primary.
         let answers = view.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US;
         if !peers.linked(primary) || !answers || !view.table.is_live(primary) {
-            return Some(Unavailable::NoPrimary);
+            return Some(WaitReason::NoPrimary);
         }
         if !peers.has_capacity(primary) {
-            return Some(Unavailable::TryAgain);
+            return Some(WaitReason::FullLink);
         }
         let mut op = op.to_owned();
         op.set_relay(false);
@@ -173,12 +176,28 @@ impl Node {
 
     /// Holds back an operation from `node` until that node has received earlier replies.
     pub(crate) fn hold(&mut self, node: NodeId, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
-        let reason = Unavailable::TryAgain;
-        if self.router.len() >= self.view.config.waiting_max {
-            return self.expire(reply_to, op, reason);
+        if !self.has_room_to_wait() {
+            return self.expire(reply_to, op, WaitReason::Overload);
         }
         self.stats.parked += 1;
-        self.router.hold(node, Parked { reply_to, op: op.to_owned(), deadline_us, reason });
+        self.waiting
+            .hold(node, Parked { reply_to, op: op.to_owned(), deadline_us, reason: WaitReason::FullLink });
+    }
+
+    /// The number of operations that are in flight to another node, or have not run yet.
+    pub(crate) fn pending_operations(&self) -> usize {
+        self.router.in_flight() + self.waiting.len()
+    }
+
+    /// Whether one more operation may wait.
+    pub(crate) fn has_room_to_wait(&self) -> bool {
+        self.pending_operations() < self.view.config.waiting_max
+    }
+
+    /// Keeps an operation that has to be sent again, and closes its route.
+    fn give_back(&mut self, ticket: Ticket, parked: Parked, should_pause: bool) {
+        self.router.routes.close(parked.partition(), should_pause);
+        self.waiting.give_back(ticket, parked);
     }
 
     /// Cancels the blocking operations whose clients are gone, both here and on the primaries that they were forwarded
@@ -187,7 +206,7 @@ impl Node {
         for (to, id) in self.router.cancel_waiting(is_gone) {
             self.peers.send(to, &Message::Cancel { id });
         }
-        for Parked { reply_to, op, reason, .. } in self.router.take_waiting(is_gone) {
+        for Parked { reply_to, op, reason, .. } in self.waiting.take_cancelled(is_gone) {
             self.expire(reply_to, op.encoded(), reason);
         }
     }
@@ -222,36 +241,34 @@ impl Node {
     }
 
     /// Refuses an operation that cannot wait any longer.
-    pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: Unavailable) {
+    pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: WaitReason) {
         // A transaction counts a step that could not run as a conflict, and tries again.
         self.stats.expired_patience += u64::from(!op.is_transaction_step());
         match reply_to {
             ReplyTo::Local(request_id) => self.refuse(request_id, op, reason),
-            _ => self.answer(reply_to, ForwardOutcome::Expired(reason), &[]),
+            _ => {
+                let outcome = ForwardOutcome::Expired(reason.unavailable());
+                self.answer(reply_to, outcome, &reason.encode(self.view.table.level));
+            }
         }
     }
 
     /// Tells a local client that its operation didn't run. If an earlier attempt may have run, the error says that the
     /// outcome is unknown.
-    fn refuse(&mut self, request_id: RequestId, op: EncodedOp<'_>, reason: Unavailable) {
+    fn refuse(&mut self, request_id: RequestId, op: EncodedOp<'_>, reason: WaitReason) {
         let error = self.refusal(op.partition(), op.may_have_run(), reason);
         self.queues.complete_error(request_id, error);
     }
 
     /// As [`Node::refuse`], for an operation that has only just arrived.
-    pub(crate) fn refuse_at_once(
-        &mut self,
-        op: &Op<'_>,
-        reason: Unavailable,
-        out: &mut Vec<u8>,
-    ) -> OpOutcome {
+    pub(crate) fn refuse_at_once(&mut self, op: &Op<'_>, reason: WaitReason, out: &mut Vec<u8>) -> OpOutcome {
         self.stats.expired_patience += 1;
         let Failure { outcome, error } = self.refusal(op.partition, op.may_have_run, reason);
         append_error(out, error);
         outcome
     }
 
-    fn refusal(&mut self, partition: PartitionId, may_have_run: bool, reason: Unavailable) -> Failure {
+    fn refusal(&mut self, partition: PartitionId, may_have_run: bool, reason: WaitReason) -> Failure {
         self.stats.in_doubt += u64::from(may_have_run);
         if may_have_run { IN_DOUBT } else { self.view.refusal(partition, reason) }
     }
@@ -259,7 +276,7 @@ impl Node {
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
     /// writes fail with an unknown outcome.
     pub(crate) fn abort_forwarded_to(&mut self, node: NodeId) {
-        for (forwarded, keeps_order) in self.router.lost(self.view.me, node) {
+        for (forwarded, keeps_order) in self.router.lost(self.view.me, node, &self.waiting) {
             self.abort_forwarded(forwarded, keeps_order);
         }
     }
@@ -275,16 +292,16 @@ impl Node {
             self.stats.in_doubt += 1;
             self.queues.complete_error(request_id, IN_DOUBT);
         } else if forwarded.is_cancelled {
-            self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
+            self.refuse(request_id, forwarded.op.encoded(), WaitReason::Cancelled);
         } else {
             if writes {
                 forwarded.op.set_may_have_run();
             }
             let Forwarded { reply_to, op, deadline_us, ticket, .. } = forwarded;
-            let parked = Parked { reply_to, op, deadline_us, reason: Unavailable::NoPrimary };
+            let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::NoPrimary };
             match ticket {
-                Some(ticket) => self.router.routes.give_back(ticket, parked, false),
-                None => self.queues.retry(parked),
+                Some(ticket) => self.give_back(ticket, parked, false),
+                None => self.waiting.recall([parked]),
             }
         }
     }
@@ -323,7 +340,7 @@ impl Node {
             }
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
-                self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
+                self.refuse(request_id, forwarded.op.encoded(), WaitReason::Cancelled);
             }
             ForwardOutcome::Stale(_) => {
                 let Forwarded { reply_to, op, deadline_us, primary, ticket, .. } = forwarded;
@@ -337,13 +354,15 @@ impl Node {
                     self.queues.mark_runnable(id);
                 }
                 self.stats.parked += 1;
-                let parked = Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain };
+                let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting };
                 match ticket {
-                    Some(ticket) => self.router.routes.give_back(ticket, parked, !has_other_node),
-                    None => self.router.park(parked),
+                    Some(ticket) => self.give_back(ticket, parked, !has_other_node),
+                    None => self.waiting.park(parked),
                 }
             }
-            ForwardOutcome::Expired(reason) => self.refuse(request_id, forwarded.op.encoded(), reason),
+            ForwardOutcome::Expired(kind) => {
+                self.refuse(request_id, forwarded.op.encoded(), WaitReason::decode(kind, reply));
+            }
             ForwardOutcome::InDoubt => {
                 // Later commands of a script's connection may already have run.
                 let keeps_order = own_number(self.view.me, &forwarded.op).is_none();

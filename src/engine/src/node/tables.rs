@@ -7,8 +7,8 @@
 use super::{Node, Output};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
+use crate::waiting::WaitReason;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
-use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use std::sync::Arc;
 
@@ -332,9 +332,9 @@ impl Node {
     /// Refuses the requests that are left from a cluster which this node has abandoned.
     pub(super) fn refuse_pending_requests(&mut self) {
         self.requests.drop_all();
-        for partition in self.router.parked_partitions() {
-            for parked in self.router.unpark(partition) {
-                self.expire(parked.reply_to, parked.op.encoded(), Unavailable::NoPrimary);
+        for partition in self.waiting.partitions().collect::<Vec<_>>() {
+            for parked in self.waiting.unpark(partition) {
+                self.expire(parked.reply_to, parked.op.encoded(), WaitReason::NoPrimary);
             }
         }
     }

@@ -5,8 +5,8 @@ use crate::lane::Survey;
 use crate::message::{self, Message};
 use crate::partition::primary::{IN_DOUBT, ReplyTo};
 use crate::stats::Stats;
+use crate::waiting::WaitReason;
 use ringdove_core::ids::NodeId;
-use ringdove_core::outcome::Unavailable;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
@@ -14,7 +14,7 @@ impl Node {
     /// Schedules a retry of the parked (queued) operations whose primary is reachable. The primary may have refused
     /// them only because it lacked the newest partition table.
     pub(crate) fn tick_parked(&mut self) {
-        for id in self.router.parked_partitions() {
+        for id in self.waiting.partitions() {
             let Some(assignment) = self.view.table.assignment(id) else { continue };
             let primary = assignment.primary;
             if primary == self.view.me || (self.view.table.is_live(primary) && self.reaches(primary)) {
@@ -83,7 +83,7 @@ impl Node {
                 self.queues.complete_error(request_id, IN_DOUBT);
             } else {
                 let partition = forwarded.op.encoded().partition();
-                let error = self.view.refusal(partition, Unavailable::NoPrimary);
+                let error = self.view.refusal(partition, WaitReason::NoPrimary);
                 self.queues.complete_error(request_id, error);
             }
         }

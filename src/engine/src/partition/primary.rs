@@ -36,6 +36,7 @@ use super::persistence::note_shared;
 use super::{Partition, Replica, Role};
 use crate::lane::LaneState;
 use crate::partition::queues::Queue;
+use crate::waiting::WaitReason;
 use blocked::{Blocked, Recheck};
 use pending::Pending;
 use replies::{Release, ReleaseCondition};
@@ -46,7 +47,7 @@ use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersi
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
@@ -181,7 +182,7 @@ pub enum Executed {
     /// The reply, of this many bytes, is held back and will be delivered later.
     Waiting(usize),
     /// Not executed; try again later.
-    NotNow(Unavailable),
+    NotNow(WaitReason),
     /// Not executed, for lack of memory: make room, and try again.
     Full,
     /// Not executed, because it would take too long: run it in a job.
@@ -213,7 +214,7 @@ impl Partition {
     ) -> Executed {
         let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else {
-            return Executed::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(WaitReason::NoPrimary);
         };
         if primary.has_paused_script()
             || primary.locks.is_some()
@@ -230,7 +231,7 @@ impl Partition {
             }
         }
         if is_sealed {
-            return Executed::NotNow(Unavailable::TryAgain);
+            return Executed::NotNow(WaitReason::Failover);
         }
         if op.spec.flags.has(Flags::PLAIN_READ) && primary.read_at_once(&mut cx, op, out) {
             return Executed::Done;
@@ -306,8 +307,7 @@ impl Partition {
         let (primary, cx) = self.as_primary(lane)?;
         let may = !is_sealed
             && primary.obstacle_to_logging(cx.lane, false).is_none_or(|reason| {
-                reason == Unavailable::NoPrimary
-                    && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
+                reason == WaitReason::NoPrimary && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
             })
             && !primary.has_paused_script()
             && cx.lane.view.pause.mode_at(cx.lane.view.now.wall_ms).is_none();
@@ -339,13 +339,13 @@ impl Partition {
     }
 
     /// The reason why this node cannot serve all operations on the partition; `None` if it can.
-    pub fn obstacle(&self, lane: &LaneState) -> Option<Unavailable> {
+    pub fn obstacle(&self, lane: &LaneState) -> Option<WaitReason> {
         match &self.role {
-            Role::Primary(_) if self.promised > self.epoch => Some(Unavailable::TryAgain),
-            Role::Primary(primary) if primary.handover.is_some() => Some(Unavailable::TryAgain),
-            Role::Primary(primary) if !primary.leased(lane) => Some(Unavailable::NoPrimary),
-            Role::Primary(primary) => primary.is_short(lane).then_some(Unavailable::NoReplicas),
-            Role::Follower { .. } | Role::Unassigned => Some(Unavailable::NoPrimary),
+            Role::Primary(_) if self.promised > self.epoch => Some(WaitReason::Failover),
+            Role::Primary(primary) if primary.handover.is_some() => Some(WaitReason::Handover),
+            Role::Primary(primary) if !primary.leased(lane) => Some(WaitReason::NoPrimary),
+            Role::Primary(primary) => primary.is_short(lane).then_some(WaitReason::NoReplicas),
+            Role::Follower { .. } | Role::Unassigned => Some(WaitReason::NoPrimary),
         }
     }
 
@@ -460,36 +460,39 @@ impl Primary {
 
     /// The reason why an operation can't run now, apart from locks.
     #[inline]
-    fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<Unavailable> {
+    fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
         let Context { lane, replica, .. } = cx;
         if self.gives_up && !self.leased(lane) {
             // The outcome of an operation executed now would be unknown to its client.
-            return Some(Unavailable::NoPrimary);
+            return Some(WaitReason::NoPrimary);
         }
         if !op.spec.is_write() {
             return self.obstacle_to_housekeeping(cx).filter(|_| read_would_write(lane, replica, op));
         }
-        if self.handover.is_some() || replica.tail.bytes() > lane.view.config.tail_bytes_max {
-            return Some(Unavailable::TryAgain);
+        if self.handover.is_some() {
+            return Some(WaitReason::Handover);
+        }
+        if replica.tail.bytes() > lane.view.config.tail_bytes_max {
+            return Some(WaitReason::FullLog);
         }
         self.obstacle_to_logging(lane, false)
     }
 
     /// The reason why no record may be logged now. `tolerates_few_replicas` waives the minimum number of replicas.
     #[inline]
-    fn obstacle_to_logging(&self, lane: &LaneState, tolerates_few_replicas: bool) -> Option<Unavailable> {
+    fn obstacle_to_logging(&self, lane: &LaneState, tolerates_few_replicas: bool) -> Option<WaitReason> {
         if self.is_short(lane) && !tolerates_few_replicas {
-            Some(Unavailable::NoReplicas)
+            Some(WaitReason::NoReplicas)
         } else if self.handover.is_some() {
-            Some(Unavailable::TryAgain)
+            Some(WaitReason::Handover)
         } else {
-            lane.view.may_be_deposed().then_some(Unavailable::NoPrimary)
+            lane.view.may_be_deposed().then_some(WaitReason::NoPrimary)
         }
     }
 
     /// The reason why a read may not log records now. A stalled primary allows them despite too few replicas.
     #[inline]
-    fn obstacle_to_housekeeping(&self, cx: &Context<'_>) -> Option<Unavailable> {
+    fn obstacle_to_housekeeping(&self, cx: &Context<'_>) -> Option<WaitReason> {
         let has_room: bool = cx.replica.tail.bytes() <= cx.lane.view.config.tail_bytes_max;
         self.obstacle_to_logging(cx.lane, self.stall.is_some() && has_room)
     }

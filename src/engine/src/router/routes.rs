@@ -12,14 +12,10 @@
 //! connections send nothing before the reply. A relay chooses the primary by its own table, so relayed operations can still
 //! overtake each other.
 
-use crate::lane::Parked;
+use crate::waiting::Ticket;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::Table;
 use std::collections::BTreeMap;
-
-/// The position of a forwarded operation in the order of sending.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(u64);
 
 /// The way from this node to the primary of one partition.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,21 +27,14 @@ struct Route {
     in_flight: usize,
 }
 
-/// What waits for a closed route to open.
-#[derive(Debug, Default)]
-pub(super) struct Closure {
-    pub returned: BTreeMap<Ticket, Parked>,
-    /// True if a retry would reach the node that has just returned an operation, and should wait for a table or a tick.
-    pub should_pause: bool,
-}
-
 /// The routes of all partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     all: Vec<Route>,
     last_ticket: Ticket,
-    pub(super) closed: BTreeMap<PartitionId, Closure>,
-    pub(super) returned_count: usize,
+    /// The closed routes. A route's value is true if a retry would reach the node that has just returned an operation, and
+    /// should wait for a table or a tick.
+    closed: BTreeMap<PartitionId, bool>,
 }
 
 impl Routes {
@@ -57,8 +46,14 @@ impl Routes {
     }
 
     /// Whether further operations on a partition have to wait.
+    #[inline]
     pub fn is_closed(&self, partition: PartitionId) -> bool {
-        self.closed.contains_key(&partition)
+        !self.closed.is_empty() && self.closed.contains_key(&partition)
+    }
+
+    /// The partitions whose routes are closed.
+    pub fn closed(&self) -> impl Iterator<Item = PartitionId> {
+        self.closed.keys().copied()
     }
 
     /// Counts an operation that is sent on an open route. `has_table` tells whether the primary has announced this node's
@@ -90,14 +85,10 @@ impl Routes {
         self.route(partition).is_confirmed = true;
     }
 
-    /// Keeps an operation that has to be sent again, and closes its route.
-    pub fn give_back(&mut self, ticket: Ticket, parked: Parked, should_pause: bool) {
-        let partition: PartitionId = parked.op.encoded().partition();
+    /// Closes a route because an operation has to be sent again.
+    pub fn close(&mut self, partition: PartitionId, should_pause: bool) {
         self.route(partition).target = None;
-        let closure: &mut Closure = self.closed.entry(partition).or_default();
-        closure.returned.insert(ticket, parked);
-        closure.should_pause = should_pause;
-        self.returned_count += 1;
+        self.closed.insert(partition, should_pause);
     }
 
     /// Closes the routes on which operations are in flight to another epoch than that of `table`. Call this before any
@@ -105,16 +96,17 @@ impl Routes {
     pub fn follow(&mut self, table: &Table) {
         for ((partition, assignment), route) in table.partition_ids().zip(&table.partitions).zip(&self.all) {
             if route.in_flight > 0 && route.target != Some((assignment.epoch, assignment.primary)) {
-                self.closed.entry(partition).or_default().should_pause = false;
+                self.closed.insert(partition, false);
             }
         }
     }
 
-    /// Opens the closed routes on which nothing is in flight any more.
-    pub(super) fn reopen(&mut self) -> Vec<(PartitionId, Closure)> {
-        let drained = self.closed.extract_if(.., |partition, _| self.all[partition.index()].in_flight == 0);
-        let opened: Vec<(PartitionId, Closure)> = drained.collect();
-        self.returned_count -= opened.iter().map(|(_, closure)| closure.returned.len()).sum::<usize>();
-        opened
+    /// Opens the closed routes on which nothing is in flight any more. Returns each with whether its retry should pause.
+    #[inline]
+    pub fn reopen(&mut self) -> Vec<(PartitionId, bool)> {
+        if self.closed.is_empty() {
+            return Vec::new();
+        }
+        self.closed.extract_if(.., |partition, _| self.all[partition.index()].in_flight == 0).collect()
     }
 }

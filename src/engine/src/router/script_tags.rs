@@ -8,8 +8,9 @@
 //! - The primary refuses to run a retried script once it has run a later script from the same node.
 
 use super::{ANSWER_US, Forwarded};
-use crate::lane::{NodeView, Parked};
+use crate::lane::NodeView;
 use crate::partition::primary::ReplyTo;
+use crate::waiting::Parked;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, NodeId, PartitionId};

@@ -20,6 +20,7 @@ use ringdove_engine::controller::pending_voters;
 use ringdove_engine::message::DatabaseLoad;
 use ringdove_engine::node::{Engine, LevelObstacle};
 use ringdove_engine::partition::Role;
+use ringdove_engine::waiting::WaitReason;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -103,6 +104,7 @@ pub async fn answer(
                         describe(&status, &mut metrics);
                         own_metrics(&status, &mut metrics);
                         core.inspect(|engine, _| database_metrics(engine.own_databases(), &mut metrics));
+                        waiting_metrics(&core.inspect(|engine, _| engine.waiting_by_reason()), &mut metrics);
                         metrics
                             .gauge("ringdove_subscriptions", "Subscriptions of this node's clients.")
                             .sample(&[], core.inspect(|engine, _| engine.registry().len()) as f64);
@@ -490,6 +492,14 @@ fn database_metrics(databases: &[DatabaseLoad], metrics: &mut Metrics) {
                 family = family.sample(&[("database", &load.number.to_string())], value as f64);
             }
         }
+    }
+}
+
+fn waiting_metrics(counts: &[(WaitReason, usize)], metrics: &mut Metrics) {
+    let mut family = metrics
+        .gauge("ringdove_waiting_operations", "Operations at this node that cannot run yet, by reason.");
+    for &(reason, count) in counts {
+        family = family.sample(&[("reason", reason.name())], count as f64);
     }
 }
 

@@ -11,6 +11,7 @@ use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::sink::EngineSink;
+use ringdove_engine::waiting::WaitReason;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, arrived, reply, whole};
@@ -121,6 +122,16 @@ fn endless_script(mutation: Mutation) {
 #[test]
 fn an_endless_script_delays_only_its_partition_and_is_undone() {
     endless_script(Mutation::default());
+}
+
+#[test]
+fn a_refusal_names_what_the_operation_has_waited_for_at_its_primary() {
+    let mut stage = Stage::with(1, 3, EngineConfig { waiting_max: 3, ..EngineConfig::default() });
+    let (primary, other) = (stage.primary(), stage.other());
+    stage.pause(primary, ENDLESS);
+    let reads = [(); 3].map(|()| stage.send(other, &["GET", "{t}a"]));
+    assert_eq!(stage.wait(reads[2]), format!("-{}", WaitReason::Overload.resp_error()));
+    assert!(stage.cluster.engine(primary).waiting_by_reason().contains(&(WaitReason::Script, 3)));
 }
 
 #[test]

@@ -14,16 +14,16 @@ pub(super) use queue::Blocked;
 
 use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::lane::{LaneState, Parked};
+use crate::lane::LaneState;
 use crate::message::ForwardOutcome;
 use crate::partition::{Partition, Role};
+use crate::waiting::{Parked, WaitReason};
 use queue::{BlockedOp, Position};
 use ringdove_commands::command::{self, Awaited, Sources};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::ids::NodeId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Unavailable;
 use wakeup::Presence;
 
 /// The maximum number of blocked operations that are retried in one step. The rest follow with the next tick.
@@ -178,7 +178,7 @@ impl Primary {
         if steps > cx.lane.short_steps_max() {
             self.blocked.get_or_insert_default().note_ended(&waiting);
             let BlockedOp { reply_to, op, deadline_us, .. } = waiting;
-            cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain });
+            cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Job });
             return true;
         }
         let again_us = self.try_again(cx, &waiting, sources);
@@ -196,7 +196,7 @@ impl Primary {
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
         let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
-        match self.obstacle_to(cx, &op).or_else(|| self.is_locked(cx, &op).then_some(Unavailable::TryAgain)) {
+        match self.obstacle_to(cx, &op).or_else(|| self.is_locked(cx, &op).then_some(WaitReason::Lock)) {
             None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
                 Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
@@ -293,7 +293,7 @@ impl Partition {
         for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
             if let Some(ended) = blocked.remove(position) {
                 blocked.note_ended(&ended);
-                let reason = Unavailable::TryAgain;
+                let reason = WaitReason::Cancelled;
                 refuse_waiter(lane, self.id, ended.reply_to, ReleaseCondition::Leases, reason);
             }
         }
@@ -312,7 +312,7 @@ impl Primary {
                     lane.outbox.reply(node, id, outcome, &[]);
                 }
                 _ => {
-                    lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain })
+                    lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting })
                 }
             }
         }

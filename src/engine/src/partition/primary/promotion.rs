@@ -6,8 +6,8 @@ use super::sharing::Shared;
 use super::{Context, Follower, Primary, Stage};
 use crate::lane::LaneState;
 use crate::partition::{Partition, Role};
+use crate::waiting::WaitReason;
 use ringdove_core::ids::{Level, NodeId, Sequence};
-use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::Assignment;
 
 impl Partition {
@@ -125,7 +125,7 @@ impl Partition {
         primary.hand_over_blocked(lane);
         primary.hand_over_attempts(lane);
         while let Some(waiter) = next_waiter(lane, &mut primary.waiters) {
-            retry_waiter(lane, self.id, waiter, Unavailable::TryAgain);
+            retry_waiter(lane, self.id, waiter, WaitReason::Rerouting);
         }
         for follower in &primary.followers {
             lane.abandon_snapshot(follower);

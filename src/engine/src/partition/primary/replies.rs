@@ -3,15 +3,15 @@
 
 use super::blocked::deliver;
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::lane::{LaneState, Parked};
+use crate::lane::LaneState;
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
 use crate::partition::queues::Queue;
+use crate::waiting::{Parked, WaitReason};
 use ringdove_commands::command::Route;
 use ringdove_commands::op::{IN_DOUBT, LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Unavailable;
 
 /// When a held-back reply may be released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(super) fn refuse_waiter(
     partition: PartitionId,
     reply_to: ReplyTo,
     condition: ReleaseCondition,
-    reason: Unavailable,
+    reason: WaitReason,
 ) {
     let reads = condition != ReleaseCondition::Commit;
     lane.stats.in_doubt += u64::from(!reads && reply_to != ReplyTo::Nobody);
@@ -72,25 +72,22 @@ pub(super) fn refuse_waiter(
             lane.outbox.complete_error(request_id, lane.view.refusal(partition, reason))
         }
         ReplyTo::Local(request_id) => lane.outbox.complete_error(request_id, IN_DOUBT),
-        ReplyTo::Node(node, id) => {
-            let outcome = if reads { ForwardOutcome::Expired(reason) } else { ForwardOutcome::InDoubt };
-            lane.outbox.reply(node, id, outcome, &[]);
+        ReplyTo::Node(node, id) if reads => {
+            let outcome = ForwardOutcome::Expired(reason.unavailable());
+            lane.outbox.reply(node, id, outcome, &reason.encode(lane.view.table.level));
         }
+        ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::InDoubt, &[]),
     }
 }
 
 /// Lets a read whose reply cannot be released run again, here or at the next primary. The outcome of a write is unknown.
-pub(super) fn retry_waiter(
-    lane: &mut LaneState,
-    partition: PartitionId,
-    waiter: Waiter,
-    reason: Unavailable,
-) {
+pub(super) fn retry_waiter(lane: &mut LaneState, partition: PartitionId, waiter: Waiter, reason: WaitReason) {
     match (waiter.reply_to, waiter.again) {
-        (ReplyTo::Local(request_id), Some(op)) => {
+        (reply_to @ ReplyTo::Local(_), Some(op)) => {
             // A blocking read may have to wait again, because the entry that woke it was not committed.
             let wait_us = op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
-            lane.outbox.to_retry(Parked::new(request_id, op, lane.view.next_deadline_us() + wait_us))
+            let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
+            lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
         }
         (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
             lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
@@ -111,7 +108,7 @@ impl Partition {
             primary.send_fence(&mut cx);
         }
         let Context { lane, id, .. } = cx;
-        let reason = if primary.is_short(lane) { Unavailable::NoReplicas } else { Unavailable::NoPrimary };
+        let reason = if primary.is_short(lane) { WaitReason::NoReplicas } else { WaitReason::NoPrimary };
         let before_us = match primary.gives_up && !primary.leased(lane) {
             true => u64::MAX,
             false => lane.undelayed_us().saturating_sub(lane.view.current_timeout_us()),
@@ -253,7 +250,7 @@ impl Primary {
             let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
             match is_committed {
                 true => deliver(lane, waiter.reply_to, waiter.reply),
-                false => refuse_waiter(lane, *id, waiter.reply_to, condition, Unavailable::NoReplicas),
+                false => refuse_waiter(lane, *id, waiter.reply_to, condition, WaitReason::NoReplicas),
             }
         }
     }

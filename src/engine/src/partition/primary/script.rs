@@ -17,11 +17,11 @@
 use super::{Context, Executed, Primary, ReplyTo};
 use crate::lane::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
+use crate::waiting::WaitReason;
 use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
 use ringdove_commands::op::Op;
 use ringdove_core::ids::Sequence;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Unavailable;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -38,7 +38,7 @@ const BEGINNING_US: u64 = 20_000;
 const SNAPSHOT_DELAY_US_MAX: u64 = 100_000;
 /// The maximum number of expired entries that are deleted after a long script.
 const SWEPT_MAX: usize = 256;
-const WAIT: Executed = Executed::NotNow(Unavailable::TryAgain);
+const WAIT: Executed = Executed::NotNow(WaitReason::Script);
 
 /// An operation that runs scripts.
 pub(super) struct Script {
@@ -120,10 +120,12 @@ impl Partition {
         out: &mut Vec<u8>,
     ) -> Executed {
         let is_sealed = self.promised > self.epoch;
-        let Some((primary, mut cx)) = self.as_primary(lane) else { return WAIT };
+        let Some((primary, mut cx)) = self.as_primary(lane) else {
+            return Executed::NotNow(WaitReason::NoPrimary);
+        };
         let Some(paused) = &primary.script else {
             return if is_sealed {
-                WAIT
+                Executed::NotNow(WaitReason::Failover)
             } else {
                 primary.start_script(&mut cx, op, (reply_to, deadline_us), out)
             };
@@ -203,17 +205,17 @@ impl Primary {
         let view = &cx.lane.view;
         // Other reads run without a majority, and only their replies wait. A function may have been replaced meanwhile.
         if !view.sees_majority() {
-            return Executed::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(WaitReason::NoPrimary);
         }
         if view.lacks_catalog(required_version(op.args)) && !view.config.mutation.is(Mutant::ScriptOnOldTable)
         {
             if let ReplyTo::Node(node, _) = reply_to {
                 cx.lane.outbox.pull_table(node);
             }
-            return WAIT;
+            return Executed::NotNow(WaitReason::Catalog);
         }
         if view.now.mono_us < self.snapshot_share.break_until_us {
-            return WAIT;
+            return Executed::NotNow(WaitReason::Snapshot);
         }
         if !cx.lane.scripts.may_start() && !cx.lane.is_in_job {
             cx.lane.scripts.request_turn(cx.id);
@@ -375,7 +377,7 @@ impl Primary {
             Some(_) if is_read => self.obstacle_to_housekeeping(cx),
             Some(_) => self.obstacle_to_logging(cx.lane, false),
             // No commit will prove that this node was still the primary when the script decided to publish.
-            None if !publications.is_empty() && !self.leased(cx.lane) => Some(Unavailable::NoPrimary),
+            None if !publications.is_empty() && !self.leased(cx.lane) => Some(WaitReason::NoPrimary),
             _ => None,
         };
         let grown_bytes = written_bytes.filter(|_| cx.lane.view.is_tight && script.run.has_grown());

@@ -11,8 +11,8 @@ use super::replies::{next_waiter, retry_waiter};
 use super::{Context, Primary, WHOLE_PARTITION};
 use crate::lane::LaneState;
 use crate::partition::Replica;
+use crate::waiting::WaitReason;
 use ringdove_core::ids::{MapId, Sequence};
-use ringdove_core::outcome::Unavailable;
 use ringdove_store::record::{self, Effect};
 
 /// The state of a stalled primary.
@@ -38,7 +38,7 @@ impl Primary {
         // Reads run again, because they may have waited only for housekeeping. No waiting write can be acknowledged.
         let mut waiters = std::mem::take(&mut self.waiters);
         while let Some(waiter) = next_waiter(cx.lane, &mut waiters) {
-            retry_waiter(cx.lane, cx.id, waiter, Unavailable::NoReplicas);
+            retry_waiter(cx.lane, cx.id, waiter, WaitReason::NoReplicas);
         }
     }
 

@@ -8,10 +8,11 @@
 use super::entries::Participants;
 use super::step::{self, TransactionId, Vote};
 use super::{Awaited, refuse, refuse_unrun};
-use crate::lane::{LaneState, Parked};
+use crate::lane::LaneState;
 use crate::partition::primary::blocked::deliver;
 use crate::partition::primary::replies::{ReleaseCondition, refuse_waiter};
 use crate::partition::primary::{Context, Executed, Primary, ReplyTo};
+use crate::waiting::{Parked, WaitReason};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::command::distributed::{Form, Layout, Plan, Request, too_large};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
@@ -155,16 +156,12 @@ impl Primary {
         if request.only_partition(cx.id) == Some(cx.id) {
             return self.run_alone(cx, op, (form, &request), reply_to, out);
         }
-        let client = Parked {
-            reply_to,
-            op: OwnedOp::new(op, &table.places),
-            deadline_us,
-            reason: Unavailable::TryAgain,
-        };
+        let client =
+            Parked { reply_to, op: OwnedOp::new(op, &table.places), deadline_us, reason: WaitReason::Lock };
         if let Some(running) = self.attempt_of(op.exactly_once) {
             // The client has given up on its earlier request, whose attempt now answers the retry.
             let earlier: Parked = std::mem::replace(&mut running.client, client);
-            refuse_waiter(cx.lane, cx.id, earlier.reply_to, ReleaseCondition::Commit, Unavailable::TryAgain);
+            refuse_waiter(cx.lane, cx.id, earlier.reply_to, ReleaseCondition::Commit, WaitReason::Cancelled);
             return Executed::Waiting(0);
         }
         let plan: Plan = match Plan::of(&request, &table.places) {
@@ -241,7 +238,7 @@ impl Primary {
             return;
         };
         if reply.outcome() != OpOutcome::Answered {
-            return self.retry(cx, (id, attempt), index, reply.outcome());
+            return self.retry(cx, (id, attempt), index, reply);
         }
         let (mut out, mut participants) = (Vec::new(), None);
         let counted: Result<(), CommandError> = match Vote::parse(reply) {
@@ -296,8 +293,9 @@ impl Primary {
         cx: &mut Context<'_>,
         (id, mut attempt): (TransactionId, Attempt),
         index: usize,
-        outcome: OpOutcome,
+        reply: &ReplyBytes,
     ) {
+        let outcome: OpOutcome = reply.outcome();
         cx.lane.stats.transaction_conflicts += 1;
         let has_not_run: bool = matches!(outcome, OpOutcome::NotRun(_));
         attempt.abort(cx.lane, id, has_not_run.then_some(index));
@@ -306,8 +304,8 @@ impl Primary {
         if was_parallel && outcome == OpOutcome::NotRun(Unavailable::TryAgain) {
             return self.ask_participants(cx, id, attempt);
         }
-        if let OpOutcome::NotRun(reason) = outcome {
-            attempt.client.reason = reason;
+        if let OpOutcome::NotRun(kind) = outcome {
+            attempt.client.reason = WaitReason::of_error(kind, reply);
         }
         let call =
             step::send_probe(cx, attempt.plan.fragments[index].partition, attempt.time_left_us(cx.lane));
@@ -318,8 +316,8 @@ impl Primary {
     /// Begins the next attempt, unless the partition that made the last one fail is still unavailable.
     pub(super) fn probe_answered(&mut self, cx: &mut Context<'_>, id: TransactionId, reply: &ReplyBytes) {
         let Some(mut attempt) = self.coordinator().attempts.remove(&id) else { return };
-        if let OpOutcome::NotRun(reason) = reply.outcome() {
-            attempt.client.reason = reason;
+        if let OpOutcome::NotRun(kind) = reply.outcome() {
+            attempt.client.reason = WaitReason::of_error(kind, reply);
         }
         match matches!(reply.outcome(), OpOutcome::NotRun(_)) || attempt.time_left_us(cx.lane) == 0 {
             true => give_up(cx, id, attempt),

@@ -39,18 +39,18 @@ use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary, ReplyTo};
 use crate::lane::LaneState;
 use crate::partition::Partition;
+use crate::waiting::WaitReason;
 use attempts::Attempt;
 use decisions::Decision;
 use ringdove_commands::command::CommandError;
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Unavailable;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use std::collections::BTreeMap;
 use step::Step;
 
-const WAIT: Executed = Executed::NotNow(Unavailable::TryAgain);
+const LOCKED: Executed = Executed::NotNow(WaitReason::Lock);
 
 /// The pause before a failed step is sent again, and before a participant asks for the outcome of a transaction.
 const AGAIN_US: u64 = 100_000;
@@ -84,14 +84,14 @@ fn refuse(op: &Op<'_>, error: &CommandError, out: &mut Vec<u8>) -> Executed {
 }
 
 /// Tells a client that its operation has not run. The outcome is unknown instead if an earlier primary may have run it.
-fn refuse_unrun(cx: &mut Context<'_>, reply_to: ReplyTo, may_have_run: bool, reason: Unavailable) {
+fn refuse_unrun(cx: &mut Context<'_>, reply_to: ReplyTo, may_have_run: bool, reason: WaitReason) {
     let condition = if may_have_run { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
     refuse_waiter(cx.lane, cx.id, reply_to, condition, reason);
 }
 
 /// Refuses an operation that needs a [stuck](Locks::stuck) lock.
 fn refuse_stuck(cx: &mut Context<'_>, op: &Op<'_>, reply_to: ReplyTo) -> Executed {
-    refuse_unrun(cx, reply_to, op.may_have_run, Unavailable::TryAgain);
+    refuse_unrun(cx, reply_to, op.may_have_run, WaitReason::Lock);
     Executed::Waiting(0)
 }
 
@@ -106,11 +106,19 @@ impl Partition {
         out: &mut Vec<u8>,
     ) -> Executed {
         let is_sealed: bool = self.promised > self.epoch;
-        let Some((primary, mut cx)) = self.as_primary(lane) else { return WAIT };
-        if is_sealed || primary.has_paused_script() || cx.lane.view.table.level < Level::TRANSACTIONS {
-            return WAIT;
-        }
-        if let Some(reason) = primary.obstacle_to(&cx, op) {
+        let Some((primary, mut cx)) = self.as_primary(lane) else {
+            return Executed::NotNow(WaitReason::NoPrimary);
+        };
+        let obstacle: Option<WaitReason> = if is_sealed {
+            Some(WaitReason::Failover)
+        } else if primary.has_paused_script() {
+            Some(WaitReason::Script)
+        } else if cx.lane.view.table.level < Level::TRANSACTIONS {
+            Some(WaitReason::Level)
+        } else {
+            primary.obstacle_to(&cx, op)
+        };
+        if let Some(reason) = obstacle {
             return Executed::NotNow(reason);
         }
         if op.spec.may_be_long(op.args) && cx.steps_of(op, false) > cx.lane.short_steps_max() {
@@ -194,7 +202,7 @@ impl Primary {
     pub(super) fn meet_lock(&self, cx: &mut Context<'_>, op: &Op<'_>, reply_to: ReplyTo) -> Executed {
         match self.locks.as_ref().is_some_and(|locks| locks.stuck.hold_up(op)) {
             true => refuse_stuck(cx, op, reply_to),
-            false => WAIT,
+            false => LOCKED,
         }
     }
 

@@ -3,9 +3,10 @@
 use super::entries::{self, Kind};
 use super::locks::{Held, Locks};
 use super::step::{self, CallId, Prepare, TransactionId, Vote};
-use super::{AGAIN_US, WAIT, refuse, refuse_stuck};
+use super::{AGAIN_US, LOCKED, refuse, refuse_stuck};
 use crate::lane::{Activity, RecordWork};
 use crate::partition::primary::{Context, Executed, Primary, ReplyTo};
+use crate::waiting::WaitReason;
 use ringdove_commands::command::distributed::{Form, LockSet, Request, Trial, TrialError, TrialLimits};
 use ringdove_commands::command::{CommandError, Environment};
 use ringdove_commands::op::{Op, ReplyBytes};
@@ -63,13 +64,17 @@ impl Primary {
     ) -> Result<(Trial, Option<String>), NoTrial> {
         if let Some(held) = self.locks.as_ref().filter(|held| held.all.conflict_with(locks)) {
             cx.lane.stats.lock_waits += 1;
-            return Err(if held.stuck.conflict_with(locks) { NoTrial::Stuck } else { NoTrial::NotRun(WAIT) });
+            return Err(if held.stuck.conflict_with(locks) {
+                NoTrial::Stuck
+            } else {
+                NoTrial::NotRun(LOCKED)
+            });
         }
         if cx.lane.view.lacks_catalog(request.version) {
             if let ReplyTo::Node(node, _) = reply_to {
                 cx.lane.outbox.pull_table(node);
             }
-            return Err(NoTrial::NotRun(WAIT));
+            return Err(NoTrial::NotRun(Executed::NotNow(WaitReason::Catalog)));
         }
         if RecordWork::new(None, &cx.lane.memory.arena, cx.lane.short_steps_max()).is_long(borrowed) {
             return Err(NoTrial::NotRun(Executed::Long));

@@ -1,14 +1,15 @@
 //! The steps of the commit protocol, which are encoded as the arguments of `RD.TX`, and their answers.
 
 use super::entries::encode_changes;
-use crate::lane::{LaneState, Parked};
+use crate::lane::LaneState;
 use crate::partition::primary::{Context, ReplyTo};
+use crate::waiting::{Parked, WaitReason};
 pub(super) use ringdove_commands::command::distributed::SPEC;
 use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
-use ringdove_core::outcome::{RequestId, Unavailable};
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -174,7 +175,7 @@ fn send_ahead(lane: &mut LaneState, call: CallId, to: PartitionId, args: &[&[u8]
 
 fn send(lane: &mut LaneState, reply_to: ReplyTo, op: &Op<'_>, patience_us: u64) {
     let (op, deadline_us) = (OwnedOp::new(op, &lane.view.table.places), lane.view.now.mono_us + patience_us);
-    lane.outbox.send_step(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain });
+    lane.outbox.send_step(Parked { reply_to, op, deadline_us, reason: WaitReason::Order });
 }
 
 /// A participant's answer to `PREPARE`, unless that answer is an error.

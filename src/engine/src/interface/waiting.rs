@@ -1,0 +1,157 @@
+//! Decides what happens to an operation that cannot run: whether it may wait, when it is retried, and when it expires.
+//! [`Waiting`](crate::waiting) holds the operations meanwhile.
+//!
+//! A new operation that cannot run goes through [`Engine::reason_to_refuse`]. Every operation that has waited goes through
+//! [`Engine::resume_waiting`], except for a paused script, which continues in its turn (`scripts.rs`).
+
+use super::Engine;
+use crate::lane::LaneId;
+use crate::message::ForwardOutcome;
+use crate::node::{NO_LINK, Node};
+use crate::partition::primary::ReplyTo;
+use crate::waiting::{Parked, WaitReason};
+use ringdove_commands::op::{EncodedOp, Op, OwnedOp, Submitted};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::{RequestId, Unavailable};
+
+impl Engine {
+    // ---- Beginning to wait ----
+
+    /// Why a new operation has to wait behind earlier operations of its partition, if it has to.
+    ///
+    /// An operation of another node never waits for a closed route, nor behind the local operations that do, because the
+    /// route may be waiting for that very operation or for its sender.
+    #[inline]
+    pub(super) fn reason_to_queue(&self, partition: PartitionId, is_local: bool) -> Option<WaitReason> {
+        let (waiting, is_closed) = (&self.node.waiting, self.node.router.routes.is_closed(partition));
+        match waiting.first(partition) {
+            Some(first) if is_local || !is_closed || waiting.parks_for_others(partition) => {
+                Some(first.reason.passed_on())
+            }
+            _ => (is_local && is_closed).then_some(WaitReason::Rerouting),
+        }
+    }
+
+    /// Like [`Engine::reason_to_queue`], for an encoded operation. The steps that release locks never queue, because the
+    /// earlier operations may be waiting for those locks.
+    #[inline]
+    pub(super) fn must_queue(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> Option<WaitReason> {
+        self.reason_to_queue(op.partition(), !matches!(reply_to, ReplyTo::Node(..)))
+            .filter(|_| !op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
+    }
+
+    /// Why an operation on a partition is refused instead of being parked, if it is.
+    fn reason_to_refuse(&self, partition: PartitionId) -> Option<WaitReason> {
+        self.fail_fast_reason(partition)
+            .or_else(|| (!self.node.has_room_to_wait()).then_some(WaitReason::Overload))
+    }
+
+    /// Parks an operation that a local client has just submitted, or appends its refusal to `out`.
+    #[inline(never)]
+    pub(super) fn park_submitted(
+        &mut self,
+        request_id: RequestId,
+        op: &Op<'_>,
+        deadline_us: u64,
+        reason: WaitReason,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        if let Some(reason) = self.reason_to_refuse(op.partition) {
+            return Submitted::Failed(self.node.refuse_at_once(op, reason, out));
+        }
+        self.node.stats.parked += 1;
+        let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.view.table.places));
+        self.node.waiting.park(Parked { reply_to, op, deadline_us, reason });
+        Submitted::Pending(0)
+    }
+
+    /// Parks an operation that can't run now, or refuses it.
+    pub(super) fn park_or_refuse(&mut self, parked: Parked) {
+        let (partition, wants_relay) = (parked.partition(), parked.op.encoded().wants_relay());
+        // A node that forwarded an operation routes it again by itself. Only two nodes park an operation on behalf of
+        // another node: the primary, and a relay whose link to the primary is full.
+        let parks_for_others: bool =
+            self.leads(partition) || (wants_relay && parked.reason.unavailable() == Unavailable::TryAgain);
+        if matches!(parked.reply_to, ReplyTo::Node(..)) && !parks_for_others {
+            let has_no_link: bool = wants_relay && parked.reason == WaitReason::NoPrimary;
+            let version = if has_no_link { NO_LINK } else { self.node.view.table.version };
+            return self.node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
+        }
+        let is_overdue: bool = self.node.view.is_overdue(parked.deadline_us)
+            && (self.node.view.in_minority() || !self.is_paused_script(&parked));
+        match self.reason_to_refuse(partition).or(is_overdue.then_some(parked.reason)) {
+            Some(reason) => self.node.expire(parked.reply_to, parked.op.encoded(), reason),
+            None => {
+                self.node.stats.parked += 1;
+                self.node.waiting.park(parked);
+            }
+        }
+    }
+
+    // ---- Continuing ----
+
+    /// Expires an operation that has left its queue, parks it behind an earlier one, or retries it.
+    fn resume_waiting(&mut self, parked: Parked) {
+        if self.node.view.now.mono_us >= parked.deadline_us && !self.is_paused_script(&parked) {
+            self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
+        } else if self.must_queue(parked.op.encoded(), parked.reply_to).is_some() {
+            self.node.waiting.park(parked);
+        } else {
+            self.run(parked);
+        }
+    }
+
+    /// Retries the operations that are parked at a partition.
+    pub(super) fn run_parked(&mut self, id: PartitionId) {
+        let mut queue = self.node.waiting.unpark(id);
+        if queue.len() > 1 && self.node.view.config.mutation.is(Mutant::LoseLastQueued) {
+            queue.pop_back();
+        }
+        queue.into_iter().for_each(|parked| self.resume_waiting(parked));
+    }
+
+    /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.
+    pub(super) fn run_parked_of(&mut self, lane: LaneId) {
+        let waiting = &self.node.waiting;
+        let mut partitions: Vec<PartitionId> =
+            waiting.partitions().filter(|&id| self.lanes.lane_id(id) == Some(lane)).collect();
+        partitions.sort_by_key(|&id| waiting.first(id).map(|first| first.deadline_us));
+        partitions.into_iter().for_each(|id| self.run_parked(id));
+        self.settle();
+    }
+
+    /// Retries the held operations of other nodes, as far as their links have room for the replies now.
+    #[inline]
+    pub(super) fn run_held(&mut self) {
+        let now_us: u64 = self.node.view.now.mono_us;
+        while let Some(parked) = self
+            .node
+            .waiting
+            .next_held(|node, first| self.node.peers.has_capacity(node) || now_us >= first.deadline_us)
+        {
+            self.resume_waiting(parked);
+        }
+    }
+
+    /// Parks the operations that have to be routed again, and marks their partitions as runnable.
+    #[inline]
+    pub(super) fn requeue(&mut self) {
+        let Node { router, waiting, queues, .. } = &mut self.node;
+        for (partition, should_pause) in router.routes.reopen() {
+            waiting.park_returned(partition);
+            if !should_pause {
+                queues.mark_runnable(partition);
+            }
+        }
+        waiting.park_recalled(|partition| queues.mark_runnable(partition));
+    }
+
+    /// The number of operations that have not run yet, for each reason.
+    pub fn waiting_by_reason(&self) -> Vec<(WaitReason, usize)> {
+        let mut counts: Vec<(WaitReason, usize)> =
+            WaitReason::ALL.iter().map(|&reason| (reason, 0)).collect();
+        self.node.waiting.iter().for_each(|parked| counts[parked.reason as usize].1 += 1);
+        counts
+    }
+}

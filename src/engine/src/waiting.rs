@@ -1,0 +1,236 @@
+//! Holds the operations that have not run yet. Each has a [`WaitReason`].
+//!
+//! | queue | its operations | they continue when |
+//! |---|---|---|
+//! | `parked` | could not run at their partition, or follow an operation that could not | the partition is marked as runnable |
+//! | `held` | come from a node whose link has no room for their replies | the link has room |
+//! | `returned` | came back from a node that is not the primary | their [route](crate::router) opens, which parks them first |
+//! | `recalled` | had left the queues, and have to be routed again | the current input ends, which parks them first |
+//! | `steps` | are new steps of distributed transactions | the current input ends |
+//!
+//! **Invariant:** an operation that waits and has not run is in exactly one of these queues, so cancelling and counting
+//! find it. `interface/waiting.rs` retries, expires and refuses the operations.
+//!
+//! Operations that may have run wait elsewhere: forwarded operations in the router, and blocked commands, held-back replies
+//! and the attempts of transactions at their primary.
+
+mod reason;
+
+pub use reason::WaitReason;
+
+use crate::partition::primary::ReplyTo;
+use ringdove_commands::op::OwnedOp;
+use ringdove_core::ids::{NodeId, PartitionId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// An operation that cannot run yet.
+#[derive(Clone, Debug)]
+pub struct Parked {
+    /// The receiver of the reply.
+    pub reply_to: ReplyTo,
+    /// The operation.
+    pub op: OwnedOp,
+    /// When the operation times out, on the boot-time clock.
+    pub deadline_us: u64,
+    /// Why the operation waits. Its client is told that reason if the operation times out.
+    pub reason: WaitReason,
+}
+
+impl Parked {
+    /// The partition of the operation.
+    pub fn partition(&self) -> PartitionId {
+        self.op.encoded().partition()
+    }
+}
+
+/// The position of a forwarded operation in the order of sending.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(pub(crate) u64);
+
+/// The queues of one node. No map contains an empty queue.
+#[derive(Debug, Default)]
+pub(crate) struct Waiting {
+    parked: BTreeMap<PartitionId, VecDeque<Parked>>,
+    /// The partitions at which an operation of another node has been parked since the last [`Waiting::unpark`].
+    parked_for_others: BTreeSet<PartitionId>,
+    held: BTreeMap<NodeId, VecDeque<Parked>>,
+    returned: BTreeMap<PartitionId, BTreeMap<Ticket, Parked>>,
+    recalled: VecDeque<Parked>,
+    steps: VecDeque<Parked>,
+    /// The number of operations in `parked`, `held` and `returned`.
+    len: usize,
+}
+
+impl Waiting {
+    /// The number of operations that wait beyond the current input.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// All operations that wait beyond the current input.
+    pub fn iter(&self) -> impl Iterator<Item = &Parked> {
+        let queues = self.parked.values().chain(self.held.values()).flatten();
+        queues.chain(self.returned.values().flat_map(BTreeMap::values))
+    }
+
+    /// Whether operations wait only for the end of the current input.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.recalled.is_empty() || self.has_steps()
+    }
+
+    /// Removes the blocking operations whose requesters are gone. Blocking operations have no tickets, so none of them is
+    /// in `returned`.
+    pub fn take_cancelled(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<Parked> {
+        let mut taken: Vec<Parked> = Vec::new();
+        let mut take = |queue: &mut VecDeque<Parked>| -> usize {
+            let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
+            let (cancelled, rest): (Vec<Parked>, Vec<Parked>) = queue.drain(..).partition(is_cancelled);
+            let count: usize = cancelled.len();
+            queue.extend(rest);
+            taken.extend(cancelled);
+            count
+        };
+        take(&mut self.recalled);
+        self.len -= self.parked.values_mut().chain(self.held.values_mut()).map(take).sum::<usize>();
+        self.parked.retain(|_, queue| !queue.is_empty());
+        self.held.retain(|_, queue| !queue.is_empty());
+        taken
+    }
+
+    // ---- Parked operations ----
+
+    /// Parks an operation until its partition can run it.
+    pub fn park(&mut self, parked: Parked) {
+        self.queue_for(&parked).push_back(parked);
+    }
+
+    /// Parks an operation ahead of all others of its partition.
+    pub fn park_first(&mut self, parked: Parked) {
+        self.queue_for(&parked).push_front(parked);
+    }
+
+    /// Counts an operation that is about to be parked, and returns its queue.
+    fn queue_for(&mut self, parked: &Parked) -> &mut VecDeque<Parked> {
+        if let ReplyTo::Node(..) = parked.reply_to {
+            self.parked_for_others.insert(parked.partition());
+        }
+        self.len += 1;
+        self.parked.entry(parked.partition()).or_default()
+    }
+
+    /// The first operation that is parked at a partition.
+    #[inline]
+    pub fn first(&self, partition: PartitionId) -> Option<&Parked> {
+        if self.len == 0 { None } else { self.parked.get(&partition)?.front() }
+    }
+
+    /// Whether an operation of another node may be among those that are parked at a partition.
+    pub fn parks_for_others(&self, partition: PartitionId) -> bool {
+        self.parked_for_others.contains(&partition)
+    }
+
+    /// The partitions with parked operations.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.parked.keys().copied()
+    }
+
+    /// Takes everything that is parked at a partition, in order.
+    pub fn unpark(&mut self, partition: PartitionId) -> VecDeque<Parked> {
+        self.parked_for_others.remove(&partition);
+        let queue: VecDeque<Parked> = self.parked.remove(&partition).unwrap_or_default();
+        self.len -= queue.len();
+        queue
+    }
+
+    /// Takes the operation that is parked at a partition for `reply_to`.
+    pub fn take_parked(&mut self, partition: PartitionId, reply_to: ReplyTo) -> Option<Parked> {
+        let position: usize =
+            self.parked.get(&partition)?.iter().position(|parked| parked.reply_to == reply_to)?;
+        remove(&mut self.parked, partition, position).inspect(|_| self.len -= 1)
+    }
+
+    // ---- Held operations ----
+
+    /// Holds an operation of `node` until there is room for its reply.
+    pub fn hold(&mut self, node: NodeId, parked: Parked) {
+        self.len += 1;
+        self.held.entry(node).or_default().push_back(parked);
+    }
+
+    /// Whether operations of `node` are held, which later ones must not overtake.
+    pub fn has_held(&self, node: NodeId) -> bool {
+        self.held.contains_key(&node)
+    }
+
+    /// Takes the first held operation of any node that `may` lets continue.
+    #[inline]
+    pub fn next_held(&mut self, may: impl Fn(NodeId, &Parked) -> bool) -> Option<Parked> {
+        let (&node, _) =
+            self.held.iter().find(|&(&node, queue)| queue.front().is_some_and(|first| may(node, first)))?;
+        remove(&mut self.held, node, 0).inspect(|_| self.len -= 1)
+    }
+
+    /// Drops the held operations of `node`, which no longer waits for them.
+    pub fn drop_held(&mut self, node: NodeId) {
+        self.len -= self.held.remove(&node).map_or(0, |queue| queue.len());
+    }
+
+    // ---- Operations that are routed again ----
+
+    /// Keeps an operation that another node has returned, until [`Waiting::park_returned`].
+    pub fn give_back(&mut self, ticket: Ticket, parked: Parked) {
+        self.len += 1;
+        self.returned.entry(parked.partition()).or_default().insert(ticket, parked);
+    }
+
+    /// Parks the returned operations of a partition ahead of the later ones, in the order in which they were sent.
+    pub fn park_returned(&mut self, partition: PartitionId) {
+        let returned: BTreeMap<Ticket, Parked> = self.returned.remove(&partition).unwrap_or_default();
+        self.len -= returned.len();
+        returned.into_values().rev().for_each(|parked| self.park_first(parked));
+    }
+
+    /// Keeps operations that have to be routed again, until [`Waiting::park_recalled`].
+    pub fn recall(&mut self, operations: impl IntoIterator<Item = Parked>) {
+        self.recalled.extend(operations);
+    }
+
+    /// Parks the recalled operations, and calls `visit` with the partition of each. They had already left the queues, so
+    /// they go ahead of the operations that are still parked.
+    #[inline]
+    pub fn park_recalled(&mut self, mut visit: impl FnMut(PartitionId)) {
+        while let Some(parked) = self.recalled.pop_back() {
+            visit(parked.partition());
+            self.park_first(parked);
+        }
+    }
+
+    // ---- Steps of transactions ----
+
+    /// Adds steps that are to be sent.
+    pub fn add_steps(&mut self, steps: &mut VecDeque<Parked>) {
+        self.steps.append(steps);
+    }
+
+    /// Whether steps are to be sent.
+    #[inline]
+    pub fn has_steps(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
+    /// Takes the steps that are to be sent.
+    pub fn take_steps(&mut self) -> VecDeque<Parked> {
+        std::mem::take(&mut self.steps)
+    }
+}
+
+/// Removes an operation from one of the queues, and the queue if it becomes empty.
+fn remove<K: Ord>(queues: &mut BTreeMap<K, VecDeque<Parked>>, key: K, position: usize) -> Option<Parked> {
+    let queue: &mut VecDeque<Parked> = queues.get_mut(&key)?;
+    let removed: Option<Parked> = queue.remove(position);
+    if queue.is_empty() {
+        queues.remove(&key);
+    }
+    removed
+}
