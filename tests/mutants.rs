@@ -7,6 +7,7 @@
 
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::campaign::Campaign;
+use std::collections::BTreeSet;
 
 /// With the system allocator, the simulation would spend a tenth of its time on allocation.
 #[global_allocator]
@@ -44,7 +45,7 @@ fn random_outages_catch_their_mutants() {
 /// Checks that each mutant violates a guarantee in at least one seed of the campaign.
 fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
     println!("{:<18} {:>5}  caught by", "mutant", "seed");
-    let mut missed = Vec::new();
+    let (mut missed, mut catching) = (Vec::new(), BTreeSet::new());
     for &mutant in mutants {
         let mutation = Mutation::of(mutant);
         let search = Campaign { mutation, first_only: true, twice_every: 0, ..*campaign };
@@ -59,6 +60,7 @@ fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
                 let violation = broken.violation.to_string();
                 let shown = violation.lines().next().unwrap_or_default();
                 println!("{:<18} {:>5}  {shown:.150}", format!("{mutant:?}"), broken.scenario.seed);
+                catching.insert(broken.scenario.seed);
             }
             None => {
                 println!("{:<18} {:>5}  nothing", format!("{mutant:?}"), "-");
@@ -67,4 +69,11 @@ fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
         }
     }
     assert!(missed.is_empty(), "not caught within {} seeds: {missed:?}", campaign.seeds);
+    for start in catching {
+        let report = Campaign { start, seeds: 1, twice_every: 0, ..*campaign }.run();
+        assert!(
+            report.broken.is_empty(),
+            "seed {start} proves nothing, because it also fails without a mutant"
+        );
+    }
 }
