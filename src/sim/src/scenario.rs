@@ -278,7 +278,6 @@ impl Run {
     fn go(&mut self, scenario: &Scenario) -> Result<Summary, Violation> {
         self.cluster.long_job_us = LONG_JOB_US;
         self.drive(FORMING_US + scenario.fault_s * SECOND_US)?;
-        self.checks.before_faults(&self.cluster)?;
         self.faults.stop(&mut self.cluster);
         self.cluster.long_job_us = 0;
         let network = &mut self.cluster.network.config;
@@ -490,7 +489,6 @@ impl Run {
                     None
                 }
                 Step::Wake(FAULT) => {
-                    self.checks.before_faults(&self.cluster)?;
                     let next_us = self.faults.act(&mut self.cluster);
                     if self.cluster.now().mono_us + next_us < self.faults.end_us() {
                         self.cluster.wake_after(next_us, FAULT);

@@ -5,7 +5,7 @@
 //! type, and it notices a write that was in doubt and reappears beneath later writes.
 
 use super::Finding;
-use crate::cluster::SimNode;
+use crate::cluster::{Cluster, SimNode};
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
 use ringdove_engine::partition::{Partition, Role};
 use std::collections::BTreeMap;
@@ -49,15 +49,41 @@ impl Histories {
     }
 
     /// Calls [`Histories::check`] for all partitions of a node, including those of its busy lanes.
-    pub(super) fn check_node(&mut self, sim: &SimNode, excused: &[PartitionId]) -> Finding {
+    pub(super) fn check_node(
+        &mut self,
+        cluster: &Cluster,
+        sim: &SimNode,
+        excused: &[PartitionId],
+    ) -> Finding {
         let table = sim.engine.table();
         let mut partitions =
             table.partition_ids().filter(|id| !excused.contains(id)).filter_map(|id| sim.partition(id));
-        partitions.try_for_each(|partition| self.check(table.incarnation, partition))
+        partitions.try_for_each(|partition| self.check(cluster, table.incarnation, partition))
     }
 
     /// Extends the history with the state of a primary. Checks the replica with which a new primary has begun.
-    pub(super) fn check(&mut self, incarnation: Incarnation, partition: &Partition) -> Finding {
+    ///
+    /// Not every input is checked, and no check sees a busy lane. Before a new epoch begins, the history is therefore
+    /// completed from the earlier primaries. The simulator keeps their engines even if their processes have ended.
+    pub(super) fn check(
+        &mut self,
+        cluster: &Cluster,
+        incarnation: Incarnation,
+        partition: &Partition,
+    ) -> Finding {
+        let known: Epoch = self.of(incarnation, partition.id).map_or(Epoch(0), |history| history.epoch);
+        if partition.is_primary() && partition.epoch > known {
+            let members = cluster.nodes.values().filter(|sim| sim.engine.table().incarnation == incarnation);
+            let mut earlier: Vec<&Partition> =
+                members.filter_map(|sim| sim.partition(partition.id)).collect();
+            earlier.retain(|other| other.epoch < partition.epoch);
+            earlier.sort_by_key(|other| other.epoch);
+            earlier.into_iter().try_for_each(|other| self.extend(incarnation, other))?;
+        }
+        self.extend(incarnation, partition)
+    }
+
+    fn extend(&mut self, incarnation: Incarnation, partition: &Partition) -> Finding {
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else {
             return Ok(());
         };

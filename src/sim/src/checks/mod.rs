@@ -180,17 +180,14 @@ impl Checks {
         named("(j) no read lease is valid after a later epoch commits", self.leases.check(seen))?;
         named("(f) no complete replica is dropped early", self.replicas.check(seen, &self.commits))?;
         named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.check(seen))?;
-        named(HISTORY, self.histories.check(seen.incarnation, seen.partition))?;
+        named(HISTORY, self.histories.check(seen.cluster, seen.incarnation, seen.partition))?;
         named("(i) clocks never go back", self.clocks.check(seen))
     }
 
-    /// Brings the histories up to date before processes end. Not every input is checked, and no check sees a busy lane.
-    ///
-    /// # Errors
-    /// A primary that has not continued its partition's history.
-    pub fn before_faults(&mut self, cluster: &Cluster) -> Result<(), Violation> {
-        let check = |node: NodeId| self.histories.check_node(&cluster.nodes[&node], &self.excused);
-        let checked: Finding = cluster.live().into_iter().try_for_each(check);
+    /// Brings the histories up to date with all processes, including those that have ended.
+    fn update_histories(&mut self, cluster: &Cluster) -> Result<(), Violation> {
+        let checked: Finding =
+            cluster.nodes.values().try_for_each(|sim| self.histories.check_node(cluster, sim, &self.excused));
         checked.map_err(|detail| Violation { invariant: HISTORY, detail, at_us: cluster.now().mono_us })
     }
 
@@ -205,7 +202,7 @@ impl Checks {
     /// # Errors
     /// A partition that would stay offline, or would continue with other data than its history.
     pub fn without_directory(&mut self, cluster: &Cluster, lost: VoterId) -> Result<bool, Violation> {
-        self.before_faults(cluster)?;
+        self.update_histories(cluster)?;
         let checked = self.lost_directory.check(cluster, &self.histories, lost);
         checked.map_err(|detail| Violation {
             invariant: LOST_DIRECTORY,

@@ -23,7 +23,7 @@ impl Monitor {
     }
 
     pub(crate) fn after_input(&mut self, cluster: &Cluster, node: NodeId) {
-        if let Err(why) = self.histories.check_node(&cluster.nodes[&node], &[]) {
+        if let Err(why) = self.histories.check_node(cluster, &cluster.nodes[&node], &[]) {
             panic!("{HISTORY}: {why}");
         }
     }
