@@ -52,7 +52,8 @@ use crate::lane::{Gone, Lane, LaneId, LaneInput, LaneState, Lanes, NodeView, Pee
 use crate::membership::{GossipId, MembershipConfig};
 use crate::node::{Node, send_build};
 use crate::partition::Partition;
-use crate::partition::primary::{Executed, ReplyTo};
+use crate::partition::primary::Executed;
+use crate::waiting::ReplyTo;
 use bytes::Bytes;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;

@@ -12,10 +12,9 @@ mod relays;
 mod routes;
 pub(crate) mod script_tags;
 
-use crate::partition::primary::ReplyTo;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
-use crate::waiting::{Ticket, Waiting};
+use crate::waiting::{ReplyTo, Ticket, Waiting};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};

@@ -18,10 +18,21 @@ mod reason;
 
 pub use reason::WaitReason;
 
-use crate::partition::primary::ReplyTo;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::outcome::RequestId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The receiver of the reply to an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplyTo {
+    /// A client of this node.
+    Local(RequestId),
+    /// The node that forwarded the operation, and that node's id for the operation.
+    Node(NodeId, u64),
+    /// No receiver, as for expiry and eviction.
+    Nobody,
+}
 
 /// An operation that cannot run yet.
 #[derive(Clone, Debug)]

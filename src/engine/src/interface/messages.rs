@@ -3,8 +3,8 @@
 use super::Engine;
 use crate::lane::{Gone, LaneInput, Lanes};
 use crate::message::{Ack, Message};
-use crate::partition::primary::ReplyTo;
 use crate::peers::{AckFault, Arrival, Mark};
+use crate::waiting::ReplyTo;
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
 use ringdove_core::ids::NodeId;

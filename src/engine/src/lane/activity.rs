@@ -1,7 +1,7 @@
 //! Reports the writes of a lane's primaries to the node, while clients anywhere in the cluster track keys.
 
 use super::Outbox;
-use crate::partition::primary::ReplyTo;
+use crate::waiting::ReplyTo;
 use ringdove_core::ids::{Epoch, PartitionId};
 use ringdove_store::record::{self, Effect, RecordLog};
 

@@ -4,7 +4,8 @@
 //! the caller passes the operation to [`Engine::submit`](crate::node::Engine::submit), which forwards or parks it.
 
 use super::Lane;
-use crate::partition::primary::{Executed, ReplyTo};
+use crate::partition::primary::Executed;
+use crate::waiting::ReplyTo;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;

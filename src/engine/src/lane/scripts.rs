@@ -1,7 +1,7 @@
 //! The Lua interpreter of a lane, and the schedule by which the lane's scripts share the thread with other work.
 
 use super::{LaneState, NodeView};
-use crate::partition::primary::ReplyTo;
+use crate::waiting::ReplyTo;
 use ringdove_commands::command::{CrossSlotScript, wrapped_command};
 use ringdove_commands::op::Op;
 use ringdove_core::ids::PartitionId;

@@ -36,7 +36,7 @@ use super::quorum::{learns_of_changes, may_be_left_behind};
 use super::{Node, Output};
 use crate::lane::Activity;
 use crate::message::Message;
-use crate::partition::primary::ReplyTo;
+use crate::waiting::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use queries::Queries;

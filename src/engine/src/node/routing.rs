@@ -4,10 +4,10 @@
 use super::Node;
 use crate::interface::append_error;
 use crate::message::{ForwardOutcome, Message};
-use crate::partition::primary::{Executed, IN_DOUBT, ReplyBytes, ReplyTo};
+use crate::partition::primary::{Executed, IN_DOUBT, ReplyBytes};
 use crate::router::Forwarded;
 use crate::router::script_tags::own_number;
-use crate::waiting::{Parked, Ticket, WaitReason};
+use crate::waiting::{Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};

@@ -3,9 +3,9 @@
 use super::Node;
 use crate::lane::Survey;
 use crate::message::{self, Message};
-use crate::partition::primary::{IN_DOUBT, ReplyTo};
+use crate::partition::primary::IN_DOUBT;
 use crate::stats::Stats;
-use crate::waiting::WaitReason;
+use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_core::ids::NodeId;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;

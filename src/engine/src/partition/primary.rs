@@ -1,6 +1,7 @@
 //! The primary: executes operations, replicates their effects, and answers when they are committed.
 //!
 //! - `primary.rs`: executing operations.
+//! - `obstacles.rs`: why an operation cannot run now.
 //! - `promotion.rs`: how a node's term as primary begins, changes and ends.
 //! - `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
@@ -17,6 +18,7 @@ mod blocked;
 mod eviction;
 mod fencing;
 mod follower;
+mod obstacles;
 mod pending;
 mod promotion;
 mod replies;
@@ -36,7 +38,7 @@ use super::persistence::note_shared;
 use super::{Partition, Replica, Role};
 use crate::lane::LaneState;
 use crate::partition::queues::Queue;
-use crate::waiting::WaitReason;
+use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
 use pending::Pending;
 use replies::{Release, ReleaseCondition};
@@ -47,7 +49,7 @@ use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersi
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{OpOutcome, RequestId};
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
@@ -55,17 +57,6 @@ use ringdove_store::{Keyspace, KeyspaceContext, TimelySweep};
 use script::{Script, SnapshotShare};
 use smallvec::SmallVec;
 use stall::Stall;
-
-/// The receiver of the reply to an operation executed here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplyTo {
-    /// A client of this node.
-    Local(RequestId),
-    /// The node that forwarded the operation, and that node's id for the operation.
-    Node(NodeId, u64),
-    /// No receiver, as for expiry and eviction.
-    Nobody,
-}
 
 /// The state that a primary keeps in addition to its replica.
 ///
@@ -298,22 +289,6 @@ impl Partition {
         })
     }
 
-    /// The primary and its context, if it may expire or evict entries now, apart from those that are locked.
-    fn as_writable_primary<'a>(
-        &'a mut self,
-        lane: &'a mut LaneState,
-    ) -> Option<(&'a mut Primary, Context<'a>)> {
-        let is_sealed = self.promised > self.epoch;
-        let (primary, cx) = self.as_primary(lane)?;
-        let may = !is_sealed
-            && primary.obstacle_to_logging(cx.lane, false).is_none_or(|reason| {
-                reason == WaitReason::NoPrimary && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
-            })
-            && !primary.has_paused_script()
-            && cx.lane.view.pause.mode_at(cx.lane.view.now.wall_ms).is_none();
-        may.then_some((primary, cx))
-    }
-
     /// Loads the fields that an operation needs into the CPU cache, except for the replica's index. Used by
     /// [`Engine::prefetch`](crate::node::Engine::prefetch).
     #[inline]
@@ -336,17 +311,6 @@ impl Partition {
             primary.send_fence(&mut cx);
         }
         self.advance_commit(lane);
-    }
-
-    /// The reason why this node cannot serve all operations on the partition; `None` if it can.
-    pub fn obstacle(&self, lane: &LaneState) -> Option<WaitReason> {
-        match &self.role {
-            Role::Primary(_) if self.promised > self.epoch => Some(WaitReason::Failover),
-            Role::Primary(primary) if primary.handover.is_some() => Some(WaitReason::Handover),
-            Role::Primary(primary) if !primary.leased(lane) => Some(WaitReason::NoPrimary),
-            Role::Primary(primary) => primary.is_short(lane).then_some(WaitReason::NoReplicas),
-            Role::Follower { .. } | Role::Unassigned => Some(WaitReason::NoPrimary),
-        }
     }
 
     /// Sets whether the partition has been unavailable for longer than the operation timeout.
@@ -373,19 +337,6 @@ impl Partition {
                         && (follower.acked < replica.last || follower.commit_sent < replica.commit))
             })
     }
-}
-
-/// Whether a read would log a record: the delete of an expired entry, or an access time that the other replicas need. A
-/// primary that is handing its role to another replica must not log one, because its successor's log would lack the
-/// record.
-fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>) -> bool {
-    let expired = |key| {
-        let entry = replica.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
-        entry.is_some_and(|entry| entry.has_expired(lane.view.now.wall_ms))
-    };
-    lane.view.table.map_defaults(op.map).idle_ms > 0
-        || op.spec.keys.of(op.args).any(expired)
-        || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
 }
 
 /// The first key of an operation. Reuses the key's hash if it is already known.
@@ -456,45 +407,6 @@ impl Primary {
         lane.stats.operations += u64::from(is_answered);
         lane.stats.hits += u64::from(is_answered);
         is_answered
-    }
-
-    /// The reason why an operation can't run now, apart from locks.
-    #[inline]
-    fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
-        let Context { lane, replica, .. } = cx;
-        if self.gives_up && !self.leased(lane) {
-            // The outcome of an operation executed now would be unknown to its client.
-            return Some(WaitReason::NoPrimary);
-        }
-        if !op.spec.is_write() {
-            return self.obstacle_to_housekeeping(cx).filter(|_| read_would_write(lane, replica, op));
-        }
-        if self.handover.is_some() {
-            return Some(WaitReason::Handover);
-        }
-        if replica.tail.bytes() > lane.view.config.tail_bytes_max {
-            return Some(WaitReason::FullLog);
-        }
-        self.obstacle_to_logging(lane, false)
-    }
-
-    /// The reason why no record may be logged now. `tolerates_few_replicas` waives the minimum number of replicas.
-    #[inline]
-    fn obstacle_to_logging(&self, lane: &LaneState, tolerates_few_replicas: bool) -> Option<WaitReason> {
-        if self.is_short(lane) && !tolerates_few_replicas {
-            Some(WaitReason::NoReplicas)
-        } else if self.handover.is_some() {
-            Some(WaitReason::Handover)
-        } else {
-            lane.view.may_be_deposed().then_some(WaitReason::NoPrimary)
-        }
-    }
-
-    /// The reason why a read may not log records now. A stalled primary allows them despite too few replicas.
-    #[inline]
-    fn obstacle_to_housekeeping(&self, cx: &Context<'_>) -> Option<WaitReason> {
-        let has_room: bool = cx.replica.tail.bytes() <= cx.lane.view.config.tail_bytes_max;
-        self.obstacle_to_logging(cx.lane, self.stall.is_some() && has_room)
     }
 
     /// Whether a write fits in memory and on disk on all nodes that hold a replica.

@@ -9,8 +9,7 @@
 
 use super::{ANSWER_US, Forwarded};
 use crate::lane::NodeView;
-use crate::partition::primary::ReplyTo;
-use crate::waiting::Parked;
+use crate::waiting::{Parked, ReplyTo};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, NodeId, PartitionId};

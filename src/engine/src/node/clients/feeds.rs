@@ -4,8 +4,8 @@
 
 use crate::lane::{Activity, NodeView};
 use crate::message::Message;
-use crate::partition::primary::ReplyTo;
 use crate::peers::Peers;
+use crate::waiting::ReplyTo;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;

@@ -13,11 +13,11 @@ mod wakeup;
 pub(super) use queue::Blocked;
 
 use super::replies::{ReleaseCondition, refuse_waiter};
-use super::{Context, Executed, Primary, ReplyTo};
+use super::{Context, Executed, Primary};
 use crate::lane::LaneState;
 use crate::message::ForwardOutcome;
 use crate::partition::{Partition, Role};
-use crate::waiting::{Parked, WaitReason};
+use crate::waiting::{Parked, ReplyTo, WaitReason};
 use queue::{BlockedOp, Position};
 use ringdove_commands::command::{self, Awaited, Sources};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};

@@ -2,12 +2,12 @@
 //! or a fence round, in which the followers confirm that the epoch is still current.
 
 use super::blocked::deliver;
-use super::{Context, Executed, Primary, ReplyTo};
+use super::{Context, Executed, Primary};
 use crate::lane::LaneState;
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
 use crate::partition::queues::Queue;
-use crate::waiting::{Parked, WaitReason};
+use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Route;
 use ringdove_commands::op::{IN_DOUBT, LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::{PartitionId, Sequence};

@@ -14,10 +14,10 @@
 //! Changes of the epoch, the role or the replicas never wait: they call [`Partition::undo_script`] first. The shard
 //! asserts the invariant in debug builds.
 
-use super::{Context, Executed, Primary, ReplyTo};
+use super::{Context, Executed, Primary};
 use crate::lane::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
-use crate::waiting::WaitReason;
+use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
 use ringdove_commands::op::Op;
 use ringdove_core::ids::Sequence;

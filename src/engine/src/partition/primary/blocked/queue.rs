@@ -1,7 +1,7 @@
 //! The queues of a partition's blocked operations, by key and in order of arrival.
 
 use super::wakeup::Presence;
-use crate::partition::primary::ReplyTo;
+use crate::waiting::ReplyTo;
 use ringdove_commands::command::Awaited;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::NodeId;

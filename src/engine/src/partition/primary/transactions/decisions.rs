@@ -8,7 +8,8 @@ use super::step::{self, CallId, TransactionId};
 use super::{AGAIN_US, Awaited};
 use crate::partition::primary::blocked::deliver;
 use crate::partition::primary::replies::{Release, ReleaseCondition};
-use crate::partition::primary::{Context, Executed, Primary, ReplyTo};
+use crate::partition::primary::{Context, Executed, Primary};
+use crate::waiting::ReplyTo;
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::mutants::Mutant;
 

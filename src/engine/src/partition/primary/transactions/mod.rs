@@ -36,10 +36,10 @@ pub(super) use locks::Locks;
 pub use step::{CallId, TransactionId};
 
 use super::replies::{ReleaseCondition, refuse_waiter};
-use super::{Context, Executed, Primary, ReplyTo};
+use super::{Context, Executed, Primary};
 use crate::lane::LaneState;
 use crate::partition::Partition;
-use crate::waiting::WaitReason;
+use crate::waiting::{ReplyTo, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
 use ringdove_commands::command::CommandError;

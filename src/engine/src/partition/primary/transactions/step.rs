@@ -2,8 +2,8 @@
 
 use super::entries::encode_changes;
 use crate::lane::LaneState;
-use crate::partition::primary::{Context, ReplyTo};
-use crate::waiting::{Parked, WaitReason};
+use crate::partition::primary::Context;
+use crate::waiting::{Parked, ReplyTo, WaitReason};
 pub(super) use ringdove_commands::command::distributed::SPEC;
 use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
 use ringdove_commands::op::{Op, OwnedOp};

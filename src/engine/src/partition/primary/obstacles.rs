@@ -1,0 +1,97 @@
+//! The reasons why a primary cannot run an operation or log a record now.
+
+use super::{Context, Primary};
+use crate::lane::LaneState;
+use crate::partition::{Partition, Replica, Role};
+use crate::waiting::WaitReason;
+use ringdove_commands::command::{self, Flags};
+use ringdove_commands::op::Op;
+use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
+
+impl Partition {
+    /// The reason why this node cannot serve all operations on the partition; `None` if it can.
+    pub fn obstacle(&self, lane: &LaneState) -> Option<WaitReason> {
+        match &self.role {
+            Role::Primary(_) if self.promised > self.epoch => Some(WaitReason::Failover),
+            Role::Primary(primary) if primary.handover.is_some() => Some(WaitReason::Handover),
+            Role::Primary(primary) if !primary.leased(lane) => Some(WaitReason::NoPrimary),
+            Role::Primary(primary) => primary.is_short(lane).then_some(WaitReason::NoReplicas),
+            Role::Follower { .. } | Role::Unassigned => Some(WaitReason::NoPrimary),
+        }
+    }
+
+    /// The primary and its context, if it may expire or evict entries now, apart from those that are locked.
+    pub(super) fn as_writable_primary<'a>(
+        &'a mut self,
+        lane: &'a mut LaneState,
+    ) -> Option<(&'a mut Primary, Context<'a>)> {
+        let is_sealed = self.promised > self.epoch;
+        let (primary, cx) = self.as_primary(lane)?;
+        let may = !is_sealed
+            && primary.obstacle_to_logging(cx.lane, false).is_none_or(|reason| {
+                reason == WaitReason::NoPrimary && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
+            })
+            && !primary.has_paused_script()
+            && cx.lane.view.pause.mode_at(cx.lane.view.now.wall_ms).is_none();
+        may.then_some((primary, cx))
+    }
+}
+
+impl Primary {
+    /// The reason why an operation can't run now, apart from locks.
+    #[inline]
+    pub(super) fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
+        let Context { lane, replica, .. } = cx;
+        if self.gives_up && !self.leased(lane) {
+            // The outcome of an operation executed now would be unknown to its client.
+            return Some(WaitReason::NoPrimary);
+        }
+        if !op.spec.is_write() {
+            return self.obstacle_to_housekeeping(cx).filter(|_| read_would_write(lane, replica, op));
+        }
+        if self.handover.is_some() {
+            return Some(WaitReason::Handover);
+        }
+        if replica.tail.bytes() > lane.view.config.tail_bytes_max {
+            return Some(WaitReason::FullLog);
+        }
+        self.obstacle_to_logging(lane, false)
+    }
+
+    /// The reason why no record may be logged now. `tolerates_few_replicas` waives the minimum number of replicas.
+    #[inline]
+    pub(super) fn obstacle_to_logging(
+        &self,
+        lane: &LaneState,
+        tolerates_few_replicas: bool,
+    ) -> Option<WaitReason> {
+        if self.is_short(lane) && !tolerates_few_replicas {
+            Some(WaitReason::NoReplicas)
+        } else if self.handover.is_some() {
+            Some(WaitReason::Handover)
+        } else {
+            lane.view.may_be_deposed().then_some(WaitReason::NoPrimary)
+        }
+    }
+
+    /// The reason why a read may not log records now. A stalled primary allows them despite too few replicas.
+    #[inline]
+    pub(super) fn obstacle_to_housekeeping(&self, cx: &Context<'_>) -> Option<WaitReason> {
+        let has_room: bool = cx.replica.tail.bytes() <= cx.lane.view.config.tail_bytes_max;
+        self.obstacle_to_logging(cx.lane, self.stall.is_some() && has_room)
+    }
+}
+
+/// Whether a read would log a record: the delete of an expired entry, or an access time that the other replicas need. A
+/// primary that is handing its role to another replica must not log one, because its successor's log would lack the
+/// record.
+fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>) -> bool {
+    let expired = |key| {
+        let entry = replica.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
+        entry.is_some_and(|entry| entry.has_expired(lane.view.now.wall_ms))
+    };
+    lane.view.table.map_defaults(op.map).idle_ms > 0
+        || op.spec.keys.of(op.args).any(expired)
+        || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
+}
