@@ -19,6 +19,18 @@ impl Level {
     pub const DATABASES: Level = Level(3);
     /// From this level on, nodes answer clients that speak the protocol of Olric, another distributed cache.
     pub const OLRIC: Level = Level(3);
+    /// From this level on, hashes, lists, sets and sorted sets exist, and a value can be copied to another partition.
+    pub const COLLECTIONS: Level = Level(3);
+    /// From this level on, a command can wait for a key.
+    pub const BLOCKING: Level = Level(3);
+    /// From this level on, the records of one operation may span several groups.
+    pub const SPANNING_RECORDS: Level = Level(3);
+    /// From this level on, restarted nodes resume their partitions, and reuse the entries of their old replicas.
+    pub const RESTARTS: Level = Level(3);
+    /// From this level on, the Raft log admits a member only if its build supports the cluster's level.
+    pub const ADMISSION: Level = Level(3);
+    /// From this level on, the number of replicas and the keyspace notifications can be changed while the cluster runs.
+    pub const SETTINGS: Level = Level(3);
     /// From this level on, voters with a data directory keep their Raft log on disk.
     pub const DURABLE: Level = Level(4);
     /// From this level on, nodes announce the earlier runs of their data directories, and each segment of the journal

@@ -387,7 +387,7 @@ impl Engine {
         let mut deadline_us = self.node.view.next_deadline_us();
         let wait_us = op.wait_us();
         if wait_us > 0 {
-            if self.node.view.table.level < Level(3) {
+            if self.node.view.table.level < Level::BLOCKING {
                 append_error(out, CANNOT_WAIT);
                 return Submitted::Done;
             }

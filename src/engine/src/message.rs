@@ -443,7 +443,7 @@ impl Message<'_> {
             | Message::Wake { .. }
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
-            Message::Records(Records { goes_on: true, .. }) => Level(3),
+            Message::Records(Records { goes_on: true, .. }) => Level::SPANNING_RECORDS,
             Message::Store(DirectoryMessage::Descends(_) | DirectoryMessage::Witnessed(_)) => Level::ANCESTRY,
             Message::Store(_) | Message::DiskFull(_) | Message::VotersChanging => Level(4),
             Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,

@@ -101,7 +101,7 @@ impl Changes {
     /// Refuses the changes if the cluster's level (the set of protocol features that all members support) does not
     /// include collections.
     fn check(&self, e: &Execution<'_, '_>) -> Result<(), CommandError> {
-        if self.bytes().is_empty() || e.keys.context().level >= Level(3) {
+        if self.bytes().is_empty() || e.keys.context().level >= Level::COLLECTIONS {
             return Ok(());
         }
         Err(CommandError::err(

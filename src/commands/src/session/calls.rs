@@ -106,7 +106,7 @@ pub(super) fn begin(
         Plan::Script(_) if backend.level() < Level::SCRIPTS => return Err(CommandError::ScriptsNeedUpgrade),
         Plan::Script(slot) => Dispatch::Script(slot),
         // Nodes of the first release don't support copying a value from one partition to another.
-        Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level(3) => {
+        Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level::COLLECTIONS => {
             return Err(CommandError::CrossSlot);
         }
         Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),

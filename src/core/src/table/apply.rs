@@ -38,7 +38,7 @@ impl Table {
     pub(super) fn change(&mut self, change: &TableChange) -> bool {
         match change {
             TableChange::PutMember(member) => {
-                let may_add = self.level < Level(3);
+                let may_add = self.level < Level::ADMISSION;
                 (may_add || self.members.contains_key(&member.node)) && self.put_member(member)
             }
             TableChange::Admit(member, level) => *level == self.level && self.put_member(member),
@@ -136,7 +136,7 @@ impl Table {
                 applies
             }
             TableChange::Notify(classes) => {
-                let is_new = self.notifications != *classes && self.level >= Level(3);
+                let is_new = self.notifications != *classes && self.level >= Level::SETTINGS;
                 if is_new {
                     self.notifications = *classes;
                 }
@@ -381,7 +381,7 @@ impl Table {
 
     /// Brings an offline partition back from the replicas of restarted nodes.
     fn bring_back(&mut self, partition: PartitionId, epoch: Epoch, isr: &[NodeId]) -> bool {
-        let is_back = self.level >= Level(3)
+        let is_back = self.level >= Level::RESTARTS
             && self.is_dead(partition)
             && isr.len() <= HOLDERS_MAX
             && is_distinct(isr)
@@ -447,7 +447,7 @@ impl Table {
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
         let is_new = self.members.contains_key(&by) && self.swaps.get(&by).is_none_or(|&last| last < number);
-        if !is_new || self.level < Level(3) || !DatabaseMaps::may_swap(databases) {
+        if !is_new || self.level < Level::DATABASES || !DatabaseMaps::may_swap(databases) {
             return false;
         }
         let partitions = self.places.partitions_of(databases, self.settings.partitions);

@@ -97,7 +97,9 @@ impl Report {
     /// The lowest cluster level at which this report may be sent.
     pub fn since(&self) -> Level {
         match self {
-            Report::SetReplicas(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
+            Report::SetReplicas(_) | Report::Notify(_) => Level::SETTINGS,
+            Report::Swap(_) => Level::DATABASES,
+            Report::Stop => Level::RESTARTS,
             Report::Catalog(_) => Level::SCRIPTS,
             Report::Map(_) => Level::TEMPORARY_MAPS,
             Report::Forget(_) => Level::FORGET,

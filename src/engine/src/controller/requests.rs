@@ -184,7 +184,7 @@ impl Requests {
             let member = Member { status, ..member.clone() };
             draft.push(match stores.get(&member.node) {
                 Some(&voter) if level >= Level::DURABLE => TableChange::Enter(member, voter),
-                _ if is_new && level >= Level(3) => TableChange::Admit(member, level),
+                _ if is_new && level >= Level::ADMISSION => TableChange::Admit(member, level),
                 _ => TableChange::PutMember(member),
             });
         }
@@ -270,10 +270,10 @@ impl Requests {
         for change in self.map_changes.drain(..) {
             draft.push(TableChange::Map(change));
         }
-        if let Some(replicas) = self.replicas.take().filter(|_| draft.table.level >= Level(3)) {
+        if let Some(replicas) = self.replicas.take().filter(|_| draft.table.level >= Level::SETTINGS) {
             draft.push(TableChange::SetReplicas(replicas));
         }
-        if let Some(classes) = self.notifications.take().filter(|_| draft.table.level >= Level(3)) {
+        if let Some(classes) = self.notifications.take().filter(|_| draft.table.level >= Level::SETTINGS) {
             draft.push(TableChange::Notify(classes));
         }
     }

@@ -38,7 +38,7 @@ impl Lane {
         let (view, wait_us) = (&mut self.state.view, op.wait_us());
         if (self.gate.has_parked && !view.config.mutation.is(Mutant::LaneOvertakesParked))
             || view.needs_exact_memory(op)
-            || (wait_us > 0 && view.table.level < Level(3))
+            || (wait_us > 0 && view.table.level < Level::BLOCKING)
         {
             return None;
         }

@@ -98,7 +98,7 @@ impl ControllerRequests {
         replicas: CopyCounts,
         can_commit: bool,
     ) -> bool {
-        let can = view.table.level >= Level(3) && can_commit;
+        let can = view.table.level >= Level::SETTINGS && can_commit;
         if can && replicas != self.settings(view).copies() {
             self.pending_replicas = Some(replicas);
             queues.report(Report::SetReplicas(replicas));
@@ -155,7 +155,7 @@ impl ControllerRequests {
         classes: Classes,
         can_commit: bool,
     ) -> bool {
-        let can = view.table.level >= Level(3) && can_commit;
+        let can = view.table.level >= Level::SETTINGS && can_commit;
         if can && classes != self.notifications(view) {
             self.pending_notifications = Some(classes);
             queues.report(Report::Notify(classes));

@@ -240,7 +240,7 @@ impl ClientHost for Host<'_> {
         let RequestHead { map, exactly_once, .. } = request.head;
         let table = self.access.table();
         let is_known = match map.database() {
-            Some(number) => number == 0 || table.level >= Level(3),
+            Some(number) => number == 0 || table.level >= Level::DATABASES,
             None => table.map_definition(map).is_some(),
         };
         if !is_known {

@@ -197,7 +197,7 @@ impl Workload {
                 let owner = format!("owner-{fresh}");
                 let lease_ms = random.between(300, 3_000);
                 let (waits, wait) = (random.below(3) == 0, random.below(1_500).to_string());
-                let waits = waits && cluster.engine(node).table().level >= Level(3);
+                let waits = waits && cluster.engine(node).table().level >= Level::BLOCKING;
                 let latest = self.locks.latest(&key, cluster.engine(node).table().incarnation);
                 let name = if waits { "RD.LOCKWAIT" } else { "RD.LOCK" };
                 let args = [name, &key, &owner, &lease_ms.to_string(), &wait];

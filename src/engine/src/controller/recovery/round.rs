@@ -384,7 +384,7 @@ impl RecoveryRound {
             let absent: Vec<NodeId> =
                 assignment.isr.iter().copied().filter(|process| !is_covered(process)).collect();
             TableChange::Resume { partition, epoch, isr, last, absent }
-        } else if self.accepted || is_listed || table.level < Level(3) {
+        } else if self.accepted || is_listed || table.level < Level::RESTARTS {
             TableChange::Recover { partition, epoch, primary, accepted: self.accepted || !is_listed }
         } else {
             // The node has restarted, and the partition still lists its old node id. A lossless `Recover` for the new id

@@ -35,7 +35,7 @@ impl Primary {
             count: GROUP_RECORDS_MAX,
             bytes: config.group_bytes_max,
             together_bytes: config.together_bytes_max,
-            spans: lane.view.table.level >= Level(3),
+            spans: lane.view.table.level >= Level::SPANNING_RECORDS,
         };
         let mut first = self.sent_last(replica).next();
         for group in take_groups(&mut self.log, first, limits) {

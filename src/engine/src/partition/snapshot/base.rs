@@ -193,7 +193,7 @@ impl Partition {
         let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
             || self.has_completed();
-        if (has_entries || self.has_gap()) && lane.view.table.level >= Level(3) {
+        if (has_entries || self.has_gap()) && lane.view.table.level >= Level::RESTARTS {
             lane.outbox.send(primary, &Message::Base { partition: self.id, attempt });
         }
     }

@@ -89,7 +89,7 @@ impl RespHost<'_> {
     fn cannot_decide(&self) -> ConfigSetError {
         let reason = match self.access.table().incarnation.0 {
             0 => "this node is not in a cluster yet: nothing was changed",
-            _ if self.access.table().level < Level(3) => {
+            _ if self.access.table().level < Level::SETTINGS => {
                 "not all members support this setting yet: nothing was changed (see `ringdove status`)"
             }
             _ => "no majority of the members answers: nothing was changed",
