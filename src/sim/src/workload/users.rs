@@ -1,6 +1,8 @@
 //! Users who lose their permissions while a command of theirs is blocked.
 //!
-//! Once the client's node knows of the change, the command must not receive anything that is written later.
+//! Once the client's node knows of the change, the command must not receive anything that is written later. The
+//! write goes through that node, because a command that is still on its way to the primary has not blocked yet, and is
+//! not checked again.
 
 use super::connections::Connections;
 use super::violation;
@@ -38,12 +40,13 @@ struct Round {
     commands: (&'static str, &'static str),
     admin: ConnectionId,
     client: ConnectionId,
-    /// The nodes of the administrator and of the client.
+    writer: ConnectionId,
+    /// The node of the administrator, and the node of the client and the writer.
     nodes: [NodeId; 2],
     ends_us: u64,
 }
 
-/// An administrator and a client, who play one round after another.
+/// An administrator, a client and a writer, who play one round after another.
 #[derive(Debug)]
 pub(crate) struct Users {
     random: Random,
@@ -89,7 +92,9 @@ impl Users {
         if is_paused || (is_current && self.advance(cluster, &mut round)?) {
             self.round = Some(round);
         } else {
-            [round.admin, round.client].into_iter().for_each(|id| self.connections.close(cluster, id));
+            [round.admin, round.client, round.writer]
+                .into_iter()
+                .for_each(|id| self.connections.close(cluster, id));
         }
         Ok(())
     }
@@ -98,11 +103,12 @@ impl Users {
         let mut live: Vec<NodeId> = if self.is_active { cluster.live() } else { Vec::new() };
         live.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::USERS);
         let nodes: [NodeId; 2] = [self.random.pick(&live)?, self.random.pick(&live)?];
-        let [admin, client] = nodes.map(|node| self.connections.connect(cluster, node));
+        let [admin, client, writer] =
+            [nodes[0], nodes[1], nodes[1]].map(|node| self.connections.connect(cluster, node));
         self.number += 1;
         self.send(cluster, admin, "ACL SETUSER blocker# on nopass ~* +@all");
         let (commands, ends_us) = (self.random.pick(&COMMANDS)?, cluster.now().mono_us + ROUND_US_MAX);
-        Some(Round { stage: Stage::Creating, commands, admin, client, nodes, ends_us })
+        Some(Round { stage: Stage::Creating, commands, admin, client, writer, nodes, ends_us })
     }
 
     /// Returns false if the round is over.
@@ -121,7 +127,7 @@ impl Users {
                 round.stage = Stage::Revoking;
             }
             (Stage::Revoking, None) if self.is_revoked(cluster, round.nodes[1]) => {
-                self.send(cluster, round.admin, round.commands.1);
+                self.send(cluster, round.writer, round.commands.1);
                 round.stage = Stage::Writing;
             }
             (_, None) => {}
