@@ -16,14 +16,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
 const KNOWN_SEEDS: [(Mutant, u64); 10] = [
-    (Mutant::ForgetDecisionEarly, 11),
+    (Mutant::ForgetDecisionEarly, 21),
     (Mutant::CountStaleAcks, 65),
     (Mutant::RaiseUnasked, 102),
-    (Mutant::ResurrectDeleted, 9),
+    (Mutant::ReadLockedKeys, 11),
     (Mutant::RelyOnLeavers, 8),
     (Mutant::CountMembersForVoters, 15),
     (Mutant::ScriptOnOldTable, 11),
-    (Mutant::ReplyUnsynced, 106),
+    (Mutant::ReplyUnsynced, 41),
     (Mutant::KeepEmptyCluster, 13),
     (Mutant::GiveWayWithData, 13),
 ];

@@ -2,7 +2,7 @@
 //!
 //! Once the client's node knows of the change, the command must not receive anything that is written later. The
 //! write goes through that node, because a command that is still on its way to the primary has not blocked yet, and is
-//! not checked again.
+//! not checked again. For the same reason, the check needs links that keep frames in order, as QUIC does.
 
 use super::connections::Connections;
 use super::violation;
@@ -131,7 +131,7 @@ impl Users {
                 round.stage = Stage::Writing;
             }
             (_, None) => {}
-            (_, Some(reply)) if reply.contains("secret") => {
+            (_, Some(reply)) if reply.contains("secret") && !cluster.network.config.reorder => {
                 let detail = format!("{} at {} in round {}", round.commands.0, round.nodes[1], self.number);
                 return Err(violation(cluster, "a blocked command ends with its permission", detail));
             }
