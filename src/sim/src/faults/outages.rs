@@ -207,6 +207,14 @@ impl Faults {
             tracing::info!(at_us = now_us, %one, %other, "fault: link broken");
             cluster.break_link(one, other);
         }
+        // A cluster is seldom calm after its first fault, so the faults below would rarely leave it with stand-ins.
+        if is_calm
+            && survives_second_loss(cluster, &live)
+            && cluster.random.per_million(200_000)
+            && let Some(node) = cluster.random.pick(&live)
+        {
+            return self.stop_before_second_loss(cluster, node);
+        }
         match cluster.random.below(100) {
             15..35 if is_calm && by_majority && left_us > 40 * SECOND_US => {
                 let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
@@ -358,16 +366,9 @@ impl Faults {
         let Some(node) = cluster.random.pick(live) else { return SECOND_US };
         let others: Vec<NodeId> = live.iter().copied().filter(|&other| other != node).collect();
         let has_outage = cluster.random.per_million(500_000);
-        let is_plain = live.iter().all(|&node| cluster.engine(node).member().weight > 0);
-        let is_second: bool = live.len() > 2 && is_plain && cluster.random.per_million(500_000);
+        let is_second: bool = survives_second_loss(cluster, live) && cluster.random.per_million(500_000);
         if is_second && !has_outage {
-            // Only a member that has handed its partitions over leaves a usable copy of each of them.
-            let until_us: u64 = cluster.now().mono_us + STOP_US_MAX;
-            let Some(away) = self.spec_of(node) else { return SECOND_US };
-            self.operator.stopping.push((node, until_us));
-            self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(3) });
-            // The stand-ins' snapshots are deferred for 5 s, and links are to break during that time.
-            return cluster.random.between(SECOND_US, 5 * SECOND_US);
+            return self.stop_before_second_loss(cluster, node);
         }
         let Some(node_spec) = self.kill_one(cluster, node) else { return SECOND_US };
         if is_second {
@@ -390,6 +391,17 @@ impl Faults {
             2 => 40 * SECOND_US,
             _ => cluster.random.between(100_000, 8 * SECOND_US),
         }
+    }
+
+    /// Stops `node`, so that stand-ins take its place. Only a member that has handed its partitions over leaves a usable
+    /// copy of each of them. Returns the time until the next step.
+    fn stop_before_second_loss(&mut self, cluster: &mut Cluster, node: NodeId) -> u64 {
+        let Some(away) = self.spec_of(node) else { return SECOND_US };
+        tracing::info!(at_us = cluster.now().mono_us, %node, "fault: stop before a second loss");
+        self.operator.stopping.push((node, cluster.now().mono_us + STOP_US_MAX));
+        self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(6) });
+        // The stand-ins' snapshots are deferred for 5 s, and links are to break during that time.
+        cluster.random.between(SECOND_US, 3 * SECOND_US)
     }
 
     /// Takes the next step towards destroying a second node's directory while the first node is away. Returns the time
@@ -455,6 +467,12 @@ impl Faults {
             }
         }
     }
+}
+
+/// Whether the cluster has the nodes and the replicas to lose a directory while another node is away.
+fn survives_second_loss(cluster: &Cluster, live: &[NodeId]) -> bool {
+    let holds_data = |&node: &NodeId| cluster.engine(node).member().weight > 0;
+    live.len() > 2 && cluster.settings().replicas > 1 && live.iter().all(holds_data)
 }
 
 /// Whether `node` has the only usable copy of a partition, so that an operator would have to accept the loss of its
