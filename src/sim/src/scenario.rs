@@ -238,6 +238,10 @@ impl Run {
         if has_disks && pace.per_million(100_000) {
             terms.engine.peers.level_max = Level::DURABLE;
         }
+        // Most of the usual delay passes before an absent member is marked as down and gets its stand-ins.
+        if has_outages && pace.per_million(500_000) {
+            terms.engine.rebuild_after_us = 12 * SECOND_US;
+        }
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);

@@ -11,7 +11,7 @@ use crate::checks::settled::under_replicated;
 use crate::cluster::{Cluster, NodeSpec, STOP_STEP_US, STOP_US_MAX};
 use crate::disk::Disk;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::table::Survival;
+use ringdove_core::table::{Survival, Table};
 use ringdove_engine::controller::pending_voters;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
@@ -400,8 +400,7 @@ impl Faults {
         tracing::info!(at_us = cluster.now().mono_us, %node, "fault: stop before a second loss");
         self.operator.stopping.push((node, cluster.now().mono_us + STOP_US_MAX));
         self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(6) });
-        // The stand-ins' snapshots are deferred for 5 s, and links are to break during that time.
-        cluster.random.between(SECOND_US, 3 * SECOND_US)
+        3 * SECOND_US
     }
 
     /// Takes the next step towards destroying a second node's directory while the first node is away. Returns the time
@@ -424,6 +423,16 @@ impl Faults {
             return POLL_US;
         }
         if second.steps > 0 {
+            let has_stand_ins = |table: &Table| {
+                table.partitions.iter().all(|held| held.eligible.is_empty() || !held.learners.is_empty())
+            };
+            let is_down = |table: &Table| table.live_members().count() == live.len();
+            let may_have_stand_ins: bool = live.len() >= usize::from(cluster.settings().replicas);
+            if may_have_stand_ins
+                && !cluster.agreed().is_some_and(|table| is_down(table) && has_stand_ins(table))
+            {
+                return POLL_US;
+            }
             self.operator.second_loss = Some(SecondLoss { steps: second.steps - 1, ..second });
             // The nodes reconnect at once, which makes the replicas that are being built attach to their primaries
             // again.
