@@ -10,6 +10,7 @@ use super::succession::{Episode, LATE_US};
 use crate::checks::settled::under_replicated;
 use crate::cluster::{Cluster, NodeSpec, STOP_STEP_US, STOP_US_MAX};
 use crate::disk::Disk;
+use crate::random::Random;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::table::{Survival, Table};
 use ringdove_engine::controller::pending_voters;
@@ -25,6 +26,9 @@ const TURN_US: u64 = 8 * SECOND_US;
 /// How often the operator checks whether all partitions are served again. The interval is short so that a `SecondLoss`
 /// happens while replicas are still being rebuilt.
 const POLL_US: u64 = 2_000;
+/// How long the operator waits for a calm cluster at most, and how often it checks meanwhile.
+const PATIENCE_US: u64 = 15 * SECOND_US;
+const CALM_POLL_US: u64 = 200_000;
 /// The minimum age of a backup that is restored. A younger backup could be indistinguishable from the original
 /// directory, because a power cut may destroy the most recent records.
 const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
@@ -55,6 +59,17 @@ pub(super) struct Operator {
     rolling_outage: Option<RollingOutage>,
     /// The cluster is tempted to begin a new incarnation, or has to. No other fault happens meanwhile.
     episode: Option<Episode>,
+    /// Until when the next fault waits for a calm cluster; `None` if that is not decided yet.
+    patient_until_us: Option<u64>,
+}
+
+impl Operator {
+    /// Whether the next fault waits for the cluster to become calm. Many faults need a calm cluster, which a series of
+    /// outages seldom leaves.
+    fn awaits_calm(&mut self, random: &mut Random, now_us: u64) -> bool {
+        let patience_us = || if random.per_million(250_000) { now_us + PATIENCE_US } else { now_us };
+        now_us < *self.patient_until_us.get_or_insert_with(patience_us)
+    }
 }
 
 /// A sequence in which nodes go down one after another while the cluster may keep running, so that their directories
@@ -173,6 +188,10 @@ impl Faults {
             && cluster.agreed().is_some_and(|table| table.ever_three)
             && live.iter().all(|&node| cluster.engine(node).table().ever_three);
         let is_calm = self.is_calm(cluster);
+        if !is_calm && self.operator.awaits_calm(&mut cluster.random, now_us) {
+            return CALM_POLL_US;
+        }
+        self.operator.patient_until_us = None;
         // Take no backup of a node that is alone, because the restored directory would continue as a separate cluster.
         if is_calm
             && live.len() > 1
@@ -207,7 +226,6 @@ impl Faults {
             tracing::info!(at_us = now_us, %one, %other, "fault: link broken");
             cluster.break_link(one, other);
         }
-        // A cluster is seldom calm after its first fault, so the faults below would rarely leave it with stand-ins.
         if is_calm
             && survives_second_loss(cluster, &live)
             && cluster.random.per_million(200_000)
@@ -399,7 +417,7 @@ impl Faults {
         let Some(away) = self.spec_of(node) else { return SECOND_US };
         tracing::info!(at_us = cluster.now().mono_us, %node, "fault: stop before a second loss");
         self.operator.stopping.push((node, cluster.now().mono_us + STOP_US_MAX));
-        self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(6) });
+        self.operator.second_loss = Some(SecondLoss { away, steps: cluster.random.below(8) });
         3 * SECOND_US
     }
 
