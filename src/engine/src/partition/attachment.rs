@@ -166,7 +166,8 @@ impl Partition {
         };
         let has_absent: bool =
             lane.view.table.assignment(self.id).is_some_and(|held| !held.eligible.is_empty());
-        if dropped.is_some() && has_absent && self.attachment.since.is_some() {
+        let is_silent: bool = lane.view.config.mutation.is(Mutant::StandInForgets);
+        if dropped.is_some() && has_absent && self.attachment.since.is_some() && !is_silent {
             tracing::debug!(partition = %self.id, ?dropped, "this learner gives up its records");
             self.attachment.dropped_until = self.attachment.dropped_until.max(dropped);
         }
