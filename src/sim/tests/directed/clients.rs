@@ -513,6 +513,25 @@ fn a_majority_that_is_cut_off_from_the_voters_invalidates_its_caches() {
 }
 
 #[test]
+fn an_invalidation_does_not_wait_for_a_later_command_of_its_pipeline() {
+    let mut stage = seven_with_voters_first();
+    let (nodes, table) = (stage.nodes.clone(), stage.cluster.agreed().unwrap().clone());
+    let (voters, others) = nodes.split_at(3);
+    let held = |key: &str| &table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()];
+    let is_kept = |key: &String| held(key).isr.iter().all(|node| others.contains(node));
+    let key = (0..100).map(|number| format!("k{number}")).find(is_kept).unwrap();
+    let reader = stage
+        .client(nodes.iter().position(|&node| node == held(&key).primary).unwrap(), &["CLIENT TRACKING ON"]);
+    ringdove_sim::faults::sever(&mut stage.cluster, voters, others);
+    stage.pass(2_000);
+    // The first pop makes the connection begin the other two commands together.
+    for command in [format!("BLPOP {key} 0.1"), format!("GET {key}"), format!("BLPOP {key} 0")] {
+        stage.connections.send(&mut stage.cluster, reader, &command);
+    }
+    assert_eq!(stage.received(reader, 1_000), ["_", "_", &invalidation(&key)]);
+}
+
+#[test]
 fn a_majority_that_is_cut_off_from_the_voters_reports_no_user_or_script_as_missing() {
     for mut stage in [seven_with_voters_first(), seven_with_unrecorded_voters()] {
         let (at_voter, at_other) = (stage.client(0, &[]), stage.client(6, &[]));

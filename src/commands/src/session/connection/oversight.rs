@@ -120,6 +120,11 @@ impl Pipeline {
     /// Shows a command to monitors and tracks the keys that it reads, directly before the command runs. The commands of a
     /// transaction are handled when EXEC runs.
     pub(super) fn observe(&mut self, spec: &CommandSpec, args: &[&[u8]], host: &mut impl Host) {
+        if self.pending.is_empty() && self.session.hooks.has(Hooks::TRACKING) {
+            // Reads that were answered at once share their number with this command, which may wait for long. They end
+            // here, so that their invalidations do not wait with it.
+            self.put_pushes(host);
+        }
         if spec.route == Route::Session(SessionOp::Exec) {
             // A CLIENT CACHING in the transaction only runs after the reads, so all reads are tracked.
             let chooses = |args: &[&[u8]]| {
