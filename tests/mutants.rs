@@ -15,7 +15,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 10] = [
+const KNOWN_SEEDS: [(Mutant, u64); 11] = [
     (Mutant::ForgetDecisionEarly, 21),
     (Mutant::CountStaleAcks, 65),
     (Mutant::RaiseUnasked, 102),
@@ -26,6 +26,7 @@ const KNOWN_SEEDS: [(Mutant, u64); 10] = [
     (Mutant::ReplyUnsynced, 41),
     (Mutant::KeepEmptyCluster, 13),
     (Mutant::GiveWayWithData, 13),
+    (Mutant::StandInForgets, 29),
 ];
 
 #[test]
