@@ -8,8 +8,8 @@
 //! | `recalled` | had left the queues, and have to be routed again | the current input ends, which parks them first |
 //! | `steps` | are new steps of distributed transactions | the current input ends |
 //!
-//! **Invariant:** an operation that waits and has not run is in exactly one of these queues, so cancelling and counting
-//! find it. `interface/waiting.rs` retries, expires and refuses the operations.
+//! Only the operations in the first three queues are counted. An operation that a lane gives back stays in that lane's
+//! outbox until the node collects the outbox. `interface/waiting.rs` retries, expires and refuses the operations.
 //!
 //! Operations that may have run wait elsewhere: forwarded operations in the router, and blocked commands, held-back replies
 //! and the attempts of transactions at their primary.

@@ -90,7 +90,8 @@ impl Engine {
 
     // ---- Continuing ----
 
-    /// Expires an operation that has left its queue, parks it behind an earlier one, or retries it.
+    /// Handles an operation that has left its queue. An overdue operation expires, an operation that must not overtake
+    /// an earlier operation is parked again, and any other operation is retried.
     fn resume_waiting(&mut self, parked: Parked) {
         if self.node.view.now.mono_us >= parked.deadline_us && !self.is_paused_script(&parked) {
             self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);

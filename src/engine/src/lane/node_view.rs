@@ -204,7 +204,7 @@ impl NodeView {
     /// Whether another node may have taken over this node's partitions without this node's knowledge.
     ///
     /// **Invariant:** a primary logs no record while this is true, not even the delete of an expired entry. The record
-    /// would fork its log from that of its successor, and its replica would be useless for a recovery.
+    /// would fork the primary's log from the successor's log, and make the primary's replica useless for a recovery.
     #[inline]
     pub fn may_be_deposed(&self) -> bool {
         !self.sees_majority() || self.has_missed_tables()
