@@ -5,8 +5,8 @@
 //!
 //! Run with `cargo bench --bench resp`.
 
-use ringdove_commands::session::{Connection, Host};
 use ringdove_core::resp::{CommandPrefix, CommonArgs, Decoder, DecoderLimits};
+use ringdove_session::{Connection, Host};
 use ringdove_sim::lone_node::{Node, append, connect};
 use ringdove_testkit::bench::{Failure, median, results};
 use std::hint::black_box;

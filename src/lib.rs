@@ -51,12 +51,13 @@ pub use ringdove_sim as sim;
 /// may change at any time.
 #[doc(hidden)]
 pub mod engine {
-    pub use ringdove_commands::{command, op, session};
+    pub use ringdove_commands::{command, op};
     pub use ringdove_core::{
         client_wire, database, dedup, frame, hlc, ids, level, mutants, notifications, pubsub, quorum, resp,
         table, time,
     };
     pub use ringdove_engine::*;
+    pub use ringdove_session as session;
     pub use ringdove_store::{self as store, rdb, record};
 }
 

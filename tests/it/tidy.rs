@@ -92,8 +92,9 @@ fn impurities(text: &str) -> Vec<(usize, &'static str)> {
 #[test]
 fn the_engine_is_pure() {
     let mut found = Vec::new();
-    for file in
-        ["src/core", "src/store", "src/script", "src/commands", "src/engine"].into_iter().flat_map(rust_files)
+    for file in ["src/core", "src/store", "src/script", "src/commands", "src/session", "src/engine"]
+        .into_iter()
+        .flat_map(rust_files)
     {
         found.extend(
             impurities(&read(&file)).iter().map(|(line, word)| format!("{}:{line}: {word}", file.display())),
@@ -111,16 +112,17 @@ fn impurities_are_found() {
 }
 
 /// Each crate, with the crates that it may depend on. ARCHITECTURE.md shows the same layers.
-const LAYERS: [(&str, &[&str]); 9] = [
+const LAYERS: [(&str, &[&str]); 10] = [
     ("core", &[]),
     ("store", &["core"]),
     ("script", &["core"]),
     ("commands", &["core", "store", "script"]),
-    ("engine", &["core", "store", "script", "commands"]),
-    ("sim", &["core", "store", "script", "commands", "engine"]),
+    ("session", &["core", "store", "script", "commands"]),
+    ("engine", &["core", "store", "script", "commands", "session"]),
+    ("sim", &["core", "store", "script", "commands", "session", "engine"]),
     ("client", &["core"]),
-    ("server", &["core", "store", "script", "commands", "engine", "client"]),
-    ("cli", &["core", "store", "script", "commands", "engine", "client", "server"]),
+    ("server", &["core", "store", "script", "commands", "session", "engine", "client"]),
+    ("cli", &["core", "store", "script", "commands", "session", "engine", "client", "server"]),
 ];
 
 #[test]
@@ -132,6 +134,42 @@ fn crates_depend_only_on_lower_layers() {
             assert!(allowed.contains(&used), "{layer} depends on {used}");
         }
     }
+}
+
+/// The modules of the engine that `text` names in paths from the crate's root. `depth` is the number of `super`s that
+/// lead there.
+fn used_modules(text: &str, depth: usize) -> Vec<String> {
+    let code: String = text.split("#[cfg(test)]\nmod tests {").next().unwrap().lines().map(code).collect();
+    let code = code.replace(&"super::".repeat(depth), "crate::");
+    let name = |rest: &str| rest.chars().take_while(|&c| c.is_alphanumeric() || c == '_').collect();
+    code.split("crate::").skip(1).map(name).collect()
+}
+
+#[test]
+fn modules_of_the_engine_use_only_earlier_ones() {
+    let root = read(Path::new("src/engine/src/lib.rs"));
+    let order: Vec<&str> =
+        root.lines().filter_map(|line| line.strip_prefix("//! | [`")?.split('`').next()).collect();
+    let mut faults = Vec::new();
+    for file in rust_files("src/engine/src") {
+        let path = file.strip_prefix("src/engine/src").unwrap().with_extension("");
+        let parts: Vec<&str> =
+            path.iter().map(|part| part.to_str().unwrap()).filter(|&part| part != "mod").collect();
+        if parts == ["lib"] || parts.iter().any(|part| part.ends_with("tests")) {
+            continue;
+        }
+        let own = order.iter().position(|&module| module == parts[0]).expect("lib.rs lists every module");
+        for used in used_modules(&read(&file), parts.len()) {
+            if !order[..=own].contains(&&*used) {
+                faults.push(format!("{} uses `{used}`", file.display()));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+    assert_eq!(
+        used_modules("use crate::node::Node; // crate::a\nsuper::super::lane::f(super::B)", 2),
+        ["node", "lane"]
+    );
 }
 
 #[test]

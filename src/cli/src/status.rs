@@ -110,6 +110,7 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| data_folder(status, &mut text))
         .and_then(|()| migrations(status, &mut text))
         .and_then(|()| transactions(status, &mut text))
+        .and_then(|()| waiting(status, &mut text))
         .and_then(|()| cross_slot_scripts(status, &mut text))
         .and_then(|()| load(status, &mut text));
     text
@@ -386,6 +387,11 @@ fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
 }
 
+/// Writes the reasons for which operations wait at the answering node.
+fn waiting(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    status.waiting.iter().try_for_each(|it| writeln!(text, "waiting operations: {} ({})", it.count, it.cause))
+}
+
 /// Writes the distributed transactions and the locks of the answering node, unless it has had none.
 fn transactions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let counts: [u64; 4] = ["transactions", "transactions_aborted", "transaction_conflicts", "lock_waits"]
@@ -623,6 +629,15 @@ mod tests {
             assert!(text.contains(expected), "{text}");
             assert_eq!(text.contains("warning: commands on the locked keys of p7"), warns, "{text}");
         }
+    }
+
+    #[test]
+    fn the_reasons_of_waiting_operations_are_named() {
+        let cause = "A script is running in the partition".to_owned();
+        let waiting =
+            vec![ringdove_server::admin_http::WaitingView { reason: "script".into(), cause, count: 3 }];
+        let text = render(&ClusterStatus { waiting, ..sample() });
+        assert!(text.contains("\nwaiting operations: 3 (A script is running in the partition)\n"), "{text}");
     }
 
     #[test]

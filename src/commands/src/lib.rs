@@ -1,11 +1,10 @@
-//! The commands of ringdove, and the client sessions that submit them.
+//! The commands of ringdove.
 //!
 //! Start with [`command`]. It contains the command table, which has one row for each command, and the functions that
 //! run the commands on a partition's keyspace.
 //!
-//! A [`session`] is the state of one client connection. It decodes commands, answers those that concern only the
-//! connection, and submits the others as [operations](op) to a [`Backend`](session::Backend). The engine implements
-//! that trait, so this crate knows nothing about replication.
+//! An [operation](op) is a command that is addressed to one partition. This crate knows nothing about connections or
+//! replication.
 //!
 //! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
 //! generators. It receives time and entropy as arguments, and returns its results as values.
@@ -14,4 +13,3 @@
 
 pub mod command;
 pub mod op;
-pub mod session;

@@ -549,3 +549,10 @@ pub struct Lookup<'a> {
     /// The likely position of the element in the collection, if the lookup is expected to miss the cache.
     pub hint: Option<Hint>,
 }
+
+/// Appends an error reply. `error` lacks the leading `-`.
+pub fn append_error(out: &mut Vec<u8>, error: &str) {
+    out.push(b'-');
+    out.extend_from_slice(error.as_bytes());
+    out.extend_from_slice(b"\r\n");
+}

@@ -176,6 +176,12 @@ impl Changes {
     }
 }
 
+/// Whether `count` arguments, names included, fit an arity: exactly `arity`, or at least `-arity` if it is negative.
+#[inline(always)]
+pub fn fits_arity(arity: i16, count: usize) -> bool {
+    if arity >= 0 { count == arity as usize } else { count >= usize::from(arity.unsigned_abs()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -79,27 +79,33 @@ impl Level {
     pub const SHARED_STRINGS: Level = Level(5);
     /// From this level on, a node that refuses a forwarded operation says what the operation has waited for.
     pub const WAIT_REASONS: Level = Level(5);
+    /// From this level on, the questions for a node's key counts and for a sync of its journal are ordinary queries.
+    pub const SURVEYS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {
         Level(self.0 + 1)
     }
 
-    /// The error message, with the remedy, for a build that only supports levels up to `level_max` and so can't join a
-    /// cluster at level `self`.
-    pub fn outdates(self, level_max: Level) -> String {
-        let version = |level: Level| match level.0 {
+    /// The releases that support this level, for messages.
+    pub fn release(self) -> &'static str {
+        match self.0 {
             ..=2 => "0.1.0",
             3 => "0.1.1 or later",
             4 => "0.2.0 or later",
             5 => "0.3.0 or later",
             _ => "a later version",
-        };
+        }
+    }
+
+    /// The error message, with the remedy, for a build that only supports levels up to `level_max` and so can't join a
+    /// cluster at level `self`.
+    pub fn outdates(self, level_max: Level) -> String {
         format!(
             "the cluster is at level {self} (ringdove {}), but one of its nodes supports level {level_max} at most (ringdove \
              {}): on that node, install the version that the other nodes run",
-            version(self),
-            version(level_max),
+            self.release(),
+            level_max.release(),
         )
     }
 }

@@ -6,12 +6,10 @@
 //! the number from the copies instead. The engine's `node/pubsub.rs` implements this exchange.
 
 mod census;
-mod in_flight;
 mod registry;
 mod topics;
 
 pub use census::{COPY_LEASE_US, Census, Subscribers, TopicsCopy};
-pub use in_flight::{InFlight, Requester, Waiting};
 pub use registry::{Counts, Registry, SubscribeError};
 pub use topics::{InvalidTopics, TOPICS_BYTES_MAX, Topic, Topics};
 

@@ -1,9 +1,10 @@
 //! Limits and timeouts of one engine.
 
 use crate::journal::buffer::FRAME_BYTES_MAX;
-use crate::peers::PeerConfig;
-use ringdove_commands::session::ServerMode;
+use ringdove_core::ids::Level;
+use ringdove_core::limits::BATCH_BYTES_MAX;
 use ringdove_core::mutants::Mutation;
+use ringdove_session::ServerMode;
 use ringdove_store::EvictionPolicy;
 use ringdove_store::record::{self, Limits};
 
@@ -128,6 +129,47 @@ impl Default for EngineConfig {
             short_steps_max: u64::MAX,
             job_us_max: 50_000_000,
             mutation: Mutation::default(),
+        }
+    }
+}
+
+/// Limits and timeouts for batching and leases.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerConfig {
+    /// The number of unacknowledged batches to one peer at which further records start to wait.
+    pub batches_in_flight: usize,
+    /// Waiting records are sent without waiting for an ack once they reach this many bytes, up to
+    /// `batches_in_flight_max` batches.
+    pub batch_bytes: usize,
+    /// Maximum number of unacknowledged batches to one peer.
+    pub batches_in_flight_max: usize,
+    /// No more records are added to a batch once it has this many bytes.
+    pub batch_bytes_max: usize,
+    /// A batch without an answer for this long counts as lost, if a later one was answered.
+    pub batch_timeout_us: u64,
+    /// Length of a read lease.
+    pub lease_us: u64,
+    /// Subtracted from a lease, as clocks run at slightly different rates.
+    pub lease_margin_us: u64,
+    /// A peer gets a batch at least this often.
+    pub heartbeat_us: u64,
+    /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
+    /// earlier build.
+    pub level_max: Level,
+}
+
+impl Default for PeerConfig {
+    fn default() -> PeerConfig {
+        PeerConfig {
+            batches_in_flight: 2,
+            batch_bytes: 64 << 10,
+            batches_in_flight_max: 32,
+            batch_bytes_max: BATCH_BYTES_MAX,
+            batch_timeout_us: 1_000_000,
+            lease_us: 1_500_000,
+            lease_margin_us: 50_000,
+            heartbeat_us: 300_000,
+            level_max: Level::NEWEST,
         }
     }
 }

@@ -4,6 +4,9 @@
 //! affected partition, and carries values between the node and the lanes. Most of its methods are in `interface/`, with
 //! one topic per file.
 //!
+//! `Engine` itself has the inputs and the outputs. Everything else has a type of its own: [`EngineView`] for queries,
+//! [`Admin`] for operators, [`EngineSink`] for connections, [`Replay`] for the start, and [`JournalHandle`] for the disk.
+//!
 //! Work that involves both the node and the lanes keeps its state in the engine's other parts: `TableInstaller`,
 //! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers` and `Databases`. Each part has private fields, and
 //! receives the lanes or the node's state as arguments.
@@ -14,27 +17,26 @@
 //! check for reads relies on it. While [`Engine::has_script_due`], they must also call [`Engine::run_scripts`].
 //! They must run each [job](Engine::take_job). `interface/sharing.rs` has the rules for drivers with several threads.
 
+mod admin;
 mod availability;
-mod catalog;
 mod clients;
-mod compaction;
 mod database_limits;
 mod databases;
+mod directories;
 mod discarded_data;
 mod eviction;
 mod follow_up;
 mod frames;
+mod full_disks;
 mod installer;
 mod jobs;
+mod journal;
 mod journal_state;
-mod maps;
+mod links;
 mod messages;
 mod outages;
-mod persistence;
 mod prefetch;
-mod queries;
 mod readiness;
-mod requests;
 mod restart;
 mod rivals;
 mod routing;
@@ -42,90 +44,48 @@ mod schedule;
 mod scripts;
 mod seals;
 mod sharing;
+mod sink;
 mod steps;
+mod surveys;
 mod tables;
 mod timers;
+mod view;
 mod waiting;
 
 use crate::config::EngineConfig;
-use crate::lane::{Gone, Lane, LaneId, LaneInput, LaneState, Lanes, NodeView, PeerViews};
-use crate::membership::{GossipId, MembershipConfig};
-use crate::node::{Node, send_build};
+use crate::context::{LaneState, NodeView};
+use crate::lane::{Gone, Lane, LaneId, LaneInput, Lanes};
+use crate::membership::MembershipConfig;
+use crate::node::{Node, Output};
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
+use crate::peers::PeerViews;
 use crate::waiting::ReplyTo;
-use bytes::Bytes;
+pub use admin::Admin;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;
 use eviction::Offers;
 use installer::TableInstaller;
 use jobs::Jobs;
+pub use journal::JournalHandle;
 use journal_state::JournalState;
 use outages::Outages;
-pub use restart::Arrival;
-use ringdove_commands::op::{Op, ReplyBytes, Submitted};
-use ringdove_core::clients::{ConnectionId, Query};
-use ringdove_core::frame::Class;
-use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
-use ringdove_core::mutants::Mutant;
+pub use restart::{Findings, ReadJournal, Replay, Resumed, Unusable};
+use ringdove_commands::op::{Op, Submitted, append_error};
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
-use ringdove_core::pubsub::Delivery;
 use ringdove_core::quorum::Leadership;
-use ringdove_core::table::{Member, Table, TableEntry};
+use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use schedule::TickSchedule;
 use seals::PendingSeals;
 use sharing::Sharing;
 pub use sharing::Summary;
+pub use sink::EngineSink;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
-
-/// An action for the driver.
-#[derive(Debug)]
-pub enum Output {
-    /// Put a frame on the link to a peer.
-    Send(NodeId, Class, Bytes),
-    /// Send a gossip datagram.
-    Datagram(NodeId, SocketAddr, Bytes),
-    /// Pass the reply of a pending operation to its client.
-    Complete(RequestId, ReplyBytes),
-    /// Deliver a published message to the subscribed connection with this id.
-    Deliver(u64, Arc<Delivery>),
-    /// A member was unreachable, so the subscribed connection with this id may have missed messages up to now.
-    MayHaveMissed(u64),
-    /// Call `Connection::wake` for this connection, and let it run: the engine has messages for it, or a pause has ended.
-    Wake(ConnectionId),
-    /// Apply a query to the connections of this node, and pass their number to [`Engine::answer_query`].
-    Query(Arc<Query>),
-    /// Propose an entry to the Raft log (only while leading).
-    Propose(TableEntry),
-    /// Keep a link to this peer.
-    Maintain(NodeId, SocketAddr),
-    /// No longer keep a link to this peer.
-    Forget(NodeId),
-    /// The nodes that should vote in the Raft log (only while leading).
-    Voters(Vec<VoterId>),
-    /// Start a Raft log with this node as the only voter, from this partition table; drop any earlier log.
-    Form(Box<Table>),
-    /// Take part in Raft under this voter id, and only in the Raft group of this incarnation of the cluster (0 means no
-    /// group yet). Leave any other group permanently. The Raft log in the data directory is resumed if it has this
-    /// voter id, and is emptied otherwise. A node with a data directory takes no part in Raft before the first
-    /// `JoinLog`.
-    JoinLog(VoterId, Incarnation),
-    /// The partition table changed.
-    TableChanged,
-    /// This node has left: the partition table no longer names it.
-    Left,
-    /// The given node uses a copy of this node's data directory. This process must exit.
-    Twin(NodeId),
-    /// This node continued the cluster alone, and a peer has now found that its data directory lacks earlier writes.
-    /// This process must exit, and the next process joins as a new node.
-    Stale,
-    /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
-    /// process can join.
-    Removed,
-}
+pub use view::EngineView;
 
 /// The engine of one node.
 pub struct Engine {
@@ -214,6 +174,46 @@ impl Engine {
         }
     }
 
+    /// The id of this node.
+    pub fn me(&self) -> NodeId {
+        self.node.view.me
+    }
+
+    /// See [`EngineView::table`].
+    pub fn table(&self) -> &Arc<Table> {
+        &self.node.view.table
+    }
+
+    /// Limits and timeouts in force.
+    pub fn config(&self) -> &EngineConfig {
+        &self.node.view.config
+    }
+
+    /// Read-only access to the state of the node.
+    #[inline(always)]
+    pub fn view(&self) -> EngineView<'_> {
+        let Engine { node, lanes, installer, journal_state, databases, .. } = self;
+        EngineView { node, lanes, installer, journal_state, databases }
+    }
+
+    /// Access to the journal.
+    #[inline(always)]
+    pub fn journal(&mut self) -> JournalHandle<'_> {
+        let Engine { node, lanes, installer, journal_state, .. } = self;
+        JournalHandle { node, lanes, installer, journal_state }
+    }
+
+    /// Access to the settings of the node and its cluster.
+    pub fn admin(&mut self, now: Now) -> Admin<'_> {
+        self.node.view.set_now(now);
+        Admin { engine: self }
+    }
+
+    /// A partition and its lane's shared state, for tests that tamper with it.
+    pub fn partition_mut(&mut self, id: PartitionId) -> (&mut Partition, &mut LaneState) {
+        self.enter(id).expect("a partition")
+    }
+
     // ---- Between the node and its lanes ----
 
     /// Updates the views from which the lanes learn, if the node's view or that of a peer has changed.
@@ -273,7 +273,9 @@ impl Engine {
         let (is_prompt, turn) = (node.view.config.lane_lag_us_max == 0, node.view.now.mono_us >> 9);
         lanes.each_active(|id, lane| {
             let outbox = &mut lane.state.outbox;
-            match outbox.has_output() && (is_prompt || (turn + u64::from(id.0)) % 4 != 0) {
+            match outbox.has_output()
+                && (is_prompt || (turn + u64::from(id.0)) % 4 != 0 || outbox.has_retries())
+            {
                 true => node.collect(outbox),
                 false => node.queues.take_completions(outbox),
             }
@@ -287,94 +289,50 @@ impl Engine {
 
     // ---- Inputs ----
 
-    /// Handles a new link to a peer.
-    pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
+    /// Handles an input: sets the time, calls `handle`, and does the follow-up work.
+    #[inline(always)]
+    fn input<R>(&mut self, now: Now, handle: impl FnOnce(&mut Engine) -> R) -> R {
         self.node.view.set_now(now);
-        // Any output that is still queued in the lanes was meant for the previous link.
-        self.collect_all();
-        let node = &mut self.node;
-        if node.peers.get(peer).is_some() {
-            node.pubsub.notify_possible_gap(&mut node.queues);
-        }
-        // The peer is alive, even if another process was found at its address: two nodes may report the same address.
-        node.addresses.clear_replaced(peer);
-        node.peers.link_up(peer, now.mono_us);
-        node.peers.met(peer, quic);
-        node.directories.announce(&mut node.peers, peer);
-        send_build(&node.view, &mut node.peers, peer);
-        node.clock.request_time(&node.view, &mut node.peers, peer);
-        node.pubsub.sharing.link_up(&mut node.peers, now.mono_us, peer);
-        node.controller.link(now, peer, true);
-        if node.joining.settled_incarnation(&node.view).0 == 0 || incarnation > node.view.table.incarnation {
-            node.queues.pull_table(peer);
-        }
-        node.membership.link_live(peer, now.mono_us);
-        if !node.membership.is_alive(peer) {
-            node.membership.join(now, GossipId { node: peer, generation: 0, quic });
-        }
-        self.tell_lanes(&LaneInput::LinkUp(peer));
-        self.node.joining.request_soon();
-        self.node.queues.mark_all_runnable(self.node.waiting.partitions());
+        let result: R = handle(self);
         self.settle();
-    }
-
-    /// Handles the loss of the link to a peer.
-    pub fn link_down(&mut self, now: Now, peer: NodeId) {
-        self.node.view.set_now(now);
-        self.collect_all();
-        self.node.link_down(now, peer);
-        self.tell_lanes(&LaneInput::LinkDown);
-        self.node.waiting.drop_held(peer);
-        self.unblock(Gone::Node(peer));
-        self.node.abort_forwarded_to(peer);
-        self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
-        self.settle();
-    }
-
-    /// Handles a gossip datagram.
-    pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
-        self.node.view.set_now(now);
-        self.node.peers.heard(from, now.mono_us);
-        self.node.membership.datagram(now, from, bytes);
-        self.node.drain_membership();
-        self.settle();
+        result
     }
 
     /// Handles the partition table that the Raft log has produced by applying an entry, or from which the log has
     /// started.
     pub fn table_committed(&mut self, now: Now, table: Arc<Table>) {
-        self.node.view.set_now(now);
-        self.finish_installing();
-        if self.must_await_lanes(&table) {
-            return self.postpone_table(table);
-        }
-        if !self.node.accept_committed(&table) {
-            return;
-        }
-        let before = self.node.view.table.clone();
-        let incarnation = table.incarnation;
-        self.install(table.clone());
-        // Skip this if the incarnation (the cluster's identity) has changed, because `install` has then started the
-        // controller with this table.
-        if self.node.voting.is_leader()
-            && [before.incarnation, self.node.view.table.incarnation] == [incarnation; 2]
-        {
-            // This must happen before the controller's next decision, even if some lanes don't have the table yet.
-            self.node.drop_outdated_joins(before.level, table.level);
-            self.node.controller.table_applied(now, table.clone());
-            self.node.push_table(Some(&before), &table);
-        }
-        self.settle();
+        self.input(now, |engine| {
+            engine.finish_installing();
+            if engine.must_await_lanes(&table) {
+                return engine.postpone_table(table);
+            }
+            if !engine.node.accept_committed(&table) {
+                return;
+            }
+            let before = engine.node.view.table.clone();
+            let incarnation = table.incarnation;
+            engine.install(table.clone());
+            // Skip this if the incarnation (the cluster's identity) has changed, because `install` has then started the
+            // controller with this table.
+            if engine.node.voting.is_leader()
+                && [before.incarnation, engine.node.view.table.incarnation] == [incarnation; 2]
+            {
+                // This must happen before the controller's next decision, even if some lanes don't have the table yet.
+                engine.node.drop_outdated_joins(before.level, table.level);
+                engine.node.controller.table_applied(now, table.clone());
+                engine.node.push_table(Some(&before), &table);
+            }
+        });
     }
 
     /// Handles a report from this node's Raft instance on the leader and the voters.
     pub fn leadership(&mut self, now: Now, leadership: Leadership) {
-        self.node.view.set_now(now);
-        // A new leader must start from the latest table, which it will not receive again.
-        self.finish_installing();
-        self.node.leadership(now, leadership);
-        self.node.tick_recovery(now);
-        self.settle();
+        self.input(now, |engine| {
+            // A new leader must start from the latest table, which it will not receive again.
+            engine.finish_installing();
+            engine.node.leadership(now, leadership);
+            engine.node.tick_recovery(now);
+        });
     }
 
     /// Runs an operation of a local client, here or at its primary.
@@ -393,9 +351,7 @@ impl Engine {
             }
             deadline_us += wait_us;
         }
-        let overtakes = self.node.view.config.mutation.is(Mutant::ReadDuringScript)
-            && self.lanes.get(op.partition.index()).and_then(Partition::paused_script).is_some();
-        let attempt = match self.reason_to_queue(op.partition, true).filter(|_| !overtakes) {
+        let attempt = match self.reason_to_queue(op.partition, true) {
             Some(reason) => Executed::NotNow(reason),
             None => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };
@@ -416,9 +372,9 @@ impl Engine {
 
     /// Like [`Engine::stop_waiting`], but only for the connection's operations with these numbers.
     pub fn cancel(&mut self, now: Now, sink: u64, numbers: std::ops::Range<u64>) {
-        self.node.view.set_now(now);
-        self.unblock(Gone::Local { sink, numbers });
-        self.settle();
+        self.input(now, |engine| {
+            engine.unblock(Gone::Local { sink, numbers });
+        });
     }
 
     /// Cancels the blocked operations whose requesters are gone.
@@ -434,35 +390,39 @@ impl Engine {
 
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
-        self.node.view.set_now(now);
-        let is_slow = self.schedule.begin_tick(now);
-        // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
-        self.node.view.mark_changed();
-        self.node.process.record_tick(now);
-        self.node.membership.tick(now);
-        self.node.drain_membership();
-        self.node.peers.expire_batches(now.mono_us);
-        self.tick_installing();
-        self.tick_seals();
-        self.journal_notes();
-        self.lanes().lanes_mut().for_each(|lane| lane.tick());
-        self.node.tick_parked();
-        self.node.catalog.tick(&self.node.view, &mut self.node.peers, &mut self.node.queues);
-        self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
-        self.node.pubsub.sharing.tick(&mut self.node.view, &mut self.node.peers, &mut self.node.queues);
-        self.node.tick_clients();
-        if self.node.voting.is_leader() {
-            if self.node.controller.awaits_answers() {
-                self.node.probe_peers(now);
+        self.input(now, |engine| {
+            let is_slow = engine.schedule.begin_tick(now);
+            // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
+            engine.node.view.mark_changed();
+            engine.node.process.record_tick(now);
+            engine.node.membership.tick(now);
+            engine.node.drain_membership();
+            engine.node.peers.expire_batches(now.mono_us);
+            engine.tick_installing();
+            engine.tick_seals();
+            engine.journal().write_notes();
+            engine.lanes().lanes_mut().for_each(|lane| lane.tick());
+            engine.node.tick_parked();
+            engine.node.catalog.tick(&engine.node.view, &mut engine.node.peers, &mut engine.node.queues);
+            engine.node.tick_surveys();
+            engine.node.pubsub.sharing.tick(
+                &mut engine.node.view,
+                &mut engine.node.peers,
+                &mut engine.node.queues,
+            );
+            engine.node.tick_clients();
+            if engine.node.voting.is_leader() {
+                if engine.node.controller.awaits_answers() {
+                    engine.node.probe_peers(now);
+                }
+                engine.node.controller.tick(now);
             }
-            self.node.controller.tick(now);
-        }
-        if is_slow {
-            self.tick_slow(now);
-        }
-        self.update_lanes();
-        self.lanes.tick_expiry(&self.node.view);
-        self.settle();
+            if is_slow {
+                engine.tick_slow(now);
+            }
+            engine.update_lanes();
+            engine.lanes.tick_expiry(&engine.node.view);
+        });
     }
 
     /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false
@@ -481,13 +441,10 @@ impl Engine {
     /// because a single input can allow hundreds of chunks to be sent, and client requests would have to wait for all
     /// of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
-        self.node.view.set_now(now);
-        let Some((node, bytes)) = self.lanes.active().find_map(|id| self.lane(id)?.send_chunk()) else {
-            return false;
-        };
-        self.evict_for_chunk(node, bytes);
-        self.settle();
-        true
+        self.input(now, |engine| {
+            let sent = engine.lanes.active().find_map(|id| engine.lane(id)?.send_chunk());
+            sent.inspect(|&(node, bytes)| engine.evict_for_chunk(node, bytes)).is_some()
+        })
     }
 
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.
@@ -497,12 +454,12 @@ impl Engine {
 
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
-        self.node.view.set_now(now);
-        self.node.share_topics();
-        self.lanes.active().for_each(|id| self.lane(id).into_iter().for_each(Lane::flush));
-        self.settle();
+        self.input(now, |engine| {
+            engine.node.share_topics();
+            engine.lanes.active().for_each(|id| engine.lane(id).into_iter().for_each(Lane::flush));
+        });
         if self.node.view.config.keeps_journal {
-            self.report_progress();
+            self.journal().report_progress();
         }
         self.node.peers.flush(now.mono_us);
     }
@@ -511,12 +468,6 @@ impl Engine {
     pub fn poll(&mut self) -> Option<Output> {
         self.node.queues.poll(&mut self.node.peers)
     }
-}
-
-pub(crate) fn append_error(out: &mut Vec<u8>, error: &str) {
-    out.push(b'-');
-    out.extend_from_slice(error.as_bytes());
-    out.extend_from_slice(b"\r\n");
 }
 
 /// Checks that the engine is `Send`, because any thread of a driver may use it.

@@ -9,10 +9,18 @@
 //! transport limits the length of a frame before reading it.
 
 mod bounds;
+mod directories;
+mod feeds;
+mod replies;
+mod rivals;
+
+pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
+pub use feeds::{FeedHeader, Interest};
+pub(crate) use replies::forward_reply;
+pub(crate) use rivals::Stance;
+pub use rivals::{Rival, RivalNotice};
 
 use crate::controller::{Order, Report, Sealed};
-use crate::node::directories::{DirectoryMessage, Returned};
-use crate::node::{FeedHeader, Interest, RivalNotice};
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
@@ -455,8 +463,8 @@ impl Message<'_> {
             Message::Subscribe(_)
             | Message::Feed { .. }
             | Message::RedirectBroken(_)
-            | Message::Query { .. }
             | Message::Answer { .. } => Level::FEEDS,
+            Message::Query { question, .. } => question.since(),
             Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,

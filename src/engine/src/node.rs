@@ -1,7 +1,7 @@
 //! The node: membership, the partition table, the controller, links, leases, routes and publish/subscribe.
 //!
 //! The partitions are not part of the node. They are held in groups called [lanes](crate::lane). The node exchanges
-//! values with the lanes through the [`Engine`].
+//! values with the lanes through the [`Engine`](crate::interface::Engine).
 //!
 //! A [`Node`] consists of parts. Each part owns its state, and its methods receive the other parts that they need as
 //! arguments, so a signature shows what a method can read and change. The methods of `Node` itself coordinate steps
@@ -11,7 +11,7 @@
 //! |---|---|
 //! | used by most other parts | `SharedView`, `Process`, `WorkQueues`, [`Stats`] |
 //! | contact with other nodes | [`Peers`], [`Membership`], `Addresses`, `ClockSync` |
-//! | requests of clients | [`Router`], `PubSub`, `CatalogClient` |
+//! | requests of clients | [`Router`], `Waiting`, `Surveys`, `PubSub`, `CatalogClient` |
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests`, `LevelUpgrade` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
 //! | leaving a cluster | `Departure`, `Shutdown`, `Rivals` |
@@ -31,6 +31,7 @@ mod join;
 mod loss;
 mod messages;
 mod notifications;
+mod output;
 mod process;
 mod progress;
 mod pubsub;
@@ -43,6 +44,7 @@ mod routing;
 mod settings;
 mod shutdown;
 mod succession;
+mod surveys;
 mod tables;
 mod takeover;
 mod timers;
@@ -50,26 +52,26 @@ mod upgrade;
 mod view;
 mod voter;
 
-pub use crate::interface::{Arrival, DiscardedData, Engine, Output, Summary};
 pub(crate) use catalog::{latest_version, refuse};
-pub(crate) use clients::Purpose;
-pub use clients::{FeedHeader, Interest};
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
+pub use output::Output;
 pub(crate) use progress::Marks;
 pub(crate) use quorum::is_cut_off_from_voters;
-pub use rivals::{Rival, RivalNotice};
 pub(crate) use routing::{MISDIRECTED, NO_LINK};
 pub use settings::SwapError;
 pub use succession::Remedy;
+use surveys::Surveys;
+pub(crate) use surveys::{Answer, Purpose, Then};
+pub use surveys::{Durability, Finding, Inquiry, InquiryId};
 pub use upgrade::LevelObstacle;
 pub(crate) use upgrade::send_build;
 pub(crate) use view::SharedView;
 
 use crate::config::EngineConfig;
+use crate::context::Outbox;
 use crate::controller::{Controller, ControllerConfig};
-use crate::lane::Outbox;
 use crate::membership::{Membership, MembershipConfig, MembershipOutput};
 use crate::message::Message;
 use crate::peers::Peers;
@@ -121,11 +123,13 @@ pub struct Node {
     pub(crate) router: Router,
     /// The operations that have not run yet.
     pub(crate) waiting: Waiting,
-    /// Subscriptions, and publications in flight.
+    /// The questions and publications that wait for the answers of other nodes.
+    pub(crate) surveys: Surveys,
+    /// Subscriptions.
     pub(crate) pubsub: PubSub,
     /// The cached scripts, and the SCRIPT and FUNCTION commands in progress.
     pub(crate) catalog: CatalogClient,
-    /// Client-side caching, MONITOR, and queries to all nodes.
+    /// Client-side caching and MONITOR.
     pub(crate) clients: Clients,
     /// The scripts that have failed with `CROSSSLOT`.
     pub(crate) cross_slot_scripts: CrossSlotScripts,
@@ -176,6 +180,7 @@ impl Node {
             clock: ClockSync::new(me),
             router: Router::default(),
             waiting: Waiting::default(),
+            surveys: Surveys::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
             clients: Clients::default(),
@@ -266,6 +271,7 @@ impl Node {
             && self.pending_operations() == 0
             && self.catalog.is_idle()
             && self.clients.is_idle()
+            && self.surveys.len() == 0
             && !self.departure.is_requested()
     }
 

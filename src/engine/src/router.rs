@@ -12,9 +12,10 @@ mod relays;
 mod routes;
 pub(crate) mod script_tags;
 
+use crate::context::Refusal;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
-use crate::waiting::{ReplyTo, Ticket, Waiting};
+use crate::waiting::{ReplyTo, Ticket, WaitReason, Waiting};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -48,6 +49,15 @@ pub struct Forwarded {
 }
 
 impl Forwarded {
+    pub(crate) fn partition(&self) -> PartitionId {
+        self.op.encoded().partition()
+    }
+
+    /// The refusal if this attempt has not run.
+    pub(crate) fn refusal(&self, reason: WaitReason) -> Refusal {
+        Refusal::of(self.op.encoded().may_have_run(), reason)
+    }
+
     fn overdue_us(&self) -> u64 {
         self.deadline_us + self.extension_us + ANSWER_US
     }
@@ -87,7 +97,7 @@ impl Router {
         self.next_id += 1;
         self.due_us = self.due_us.min(forwarded.overdue_us());
         if forwarded.to != forwarded.primary {
-            let partition = forwarded.op.encoded().partition();
+            let partition = forwarded.partition();
             self.relayed.entry(partition).or_insert((forwarded.to, 0)).1 += 1;
         }
         let kept = self.forwarded.entry(self.next_id).or_insert(forwarded);
@@ -112,7 +122,7 @@ impl Router {
 
     /// Updates the counts for an operation that is no longer in flight.
     fn ended(&mut self, forwarded: &Forwarded) {
-        let partition = forwarded.op.encoded().partition();
+        let partition = forwarded.partition();
         if forwarded.ticket.is_some() {
             self.routes.ended(partition);
         }
@@ -157,7 +167,7 @@ impl Router {
     ) -> BTreeSet<NodeId> {
         let mut origins = BTreeSet::new();
         for forwarded in self.forwarded.values_mut().filter(|forwarded| forwarded.to == from) {
-            if partitions.binary_search(&forwarded.op.encoded().partition()).is_ok() {
+            if partitions.binary_search(&forwarded.partition()).is_ok() {
                 let age_us: u64 = now_us.saturating_sub(forwarded.sent_us);
                 forwarded.extension_us = (forwarded.extension_us + by_us).min(age_us).min(extension_us_max);
                 if let ReplyTo::Node(origin, _) = forwarded.reply_to {

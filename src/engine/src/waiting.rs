@@ -11,28 +11,18 @@
 //! Only the operations in the first three queues are counted. An operation that a lane gives back stays in that lane's
 //! outbox until the node collects the outbox. `interface/waiting.rs` retries, expires and refuses the operations.
 //!
-//! Operations that may have run wait elsewhere: forwarded operations in the router, and blocked commands, held-back replies
-//! and the attempts of transactions at their primary.
+//! Operations that may have run wait elsewhere: forwarded operations in the router, and paused scripts, blocked commands,
+//! held-back replies and the attempts of transactions at their primary.
 
 mod reason;
+mod reply_to;
 
 pub use reason::WaitReason;
+pub use reply_to::{CallId, ReplyTo};
 
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::outcome::RequestId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// The receiver of the reply to an operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplyTo {
-    /// A client of this node.
-    Local(RequestId),
-    /// The node that forwarded the operation, and that node's id for the operation.
-    Node(NodeId, u64),
-    /// No receiver, as for expiry and eviction.
-    Nobody,
-}
 
 /// An operation that cannot run yet.
 #[derive(Clone, Debug)]
@@ -152,13 +142,6 @@ impl Waiting {
         let queue: VecDeque<Parked> = self.parked.remove(&partition).unwrap_or_default();
         self.len -= queue.len();
         queue
-    }
-
-    /// Takes the operation that is parked at a partition for `reply_to`.
-    pub fn take_parked(&mut self, partition: PartitionId, reply_to: ReplyTo) -> Option<Parked> {
-        let position: usize =
-            self.parked.get(&partition)?.iter().position(|parked| parked.reply_to == reply_to)?;
-        remove(&mut self.parked, partition, position).inspect(|_| self.len -= 1)
     }
 
     // ---- Held operations ----

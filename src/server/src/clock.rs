@@ -1,5 +1,5 @@
 //! Reads the machine's clocks. The engine derives the cluster's time from them
-//! ([`Engine::clocks`](ringdove_engine::node::Engine::clocks)).
+//! ([`Engine::clocks`](ringdove_engine::interface::Engine::clocks)).
 
 use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;

@@ -14,7 +14,7 @@ use ringdove_client::map::{
 };
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
-use ringdove_commands::session::{self, Backend, Calls, ClientRequest};
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::MapId;
@@ -22,7 +22,8 @@ use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, MemberStatus};
-use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_session as session;
+use ringdove_session::{self, Backend, Calls, ClientRequest};
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -17,7 +17,8 @@ use bytes::Bytes;
 pub use dialling::SimSeeds;
 pub(crate) use events::Event;
 use events::Scheduled;
-use ringdove_core::clients::{ConnectionId, Query};
+use ringdove_commands::op::ReplyBytes;
+use ringdove_core::clients::{ConnectionId, Query, Question};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
@@ -26,10 +27,10 @@ use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::{Engine, EngineView};
 use ringdove_engine::lane::Job;
 use ringdove_engine::membership::MembershipConfig;
-use ringdove_engine::node::{Engine, Output};
-use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::node::{Finding, InquiryId, Output};
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -130,6 +131,8 @@ pub struct Cluster {
     pub woken: Vec<(NodeId, ConnectionId)>,
     /// Queries about the connections of a node, which the node has not answered yet.
     pub queries: Vec<(NodeId, Arc<Query>)>,
+    /// The results of inquiries.
+    pub findings: BTreeMap<InquiryId, Finding>,
     /// Subscribers that were notified that they may have missed messages.
     pub warned: BTreeSet<(NodeId, u64)>,
     /// How the Raft log behaves.
@@ -214,6 +217,7 @@ impl Cluster {
             messages: Vec::new(),
             woken: Vec::new(),
             queries: Vec::new(),
+            findings: BTreeMap::new(),
             warned: BTreeSet::new(),
             log_config: LogConfig::default(),
             proves_deaths: false,
@@ -418,7 +422,7 @@ impl Cluster {
 
     /// Begins a graceful leave.
     pub fn leave(&mut self, node: NodeId) {
-        self.input(node, |engine, now| engine.leave(now));
+        self.input(node, |engine, now| engine.admin(now).leave());
     }
 
     /// The live nodes, paused ones included.
@@ -437,8 +441,8 @@ impl Cluster {
     }
 
     /// The engine of a node, for inspection.
-    pub fn engine(&self, node: NodeId) -> &Engine {
-        &self.nodes[&node].engine
+    pub fn engine(&self, node: NodeId) -> EngineView<'_> {
+        self.nodes[&node].engine.view()
     }
 
     /// Passes an input to the engine of a live node, with the node's own time, and carries out the
@@ -457,7 +461,7 @@ impl Cluster {
         if sim.engine.table().incarnation != before {
             sim.former = (before, self.events_count);
         }
-        sim.data_discards += u64::from(sim.engine.take_discarded_data().is_some());
+        sim.data_discards += u64::from(sim.engine.journal().take_discarded_data().is_some());
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
             disk.write(&mut sim.engine);
@@ -498,8 +502,8 @@ impl Cluster {
     pub fn set_snapshot_rate(&mut self, bytes_per_s: u64) {
         self.config.snapshot_bytes_per_s = bytes_per_s;
         for node in self.live() {
-            self.input(node, |engine, _| {
-                engine.configure(|config| config.snapshot_bytes_per_s = bytes_per_s)
+            self.input(node, |engine, now| {
+                engine.admin(now).configure(|config| config.snapshot_bytes_per_s = bytes_per_s)
             });
         }
     }
@@ -507,7 +511,7 @@ impl Cluster {
     /// Stops a process as SIGTERM does: it hands its partitions over, and is expected back with its data directory.
     pub fn stop(&mut self, node: NodeId) {
         let until_us: u64 = self.now_us + STOP_US_MAX;
-        while self.input(node, |engine, now| engine.prepare_stop(now)) > 0 && self.now_us < until_us {
+        while self.input(node, |engine, now| engine.admin(now).prepare_stop()) > 0 && self.now_us < until_us {
             self.run(STOP_STEP_US);
         }
         self.finish_stop(node);
@@ -517,8 +521,8 @@ impl Cluster {
     /// Takes the last steps of a process that has handed its partitions over.
     pub(crate) fn finish_stop(&mut self, node: NodeId) {
         self.input(node, |engine, now| {
-            engine.announce_stop(now);
-            engine.end_journal();
+            engine.admin(now).announce_stop();
+            engine.journal().write_stop();
         });
         self.close_links(node);
     }
@@ -605,6 +609,12 @@ impl Cluster {
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
             Output::MayHaveMissed(sink) => drop(self.warned.insert((node, sink))),
             Output::Wake(connection) => self.woken.push((node, connection)),
+            Output::Query(query) if query.question == Question::SyncJournal => self.sync_for(node, &query),
+            // The simulated network has no requests of the mesh, so the earlier build seems not to answer.
+            Output::AskEarlierBuild(to, query) => {
+                self.input(node, |engine, now| engine.query_answered(now, to, &query, None));
+            }
+            Output::Found(id, finding) => drop(self.findings.insert(id, *finding)),
             Output::Query(query) => self.queries.push((node, query)),
             Output::Send(to, class, frame) => self.send(node, to, class, frame),
             Output::Datagram(to, _, bytes) => {
@@ -740,12 +750,13 @@ impl Cluster {
             Event::LinkUp(node, peer) => {
                 if self.network.linked(node, peer) {
                     let engine = &self.nodes[&peer].engine;
-                    let (quic, incarnation) = (engine.member().quic, engine.settled_incarnation());
-                    let level = engine.level_max();
+                    let (quic, incarnation) =
+                        (engine.view().member().quic, engine.view().settled_incarnation());
+                    let level = engine.view().level_max();
                     // As in production, the link handshake carries the peer's time, because older builds don't answer
                     // requests for the time.
-                    let wall_ms = match engine.has_cluster_time() {
-                        true => engine.cluster_now(self.now_at(peer)).wall_ms,
+                    let wall_ms = match engine.view().has_cluster_time() {
+                        true => engine.view().cluster_now(self.now_at(peer)).wall_ms,
                         false => 0,
                     };
                     self.input(node, |engine, now| {
@@ -785,7 +796,7 @@ impl Cluster {
             }
             Event::Settle(incarnation, term) => self.settle_voters(incarnation, term),
             Event::LogWritten(node, voter, writes) => {
-                self.input(node, |engine, _| engine.log_written(voter, writes))
+                self.input(node, |engine, _| engine.journal().log_written(voter, writes))
             }
             Event::Pulse => {
                 self.pulse();
@@ -838,5 +849,6 @@ mod events;
 pub(crate) mod lanes;
 mod restart;
 mod scripts;
+mod surveys;
 #[cfg(test)]
 mod tests;

@@ -5,8 +5,8 @@ use crate::random::Random;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::time::Now;
-use ringdove_engine::journal::{Condition, Frame, Position, StoreId};
-use ringdove_engine::node::{Arrival, Engine};
+use ringdove_engine::interface::{Engine, Findings};
+use ringdove_engine::journal::{Frame, Position, StoreId};
 use serde::{Deserialize, Serialize};
 
 /// All disks use the same data directory id, because journal frames of different disks are never mixed.
@@ -82,7 +82,7 @@ impl Disk {
 
     /// Appends the journal output that the engine has produced since the last call.
     pub fn write(&mut self, engine: &mut Engine) {
-        while let Some(buffer) = engine.unwritten() {
+        while let Some(buffer) = engine.journal().unwritten() {
             let at = Position(self.end() as u64);
             self.bytes.extend_from_slice(buffer.seal(STORE, at, Position(self.synced as u64)));
             buffer.clear();
@@ -92,15 +92,15 @@ impl Disk {
     /// Starts a new segment.
     pub fn begin_segment(&mut self, engine: &mut Engine, now: Now) {
         self.segments.push(self.end());
-        engine.begin_segment(now);
+        engine.journal().begin_segment(now);
         self.write(engine);
     }
 
     /// Does the driver's periodic work: saves replicas received from other nodes, compacts the journal, starts and
     /// deletes segments, and syncs once every `sync_us`.
     pub fn tick(&mut self, engine: &mut Engine, now: Now, sync_us: u64) {
-        if !self.is_behind && (engine.has_unsaved() || self.bytes.len() > 4 * SEGMENT_BYTES) {
-            engine.rewrite(Position(self.end() as u64), STEP_BYTES);
+        if !self.is_behind && (engine.view().has_unsaved() || self.bytes.len() > 4 * SEGMENT_BYTES) {
+            engine.journal().rewrite(Position(self.end() as u64), STEP_BYTES);
             self.write(engine);
         }
         if self.segments.last().is_none_or(|&begin| self.end() > begin + SEGMENT_BYTES) {
@@ -114,7 +114,7 @@ impl Disk {
         if self.has_failed || self.keeps_segments {
             return;
         }
-        let needed_from = engine.needed_from().0 as usize;
+        let needed_from = engine.view().needed_from().0 as usize;
         while let [_, second, ..] = self.segments[..]
             && second <= needed_from
         {
@@ -131,7 +131,7 @@ impl Disk {
             return;
         }
         self.synced = self.synced.max(end);
-        engine.synced(Position(self.synced as u64));
+        engine.journal().synced(Position(self.synced as u64));
     }
 
     /// Whether everything written is on the disk.
@@ -174,7 +174,7 @@ impl Disk {
     /// If the journal contradicts itself.
     pub fn read(&mut self, engine: &mut Engine, now: Now, mutation: Mutation) -> bool {
         (self.has_failed, self.is_behind) = (false, false);
-        engine.begin_replay();
+        let replay = engine.begin_replay();
         let (mut at, mut frames, mut complete) = (0, Vec::new(), (0, 0));
         let frame_at = |at| Frame::read(&self.bytes[at..], STORE, Position((self.base + at) as u64)).ok();
         while let Some(frame) = frame_at(at) {
@@ -187,6 +187,7 @@ impl Disk {
                 at = (at..self.bytes.len()).find(|&at| frame_at(at).is_some()).unwrap_or(at);
             }
         }
+        let is_torn: bool = complete.1 < self.bytes.len();
         self.bytes.truncate(complete.1);
         self.synced = self.end();
         self.segments.retain(|&begin| begin < self.base + complete.1);
@@ -195,26 +196,30 @@ impl Disk {
             self.segments.push(self.end());
         }
         for (at, items) in &frames[..complete.0] {
-            engine.replay(now, *at, items).expect("the journal is sound");
+            replay.apply(engine, now, *at, items).expect("the journal is sound");
         }
-        let has_lost = std::mem::take(&mut self.has_lost);
-        let is_moved = std::mem::take(&mut self.is_moved);
-        let condition = match std::mem::take(&mut self.is_copy) || engine.is_copied() {
-            true if !is_moved && !mutation.is(Mutant::TrustReplicas) => Condition::Copied,
-            _ if has_lost => Condition::AfterBoot,
-            _ => Condition::Whole,
-        };
         let (end, mut log) = (Position(self.end() as u64), self.voter_state.as_ref().map(VoterState::stored));
         if std::mem::take(&mut self.log_lacks_table) {
             log.iter_mut().for_each(|log| log.table = None);
         }
-        let is_member = engine.resume(now, Arrival { condition, end, log, is_moved });
+        let [has_rebooted, is_copy, is_moved] =
+            [&mut self.has_lost, &mut self.is_copy, &mut self.is_moved].map(std::mem::take);
+        let findings = Findings {
+            first: Some(Position(self.base as u64)),
+            end,
+            is_torn,
+            has_rebooted,
+            is_copy,
+            is_moved,
+        };
+        let resumed =
+            replay.finish(engine, findings).expect("the journal is usable").resume(engine, now, log);
         // The server finishes an interrupted rewrite only if space is scarce, so do that for every other journal.
-        if end.0.is_multiple_of(2) && engine.interrupted_rewrite_bytes().is_some() {
-            while engine.continue_interrupted_rewrite(end, STEP_BYTES) {}
+        if end.0.is_multiple_of(2) && resumed.interrupted_rewrite_bytes(engine).is_some() {
+            while resumed.continue_rewrite(engine, end, STEP_BYTES) {}
             self.write(engine);
             self.begin_segment(engine, now);
         }
-        is_member
+        resumed.is_member
     }
 }

@@ -3,10 +3,7 @@
 //! Benchmarks and tests use these nodes to measure the path from a request's bytes to the reply's bytes.
 
 use bytes::Bytes;
-use ringdove_commands::session::{
-    Backend, CatalogCommand, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host,
-    NodeInfo, Op, OpId, ScriptLocation, Stats, Submitted,
-};
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
@@ -16,10 +13,13 @@ use ringdove_core::script::ScriptHash;
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Survival, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::{Engine, EngineSink};
 use ringdove_engine::membership::MembershipConfig;
-use ringdove_engine::node::{Engine, Output};
-use ringdove_engine::partition::primary::ReplyBytes;
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::node::Output;
+use ringdove_session::{
+    Backend, CatalogCommand, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host,
+    NodeInfo, Op, OpId, ScriptLocation, Stats, Submitted,
+};
 use std::hint::black_box;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -161,7 +161,7 @@ impl Node {
 
     /// The number of records that the engine has applied.
     pub fn records_applied(&self) -> u64 {
-        self.engine.as_ref().map_or(0, |engine| engine.stats().records_applied)
+        self.engine.as_ref().map_or(0, |engine| engine.view().stats().records_applied)
     }
 }
 
@@ -228,7 +228,7 @@ impl Backend for Node {
     }
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         if let Some(engine) = &self.engine {
-            engine.prefetch(keys, writes);
+            engine.view().prefetch(keys, writes);
         }
     }
     fn mono_us(&self) -> u64 {

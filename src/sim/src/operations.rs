@@ -339,7 +339,7 @@ impl Run {
         let deadline_us = self.cluster.now().mono_us + OPERATOR_US;
         while self.cluster.now().mono_us < deadline_us {
             let answer =
-                self.cluster.input(asked, |engine, now| Some(engine.accept_loss(now, Loss::Members)));
+                self.cluster.input(asked, |engine, now| Some(engine.admin(now).accept_loss(Loss::Members)));
             match answer {
                 Some(Err(AcceptLossError::Another { quic, .. })) => {
                     let at = |node: &NodeId| self.cluster.engine(*node).member().quic == quic;

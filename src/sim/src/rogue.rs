@@ -14,11 +14,11 @@ use ringdove_core::pubsub::NAME_BYTES_MAX;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 use ringdove_engine::controller::{Order, Report, Sealed};
+use ringdove_engine::interface::EngineView;
 use ringdove_engine::message::{
     self, Ack, AppendError, Batch, DeltaEnd, ForwardOutcome, Load, Message, Records, SnapshotVerdict,
     TableStep,
 };
-use ringdove_engine::node::Engine;
 use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ struct PartitionState {
 }
 
 impl NodeState {
-    fn of(engine: &Engine, rogue: NodeId) -> NodeState {
+    fn of(engine: EngineView<'_>, rogue: NodeId) -> NodeState {
         let partition =
             |it: &ringdove_engine::partition::Partition| PartitionState {
                 epoch: it.epoch,
@@ -70,7 +70,7 @@ impl NodeState {
     }
 }
 
-fn refusals(engine: &Engine) -> u64 {
+fn refusals(engine: EngineView<'_>) -> u64 {
     engine.stats().refused.named().iter().map(|(_, count)| count).sum()
 }
 
@@ -120,13 +120,13 @@ impl Rogue {
     }
 }
 
-fn is_member(engine: &Engine) -> bool {
+fn is_member(engine: EngineView<'_>) -> bool {
     engine.table().is_live(engine.me())
 }
 
 /// Builds a frame with one message from `rogue` that `to` must refuse. Also returns the number that identifies the
 /// kind of message.
-fn invalid_frame(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
+fn invalid_frame(to: EngineView<'_>, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
     const KINDS: u64 = 32;
     let table = to.table().clone();
     let count = table.settings.partitions;

@@ -15,7 +15,7 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::Engine;
 use std::ops::AddAssign;
 
 /// The parameters of a run. Everything that is not listed here follows from the seed.
@@ -292,7 +292,9 @@ impl Run {
             ..*network
         };
         for node in self.cluster.live() {
-            self.cluster.input(node, |engine, _| engine.configure(|config| config.snapshot_bytes_per_s = 0));
+            self.cluster.input(node, |engine, now| {
+                engine.admin(now).configure(|config| config.snapshot_bytes_per_s = 0)
+            });
         }
         let healed_us = self.cluster.now().mono_us;
         self.drive(CALM_US)?;
@@ -376,7 +378,7 @@ impl Run {
     fn work(&self) -> Work {
         let mut work = Work { dead: self.dead, losses_checked: self.losses_checked, ..Work::default() };
         for sim in self.cluster.nodes.values() {
-            let stats = sim.engine.stats();
+            let stats = sim.engine.view().stats();
             work.operations += stats.operations;
             work.records += stats.records_applied;
             work.promotions += stats.promotions;
@@ -427,7 +429,7 @@ impl Run {
         // Like `ringdove accept-loss`, retry as long as the node can't tell yet whether there is a leader.
         let asked_us = self.cluster.now().mono_us;
         loop {
-            let accept = |engine: &mut Engine, now| Some(engine.accept_loss(now, Loss::Partitions));
+            let accept = |engine: &mut Engine, now| Some(engine.admin(now).accept_loss(Loss::Partitions));
             match self.cluster.input(asked, accept).expect("a loss is accepted or refused") {
                 Ok(_) => break,
                 Err(AcceptLossError::TooEarly) if self.cluster.now().mono_us < asked_us + OPERATOR_US => {

@@ -5,14 +5,13 @@ pub use crate::cluster::lanes::submit_in_lane;
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{LargeArgs, Op, Submitted};
-use ringdove_commands::session::{Call, Calls};
 use ringdove_core::ids::{MapId, NodeId, Slot};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::node::Engine;
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::{Engine, EngineSink};
+use ringdove_session::{Call, Calls};
 
 /// One second of virtual time.
 pub const SECOND_US: u64 = 1_000_000;

@@ -9,7 +9,7 @@ use clap::Args;
 use ringdove_client::{Caller, Client, Error};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
-use ringdove_engine::journal::export::Export;
+use ringdove_engine::persistence::export::Export;
 use ringdove_server::config::{ByteSize, path};
 use ringdove_store::rdb::file::{FileWriter, LARGE, NamedMap, is_map, map_of};
 use std::collections::{BTreeSet, HashSet};

@@ -7,7 +7,7 @@
 #[rustfmt::skip]
 mod generated;
 
-use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::key_spec::{KeySpec, Movable, fits_arity};
 use ringdove_core::timeout::Timeout;
 
 /// A command or subcommand.
@@ -38,8 +38,7 @@ impl Command {
             Some(name) if !command.subcommands.is_empty() => find(command.subcommands, name)?,
             _ => command,
         };
-        let args_min = usize::from(command.arity.unsigned_abs());
-        (args.len() == args_min || (command.arity < 0 && args.len() > args_min)).then_some(command)
+        fits_arity(command.arity, args.len()).then_some(command)
     }
 
     const fn keys(self, first: u8, last: i8, step: u8) -> Command {

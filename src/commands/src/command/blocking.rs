@@ -39,7 +39,7 @@ fn await_element(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), Comma
 
 /// How a pop whose keys are in several slots waits for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PopWait {
+pub struct PopWait {
     /// The command that waits for one key.
     pub command: &'static [u8],
     /// Whether the pop moves an element from its first key to its second.
@@ -48,7 +48,7 @@ pub(crate) struct PopWait {
 
 impl PopWait {
     /// Returns `None` if the command is not a blocking pop.
-    pub(crate) fn of(spec: &CommandSpec) -> Option<PopWait> {
+    pub fn of(spec: &CommandSpec) -> Option<PopWait> {
         let Blocking { keys, until: Until::Elements(kind), .. } = spec.blocking? else { return None };
         let command: &[u8] = if kind == EntryKind::List { b"RD.LWAIT" } else { b"RD.ZWAIT" };
         Some(PopWait { command, moves: matches!(keys, AwaitedKeys::First) })

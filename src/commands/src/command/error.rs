@@ -1,12 +1,13 @@
 //! The errors with which commands are refused, and their RESP error texts.
 
 use super::budget::REPEATED_BYTES_MAX;
+use ringdove_core::ids::Level;
 use ringdove_core::pubsub::SubscribeError;
 use thiserror::Error;
 
 /// The maximum bytes of a reply that consists of many values. Tests have a lower limit, to use less
 /// memory.
-pub(crate) const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 << 20 };
+pub const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 << 20 };
 
 /// A command that was refused *before* it changed anything. Its `Display` is the RESP error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -50,11 +51,9 @@ pub enum CommandError {
     /// No script has the given hash.
     #[error("NOSCRIPT No matching script. Please use EVAL.")]
     NoScript,
-    /// Some members of the cluster cannot run scripts.
-    #[error(
-        "ERR Scripts and functions are not available until all nodes of the cluster run ringdove 0.2.0 or later"
-    )]
-    ScriptsNeedUpgrade,
+    /// A feature needs a level that the cluster has not reached. The feature is named in the plural.
+    #[error("ERR {} are not available until all nodes of the cluster run ringdove {}", .0, .1.release())]
+    NeedsUpgrade(&'static str, Level),
     /// The keys of a read are in several slots, and their values are too large to be copied to one node.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot, and their values exceed {bytes_max} bytes: give them a \

@@ -31,8 +31,6 @@
 
 mod blocking;
 mod budget;
-#[cfg(test)]
-mod budget_tests;
 mod collections;
 mod cross_slot;
 pub mod distributed;
@@ -46,7 +44,7 @@ mod keys;
 mod list;
 mod lock;
 mod number;
-pub(crate) mod permissions;
+pub mod permissions;
 mod plan;
 mod random;
 mod script;
@@ -57,40 +55,39 @@ mod spec;
 mod stream;
 mod string;
 mod table;
-#[cfg(test)]
-mod tests;
 mod transaction;
 #[cfg(test)]
 mod undo_tests;
 mod work;
 
-pub(crate) use blocking::PopWait;
+pub use blocking::PopWait;
 pub use blocking::{Awaited, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
 pub use error::CommandError;
-pub(crate) use error::REPLY_BYTES_MAX;
+pub use error::REPLY_BYTES_MAX;
 pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, LongWork, PartRequest, Step};
-pub(crate) use number::database;
+pub use number::database;
 pub use permissions::{AclFileError, format_acl_file, parse_acl_file};
 pub use plan::{Plan, has_many_slots, plan};
 pub use script::management::{CatalogOp, ScriptingOp};
 pub use script::{
     CrossSlotScript, Environment, ScriptRun, ScriptSource, Slice, required_version, wrapped_command,
 };
-pub(crate) use script::{ScriptCall, ScriptHeader, redirected_slot};
+pub use script::{ScriptCall, ScriptHeader, redirected_slot};
 pub use server::acl::AclOp;
-pub(crate) use server::basic::{answer_anywhere, is_answered_anywhere};
+pub use server::basic::{answer_anywhere, is_answered_anywhere};
 pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys,
     write_keys_and_flags, write_list,
 };
-pub(crate) use server::monitor::monitor_line;
+pub use server::monitor::monitor_line;
 pub use server::olric::DMapOp;
-pub(crate) use server::olric::has_dmap_prefix;
+pub use server::olric::has_dmap_prefix;
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
+pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
-pub(crate) use stream::waiting::check_stream_read;
-pub(crate) use table::is_secret;
+pub use stream::waiting::check_stream_read;
+pub use table::is_secret;
 pub use table::{all, lookup, resolve};
 pub use transaction::{
     CommandList, Locality, has_unnamed_keys, keys_of as transaction_keys, locality_of, needs_script_run,

@@ -8,7 +8,7 @@ use ringdove_core::number::parse_integer;
 ///
 /// # Errors
 /// With Redis's error text if `text` is not an integer or is out of range.
-pub(crate) fn database(text: &[u8]) -> Result<u16, CommandError> {
+pub fn database(text: &[u8]) -> Result<u16, CommandError> {
     let index = parse_integer(text).ok_or(CommandError::NotInteger)?;
     let index = i32::try_from(index).map_err(|_| CommandError::NotInt)?;
     u16::try_from(index).ok().filter(|&number| number < DATABASES).ok_or(CommandError::DatabaseIndex)

@@ -5,13 +5,15 @@ use super::distributed::excerpt::{self, Excerpts};
 use super::error::CommandError;
 use super::events::{Events, Misses};
 use super::execution::Execution;
+use super::permissions::KeyUse;
 use super::script::ScriptSource;
 use super::script::management::ScriptingOp;
 use super::server::acl::AclOp;
 use super::server::olric::DMapOp;
 use super::work::Work;
 use ringdove_core::acl::Categories;
-use ringdove_core::key_spec::{Access, Changes, KeySpec};
+use ringdove_core::ids::Level;
+use ringdove_core::key_spec::{Access, Changes, KeySpec, fits_arity};
 use ringdove_core::notifications::Classes;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Kind;
@@ -73,6 +75,12 @@ pub struct CommandSpec {
     pub(super) excerpts: Excerpts,
     /// Finds the argument that names a second database, if the command can write to one.
     pub(super) target_database: Option<TargetDatabase>,
+    /// What the command does with its keys, which decides the permissions that it needs.
+    pub(super) key_use: &'static KeyUse,
+    /// The ACL categories that do not follow from the flags, if they differ from those of the group.
+    pub(super) categories: Option<Categories>,
+    /// The level that the cluster must have reached, and the feature that the error names otherwise.
+    pub(super) level: (Level, &'static str),
 }
 
 /// Returns the argument with the number of the database to which a command such as MOVE writes its last key.
@@ -152,6 +160,8 @@ impl Flags {
 
     /// The operation is a step of a [distributed transaction](super::distributed), which the engine runs itself.
     pub const DISTRIBUTED: Flags = Flags(1 << 21);
+    /// Counts or lists the keys of a database. A node with a local keyspace only looks at the partitions that it leads.
+    pub const LISTING: Flags = Flags(1 << 22);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -471,6 +481,9 @@ impl CommandSpec {
             secrets: None,
             excerpts: excerpt::whole,
             target_database: None,
+            key_use: KeyUse::DEFAULT,
+            categories: None,
+            level: (Level::FIRST, ""),
         }
     }
 
@@ -547,6 +560,36 @@ impl CommandSpec {
         self
     }
 
+    pub(super) const fn with_key_use(mut self, key_use: &'static KeyUse) -> CommandSpec {
+        self.key_use = key_use;
+        self
+    }
+
+    pub(super) const fn with_categories(mut self, names: &[&str]) -> CommandSpec {
+        self.categories = Some(Categories::all_named(names));
+        self
+    }
+
+    pub(super) const fn with_level(mut self, level: Level, feature: &'static str) -> CommandSpec {
+        self.level = (level, feature);
+        self
+    }
+
+    /// Refuses the command in a cluster at `level`, if some of its nodes may not support the command.
+    ///
+    /// # Errors
+    /// The error names the release that all nodes need.
+    #[inline]
+    pub fn check_level(&self, level: Level) -> Result<(), CommandError> {
+        let (needed, feature) = self.level;
+        if level >= needed { Ok(()) } else { Err(CommandError::NeedsUpgrade(feature, needed)) }
+    }
+
+    /// Whether the row says how the running time depends on stored data.
+    pub fn has_work_estimate(&self) -> bool {
+        !matches!(self.work, Work::Arguments)
+    }
+
     pub(super) const fn with_route(mut self, route: Route) -> CommandSpec {
         self.route = route;
         self
@@ -564,18 +607,14 @@ impl CommandSpec {
 
     /// True if `name` is the command's full name, ignoring case.
     #[inline(always)]
-    pub(crate) fn is_named(&self, name: &[u8]) -> bool {
+    pub fn is_named(&self, name: &[u8]) -> bool {
         self.name.as_bytes().eq_ignore_ascii_case(name)
     }
 
     /// Whether `count` arguments, names included, fit the arity.
     #[inline(always)]
     pub fn accepts(&self, count: usize) -> bool {
-        if self.arity >= 0 {
-            count == self.arity as usize
-        } else {
-            count >= usize::from(self.arity.unsigned_abs())
-        }
+        fits_arity(self.arity, count)
     }
 
     /// The keys among `args`, each with the command's access to it.

@@ -163,7 +163,7 @@ pub(super) fn subcommand(
 }
 
 /// Whether the argument at index `at` may be a password, or reveal one. The command need not be valid or complete.
-pub(crate) fn is_secret(args: &[&[u8]], at: usize) -> bool {
+pub fn is_secret(args: &[&[u8]], at: usize) -> bool {
     let Some(spec) = args.first().and_then(|name| lookup(name)) else { return false };
     let name = args.get(1).filter(|_| !spec.subcommands.is_empty());
     let spec = name.and_then(|name| subcommand(spec, name).ok()).unwrap_or(spec);

@@ -85,6 +85,17 @@ impl Categories {
         Categories(1 << Category::parse(name).expect("the name of a category").0)
     }
 
+    /// The union of the named categories.
+    ///
+    /// # Panics
+    /// As [`Categories::named`].
+    pub const fn all_named(names: &[&str]) -> Categories {
+        match names {
+            [] => Categories::NONE,
+            [name, rest @ ..] => Categories(Categories::named(name).0 | Categories::all_named(rest).0),
+        }
+    }
+
     /// Whether the set contains `category`.
     #[inline]
     pub fn has(self, category: Category) -> bool {

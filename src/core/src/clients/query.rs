@@ -2,7 +2,7 @@
 
 use super::ConnectionId;
 use crate::glob::glob_matches;
-use crate::ids::NodeId;
+use crate::ids::{Level, NodeId};
 use crate::pubsub::{Kind, Registry};
 use crate::resp::ReplyWriter;
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,10 @@ pub enum Question {
     Names(Kind, Option<Vec<u8>>),
     /// Counts the subscribers of each of these channels.
     Subscribers(Kind, Vec<Vec<u8>>),
+    /// Counts the keys of each database in the partitions that the node is the primary of.
+    CountKeys,
+    /// Syncs the node's journal, and counts 1 if that has succeeded.
+    SyncJournal,
 }
 
 /// A question with its origin.
@@ -103,9 +107,23 @@ impl Tally {
     }
 }
 
+impl FromIterator<(Vec<u8>, u64)> for Tally {
+    fn from_iter<T: IntoIterator<Item = (Vec<u8>, u64)>>(counts: T) -> Tally {
+        Tally(counts.into_iter().filter(|&(_, count)| count > 0).collect())
+    }
+}
+
 impl Question {
-    /// Answers a question about subscriptions. Returns `None` for a question about connections, which only the server's
-    /// I/O code can answer.
+    /// The level that a node must support to understand the question.
+    pub fn since(&self) -> Level {
+        if matches!(self, Question::CountKeys | Question::SyncJournal) {
+            Level::SURVEYS
+        } else {
+            Level::FEEDS
+        }
+    }
+
+    /// Answers a question about subscriptions. Returns `None` for any other question.
     pub fn answer(&self, registry: &Registry) -> Option<Tally> {
         let entry = |kind: Kind, name: &[u8]| (name.to_vec(), registry.listeners(kind, name) as u64);
         Some(Tally(match self {
@@ -118,7 +136,11 @@ impl Question {
             Question::Subscribers(kind, names) => {
                 names.iter().map(|name| entry(*kind, name)).filter(|(_, count)| *count > 0).collect()
             }
-            Question::Kill(_) | Question::Unblock { .. } | Question::Redirect(_) => return None,
+            Question::Kill(_)
+            | Question::Unblock { .. }
+            | Question::Redirect(_)
+            | Question::CountKeys
+            | Question::SyncJournal => return None,
         }))
     }
 
@@ -130,7 +152,9 @@ impl Question {
             }
             Question::Barrier | Question::Redirect(_) => reply.ok(),
             Question::Kill(filter) => reply.count(sum.count(b"") + u64::from(filter.counts_sender)),
-            Question::Unblock { .. } => reply.count(sum.count(b"")),
+            Question::Unblock { .. } | Question::CountKeys | Question::SyncJournal => {
+                reply.count(sum.count(b""))
+            }
             // PUBSUB NUMPAT is the only command that asks for patterns.
             Question::Names(Kind::Pattern, _) => reply.count(sum.0.len() as u64),
             Question::Names(..) => {

@@ -3,7 +3,7 @@
 //! run).
 
 use super::Engine;
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::waiting::WaitReason;
 use ringdove_core::ids::{Epoch, PartitionId};
 use ringdove_core::mutants::Mutant;
@@ -26,7 +26,7 @@ impl Engine {
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
         self.outages.update(self.node.view.now.mono_us, unserved);
         for id in checked {
-            let gives_up = self.fail_fast_reason(id) == Some(WaitReason::NoPrimary);
+            let gives_up = self.lasting_outage(id) == Some(WaitReason::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {
                 partition.give_up(gives_up);
             }
@@ -56,9 +56,8 @@ impl Engine {
         (!is_reached).then_some(WaitReason::NoPrimary)
     }
 
-    /// Returns the reason to refuse an operation instead of parking it, if its partition is unavailable and has been so
-    /// for at least the operation timeout.
-    pub(super) fn fail_fast_reason(&self, id: PartitionId) -> Option<WaitReason> {
+    /// The reason why a partition is unavailable, if it has been so for at least the operation timeout.
+    pub(super) fn lasting_outage(&self, id: PartitionId) -> Option<WaitReason> {
         let reason = self.obstacle(id)?;
         let NodeView { config, .. } = &*self.node.view;
         let is_long = self.outages.lasted_us(id, reason.unavailable()) >= self.node.view.current_timeout_us();

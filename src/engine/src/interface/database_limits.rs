@@ -4,7 +4,7 @@
 //! Such a database must fit on each node that has a replica, and on a spare node that would take over if one of them is
 //! lost.
 
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::message::{DatabaseLoad, Load, Message};
 use crate::node::SharedView;
 use crate::peers::Peers;

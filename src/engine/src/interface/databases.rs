@@ -1,8 +1,8 @@
 //! Measures the databases: their keys, their expiring keys and their memory. Each node measures the partitions that it
 //! is the primary of, and learns the other figures from its peers.
 
-use super::Engine;
 use super::database_limits::PrimaryDatabase;
+use super::{Engine, EngineView};
 use crate::message::DatabaseLoad;
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::ids::{MapId, NodeId};
@@ -51,11 +51,13 @@ impl Engine {
     /// Measures the databases in the partitions that this node is the primary of, if a measurement is due.
     pub(super) fn measure_databases(&mut self) {
         if !self.lanes.has_busy() && self.databases.take_measurement_due(&self.node.view) {
-            let led = self.primary_databases();
+            let led = self.view().primary_databases();
             self.databases.update(&mut self.node.view, &mut self.node.peers, led);
         }
     }
+}
 
+impl<'a> EngineView<'a> {
     /// The databases with keys in the partitions that this node is the primary of.
     fn primary_databases(&self) -> Vec<PrimaryDatabase> {
         let mut counts = BTreeMap::<MapId, Count>::new();
@@ -111,7 +113,7 @@ impl Engine {
         self.count_by_database(Property { total: Shard::expiring, holds: |entry| entry.expire_at_ms != 0 })
     }
 
-    /// As [`Engine::expiring_of_databases`], for the hashes in which some field has an expiry time.
+    /// As [`EngineView::expiring_of_databases`], for the hashes in which some field has an expiry time.
     pub fn subexpiring_of_databases(&self) -> [u64; DATABASES as usize] {
         let holds = |entry: &EntryView<'_>| entry.value.has_expiring_elements();
         self.count_by_database(Property { total: Shard::with_expiring_elements, holds })
@@ -137,7 +139,7 @@ impl Engine {
 
     /// The sizes of the databases that this node is the primary of. For database 0, only the partitions that this node
     /// is the primary of are counted.
-    pub fn own_databases(&self) -> &[DatabaseLoad] {
+    pub fn own_databases(&self) -> &'a [DatabaseLoad] {
         self.databases.reported()
     }
 

@@ -24,13 +24,6 @@ pub struct DiscardedData {
 }
 
 impl Engine {
-    /// Returns the notice of discarded data, if there has been one since the last call. A driver must call this before
-    /// it writes the [unwritten](Engine::unwritten) items, because those items delete the data from the journal.
-    #[inline]
-    pub fn take_discarded_data(&mut self) -> Option<DiscardedData> {
-        self.journal_state.take_discarded_data()
-    }
-
     /// Makes a notice if `table` shows that partitions have lost data since this node's copies were last in use.
     pub(super) fn set_aside_unreplaced(&mut self, before: &Table, table: &Table) {
         let partitions = table.partition_ids().zip(&table.partitions);

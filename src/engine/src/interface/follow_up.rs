@@ -9,6 +9,7 @@ impl Engine {
     /// Does the follow-up work of an input. It runs in several rounds, because each step can cause more work.
     pub(super) fn settle(&mut self) {
         self.collect();
+        self.requeue();
         self.run_held();
         if !self.node.catalog.is_idle() {
             self.node.catalog.advance(&self.node.view, &self.node.peers, &mut self.node.queues);
@@ -36,7 +37,9 @@ impl Engine {
     fn drain_controller(&mut self) {
         while let Some(output) = self.node.controller.poll() {
             match output {
-                ControllerOutput::Propose(entry) => self.node.queues.emit(super::Output::Propose(entry)),
+                ControllerOutput::Propose(entry) => {
+                    self.node.queues.emit(crate::node::Output::Propose(entry))
+                }
                 ControllerOutput::Send { to, order } if to == self.node.view.me => self.order(to, order),
                 ControllerOutput::Send { to, order } => {
                     let term = self.node.peers.term;

@@ -15,7 +15,10 @@ impl Engine {
     /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation (cluster identity),
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
-        self.node.view.set_now(now);
+        self.input(now, |engine| engine.take_frame(now, from, frame));
+    }
+
+    fn take_frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         let Some((incarnation, mut rest)) = message::open(frame) else {
             self.node.stats.frames_broken += 1;
             return;
@@ -32,7 +35,7 @@ impl Engine {
         while !rest.is_empty() {
             let broken = decode_ahead(&mut rest, &mut ahead);
             if !foreign {
-                self.prefetch_keys_of(&ahead);
+                self.view().prefetch_keys_of(&ahead);
             }
             for message in ahead.drain(..) {
                 if !is_refused
@@ -52,7 +55,6 @@ impl Engine {
         if let Some((head, refused)) = batch {
             self.node.peers.grant(from, now.mono_us, &head, refused);
         }
-        self.settle();
     }
 
     /// Handles the next message of a frame. `foreign` is the frame's incarnation if it differs from this node's. The
@@ -134,7 +136,15 @@ impl Engine {
                     refused.push((records.partition, refusal));
                 }
             }
-            other => self.message(from, other),
+            Message::Ack(_) | Message::Forward { .. } | Message::ForwardReply { .. } => {
+                self.message(from, message)
+            }
+            other => {
+                self.message(from, other);
+                // A table or an order may have undone a script, which the next operation of this frame must not overtake.
+                self.collect();
+                self.requeue();
+            }
         }
     }
 }

@@ -20,10 +20,11 @@
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
-use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, RecordWork, ScriptInProgress, Work};
+use crate::context::ScriptInProgress;
+use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
-use crate::partition::Partition;
 use crate::partition::primary::Executed;
+use crate::partition::{Partition, RecordWork};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
@@ -43,9 +44,6 @@ const REST_US: u64 = 2_000;
 const ROUND_TRIP_US_MAX: u64 = 100_000;
 /// The engine runs the operations of other nodes and parked operations for at most this long per input.
 const INPUT_US_MAX: u64 = 50_000;
-/// Steps that need all lanes are postponed while a job has been running for longer than this.
-const BRIEF_US: u64 = 100_000;
-
 /// A primary of an earlier build needs 400 ms to resend refused records, and restarts the snapshot of a learner that
 /// refuses any. While a cluster may have such nodes, only records that take this many times longer go to a job.
 const EARLIER_BUILD_FACTOR: u64 = 64;
@@ -70,31 +68,6 @@ impl Engine {
     #[inline]
     pub fn take_job(&mut self) -> Option<Job> {
         self.jobs.ready.pop_front()
-    }
-
-    /// The lanes that are lent to jobs.
-    pub fn busy_lanes(&self) -> Vec<BusyLane> {
-        self.lanes.absences().map(|(_, absence)| absence.job).collect()
-    }
-
-    /// Whether a job has exceeded [`job_us_max`](crate::config::EngineConfig::job_us_max), and other members could take
-    /// over. The driver must then stay silent until that job returns, so that the cluster replaces this node.
-    #[inline]
-    pub fn has_hung_lane(&self) -> bool {
-        let view = &self.node.view;
-        self.has_job_longer_than(view.config.job_us_max)
-            && view.table.settings.replicas > 1
-            && view.table.live_members().any(|member| member.node != view.me)
-    }
-
-    fn has_job_longer_than(&self, us: u64) -> bool {
-        let now_us = self.node.view.now.mono_us;
-        self.lanes.absences().any(|(_, absence)| now_us.saturating_sub(absence.job.since_us) > us)
-    }
-
-    /// Whether the node should not begin a new incarnation now, because it could not enter that incarnation soon.
-    pub(super) fn has_long_job(&self) -> bool {
-        self.has_job_longer_than(BRIEF_US)
     }
 
     /// Returns true if `table` cannot be installed now, because it changes the incarnation while a lane is busy. No new
@@ -131,8 +104,7 @@ impl Engine {
     #[cold]
     pub(super) fn start_operation(&mut self, op: &Op<'_>, reply_to: ReplyTo, deadline_us: u64) -> Executed {
         let now_us = self.node.view.now.mono_us;
-        let is_resting = self.lanes.lane_of(op.partition).state.rests_until_us > now_us;
-        if is_resting || self.jobs.postponed.is_some() || now_us < self.jobs.none_until_us {
+        if !self.may_start_job(op.partition) {
             return Executed::NotNow(WaitReason::Job);
         }
         if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
@@ -141,12 +113,31 @@ impl Engine {
         let owned = OwnedOp::new(op, &self.node.view.table.places);
         let work = Work::operation(Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job });
         let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
-        let script = op.spec.flags.has(Flags::SCRIPT).then(|| {
-            let paused = self.lanes.get(op.partition.index()).and_then(Partition::script_in_progress);
-            paused.cloned().unwrap_or_else(|| ScriptInProgress::new(op, reply_to, now_us))
-        });
+        let script = op.spec.flags.has(Flags::SCRIPT).then(|| ScriptInProgress::new(op, reply_to, now_us));
         self.lend(job, script, work);
         Executed::Waiting(0)
+    }
+
+    /// Starts a job for the next slice of a paused script. If no job can start yet, the script waits for its next turn.
+    pub(super) fn start_slice(&mut self, partition: PartitionId) {
+        if !self.may_start_job(partition) {
+            return self.lanes.lane_of(partition).state.scripts.request_turn(partition);
+        }
+        let script = self.lanes.get(partition.index()).and_then(Partition::script_in_progress).cloned();
+        if script.as_ref().is_some_and(|script| script.spec.is_write()) {
+            self.lanes().free_memory_for_write(partition, 0);
+        }
+        let job = BusyLane {
+            partition,
+            command: script.as_ref().map(|script| script.spec.name),
+            since_us: self.node.view.now.mono_us,
+        };
+        self.lend(job, script, Work::Script(partition));
+    }
+
+    fn may_start_job(&mut self, partition: PartitionId) -> bool {
+        let from_us: u64 = self.lanes.lane_of(partition).state.rests_until_us.max(self.jobs.none_until_us);
+        self.node.view.now.mono_us >= from_us && self.jobs.postponed.is_none()
     }
 
     /// Applies records from a primary, unless their lane is busy or they are long work.
@@ -349,7 +340,7 @@ impl Engine {
             self.lanes.lane(id).is_some_and(|lane| lane.state.view.table.version != table.version);
         if is_behind && !self.node.view.config.mutation.is(Mutant::ReturnWithOldTable) {
             // The replay must apply this table to the job's records too, which follow its first copy in the journal.
-            self.journal_table(&table, table.version);
+            self.journal().write_table(&table, table.version);
             self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table));
         }
         self.journal_state.apply_sync(&mut self.lanes);

@@ -1,8 +1,9 @@
 //! The engine's state for the journal: the replay at startup, compaction, and the replicas that wait for a sync.
 
-use crate::journal::{Buffer, Compaction, Item, Position, Replay};
+use crate::interface::DiscardedData;
+use crate::journal::{Buffer, Item, Position};
 use crate::lane::Lanes;
-use crate::node::DiscardedData;
+use crate::persistence::{Compaction, ReplayState};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::mutants::Mutant;
 
@@ -11,7 +12,7 @@ use ringdove_core::mutants::Mutant;
 pub(super) struct JournalState {
     /// The state replayed from the journal. It exists from the start of the replay until its replicas have been moved
     /// into the partitions.
-    replay: Option<Box<Replay>>,
+    replay: Option<Box<ReplayState>>,
     compaction: Compaction,
     /// Describes data that this node has discarded, until the driver takes the notice and preserves the old journal for
     /// an operator.
@@ -39,11 +40,11 @@ impl JournalState {
 
     /// The state that was replayed from the journal, until its replicas are moved into the partitions.
     #[inline]
-    pub(super) fn replay(&self) -> Option<&Replay> {
+    pub(super) fn replay(&self) -> Option<&ReplayState> {
         self.replay.as_deref()
     }
 
-    pub(super) fn replay_mut(&mut self) -> Option<&mut Replay> {
+    pub(super) fn replay_mut(&mut self) -> Option<&mut ReplayState> {
         self.replay.as_deref_mut()
     }
 
@@ -53,7 +54,7 @@ impl JournalState {
     }
 
     /// Takes the replayed state, and makes compaction keep the segments that its replicas were read from.
-    pub(super) fn finish_replay(&mut self) -> Option<Box<Replay>> {
+    pub(super) fn finish_replay(&mut self) -> Option<Box<ReplayState>> {
         let replay = self.replay.take()?;
         self.compaction = Compaction::new(replay.needed_from());
         Some(replay)
@@ -81,7 +82,7 @@ impl JournalState {
         self.replay = Some(Box::default());
     }
 
-    /// See [`Engine::turn_to_oldest`](super::Engine::turn_to_oldest).
+    /// See [`JournalHandle::turn_to_oldest`](super::JournalHandle::turn_to_oldest).
     pub(super) fn turn_to_oldest(&mut self, lanes: &Lanes) -> bool {
         if lanes.is_empty() {
             return false;
@@ -94,7 +95,7 @@ impl JournalState {
         true
     }
 
-    /// See [`Engine::rewrite`](super::Engine::rewrite).
+    /// See [`JournalHandle::rewrite`](super::JournalHandle::rewrite).
     pub(super) fn compact(&mut self, lanes: &mut Lanes, at: Position, bytes_max: usize) -> bool {
         if self.compaction.turn().is_none() {
             self.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
@@ -138,12 +139,12 @@ impl JournalState {
         true
     }
 
-    /// See [`Engine::has_unsynced`](super::Engine::has_unsynced).
+    /// See [`EngineView::has_unsynced`](super::EngineView::has_unsynced).
     pub(super) fn has_unsynced(&self) -> bool {
         !self.written.is_empty()
     }
 
-    /// See [`Engine::synced`](super::Engine::synced).
+    /// See [`JournalHandle::synced`](super::JournalHandle::synced).
     pub(super) fn synced(&mut self, lanes: &mut Lanes, synced: Position) {
         self.synced = synced;
         self.apply_sync(lanes);
@@ -162,7 +163,7 @@ impl JournalState {
         }
     }
 
-    /// See [`Engine::take_discarded_data`](super::Engine::take_discarded_data).
+    /// See [`JournalHandle::take_discarded_data`](super::JournalHandle::take_discarded_data).
     #[inline]
     pub(super) fn take_discarded_data(&mut self) -> Option<DiscardedData> {
         self.discarded_data.take()

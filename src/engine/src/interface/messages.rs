@@ -3,12 +3,14 @@
 use super::Engine;
 use crate::lane::{Gone, LaneInput, Lanes};
 use crate::message::{Ack, Message};
+use crate::node::Answer;
 use crate::peers::{AckFault, Arrival, Mark};
 use crate::waiting::ReplyTo;
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::Publication;
+use std::sync::Arc;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {
@@ -104,18 +106,15 @@ impl Engine {
             Message::RedirectBroken(gone) => {
                 self.node.break_redirects(|node, id| (node, id) == (Some(from), gone))
             }
-            Message::Query { number, question } => {
-                self.node.handle_query(Query { from, number, question: *question })
-            }
-            Message::Answer { number, tally } => self.node.handle_tally(from, number, tally),
+            Message::Query { number, question } => match self.node.peers.arrived(from, number) {
+                Arrival::Again => self.node.stats.refused.sequence += 1,
+                _ => self.start_answering(Arc::new(Query { from, number, question: *question })),
+            },
+            Message::Answer { number, tally } => self.node.take_answer(from, number, Answer::Tally(tally)),
             Message::Databases(databases) => self.node.peers.set_databases(from, databases),
-            Message::Published { number, receivers } => self.node.pubsub.handle_answer(
-                &mut self.node.queues,
-                &mut self.node.stats,
-                from,
-                number,
-                receivers,
-            ),
+            Message::Published { number, receivers } => {
+                self.node.take_answer(from, number, Answer::Count(receivers))
+            }
             Message::Table(table) => self.table_received(from, *table),
             Message::TableStep(step) => self.table_step(from, step),
             Message::TableStepWithPasts(step, pasts) => self.table_step(from, step.with_pasts(pasts)),
@@ -147,7 +146,7 @@ impl Engine {
             ),
             Message::ProposeIncarnation { asked_us, incarnation, agreed: false } => {
                 if self.node.incarnation_proposed(from, asked_us, incarnation) {
-                    self.journal_promise();
+                    self.journal().write_promise();
                 }
             }
             Message::ProposeIncarnation { asked_us, incarnation, agreed: true } => {
@@ -159,7 +158,7 @@ impl Engine {
                 self.node.rivals.record_notice(&self.node.view.table, now.mono_us, from, notice)
             }
             Message::VotersChanging => self.node.peers.set_changing_voters(from, true),
-            Message::DiskFull(is_full) => self.handle_disk_full(from, is_full),
+            Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 self.node.peers.builds.record_version(from, version, holds_level);

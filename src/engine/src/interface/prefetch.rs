@@ -1,6 +1,6 @@
 //! Prefetches the memory that a batch of operations or records will access, so that their cache misses overlap.
 
-use super::Engine;
+use super::EngineView;
 use super::frames::AHEAD_MAX;
 use crate::lane;
 use crate::message::{Message, Records};
@@ -10,7 +10,7 @@ use ringdove_core::ids::PartitionId;
 use ringdove_store::record;
 use smallvec::SmallVec;
 
-impl Engine {
+impl EngineView<'_> {
     /// Prefetches the memory that operations on these keys will read. Each key is given as its partition and its
     /// [`KeyRef::hash`](ringdove_core::key::KeyRef::hash). Pointers are followed one level at a time for all keys, so
     /// that the cache misses overlap. No state changes.
@@ -20,7 +20,7 @@ impl Engine {
     }
 
     /// Finds the likely positions of elements in large collections, and stores them as hints in `lookups`. Call this
-    /// after [`Engine::prefetch`].
+    /// after [`EngineView::prefetch`].
     pub fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
         lane::find_hints(|id| self.lanes.get_with_state(id), lookups);
     }
@@ -31,7 +31,7 @@ impl Engine {
         lane::use_hints(|id| self.lanes.get_with_state(id), next, later);
     }
 
-    /// As [`Engine::prefetch`], for the records and forwarded operations of a frame's next messages.
+    /// As [`EngineView::prefetch`], for the records and forwarded operations of a frame's next messages.
     pub(super) fn prefetch_keys_of(&self, messages: &[Message<'_>]) {
         let mut keys: SmallVec<[(PartitionId, u64); AHEAD_MAX]> = SmallVec::new();
         let mut writes = false;

@@ -1,6 +1,6 @@
 //! Tells supervisors whether a node may be stopped, and whether this node has received its replicas.
 
-use super::Engine;
+use super::EngineView;
 use crate::node::Node;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::table::{Assignment, MemberStatus};
@@ -8,7 +8,7 @@ use ringdove_core::table::{Assignment, MemberStatus};
 /// After this node has entered a cluster, the leader's heartbeats include its replicas within this time.
 const PLANNED_WITHIN_US: u64 = 2_000_000;
 
-impl Engine {
+impl EngineView<'_> {
     /// The reasons why the cluster would lose data or its majority without one more node. If there are none, any one
     /// node may be stopped.
     pub fn stop_obstacles(&self) -> Vec<String> {

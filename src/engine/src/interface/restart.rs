@@ -1,34 +1,176 @@
-//! Resumes a node from its data directory after the journal has been replayed. Also journals *notes*, which record the
-//! state of this node's directory and how far the journals of its peers reach. The notes later reveal a stale
-//! directory: one that was set back to an older state.
+//! Starts a node from its data directory. Each step consumes the value that the previous step has returned, so a driver
+//! cannot take the steps in another order.
+//!
+//! 1. [`Engine::begin_replay`] returns a [`Replay`], to which the driver passes the frames of the journal.
+//! 2. [`Replay::finish`] checks that the journal is usable, and returns a [`ReadJournal`].
+//! 3. [`ReadJournal::resume`] decides how the node returns to its cluster, and returns [`Resumed`].
+//! 4. With [`Resumed`], the driver may finish a compaction that the previous process has left incomplete.
 
 use super::Engine;
+use crate::interface::DiscardedData;
 use crate::journal::marks::{Mark, OwnNote, Standing};
-use crate::journal::{Buffer, Condition, Item, Position, Replay, Replayed};
-use crate::node::directories::{DirectoryMessage, SUPERSEDED};
+use crate::journal::{Item, Position};
 use crate::node::recovery::{StoredCluster, StoredLog};
-use crate::node::{DiscardedData, Marks};
-use ringdove_core::ids::{Level, NodeId, VoterId};
+use crate::persistence::{ReplayError, ReplayState, Replayed};
+use ringdove_core::ids::Level;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
+use ringdove_store::PreparedBlock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What a driver has found in a data directory, apart from the items of its journal.
-#[derive(Clone, Debug)]
-pub struct Arrival {
-    /// The condition of the directory.
-    pub condition: Condition,
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Findings {
+    /// The position at which the oldest segment begins, if there is a segment.
+    pub first: Option<Position>,
     /// The end of the journal.
     pub end: Position,
-    /// The Raft log, if the directory has a readable one.
-    pub log: Option<StoredLog>,
+    /// Whether the last write was incomplete.
+    pub is_torn: bool,
+    /// Whether the machine may have restarted since the directory was last used.
+    pub has_rebooted: bool,
+    /// Whether the files show that they were copied from another directory.
+    pub is_copy: bool,
     /// Whether the node was started with `--data-moved`.
     pub is_moved: bool,
 }
 
+/// Why a journal that has been read cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unusable {
+    /// Segments that precede the oldest one are still needed.
+    MissingSegments,
+    /// The damaged parts contain the partition table.
+    MissingTable,
+}
+
+/// The journal is being read. Clients are told to wait, at least until [`ReadJournal::resume`].
+#[derive(Debug)]
+#[must_use]
+pub struct Replay {
+    is_damaged: bool,
+}
+
+/// The journal has been read, and is usable.
+#[derive(Debug)]
+#[must_use]
+pub struct ReadJournal {
+    /// The level that the journal records, or else the level at which this node would form a cluster.
+    pub level: Level,
+    /// The number of keys, including those that have expired since they were written.
+    pub keys: usize,
+    condition: Condition,
+    findings: Findings,
+}
+
+/// The node has begun to return to its cluster, or to look for one.
+#[derive(Debug)]
+pub struct Resumed {
+    /// Whether the journal records a cluster that this node belongs to.
+    pub is_member: bool,
+    /// Keeps drivers from creating this value.
+    _private: (),
+}
+
+impl Replay {
+    /// Lets the replay continue although the driver skips damaged parts of the journal.
+    pub fn accept_gaps(&mut self, engine: &mut Engine) {
+        self.is_damaged = true;
+        engine.replay_state().accepts_gaps = true;
+    }
+
+    /// Applies the items of the journal's next frame, which is at this position.
+    ///
+    /// # Errors
+    /// See [`ReplayError`]. The node can't start with this journal.
+    pub fn apply(
+        &self,
+        engine: &mut Engine,
+        now: Now,
+        at: Position,
+        items: &[u8],
+    ) -> Result<(), ReplayError> {
+        engine.node.view.set_now(now);
+        engine.journal_state.replay_mut().expect(REPLAYS).apply(&mut engine.lanes, now, at, items)
+    }
+
+    /// Gives a preallocated block from `prepared` to each lane whose arena has none in reserve.
+    pub fn stock(&self, engine: &mut Engine, prepared: impl Fn() -> Option<PreparedBlock>) {
+        engine.lanes.lanes_mut().for_each(|lane| lane.state.memory.arena.stock(&prepared));
+    }
+
+    /// Ends the reading, and determines how complete the directory is.
+    ///
+    /// # Errors
+    /// See [`Unusable`]. The node can't start with this journal.
+    pub fn finish(self, engine: &mut Engine, findings: Findings) -> Result<ReadJournal, Unusable> {
+        let (first_level, mutation) = (engine.node.first_level(), engine.config().mutation);
+        let state: &ReplayState = engine.replay_state();
+        if self.is_damaged && state.table.is_none() {
+            return Err(Unusable::MissingTable);
+        }
+        if !self.is_damaged && state.removed_before.is_some_and(|before| findings.first > Some(before)) {
+            return Err(Unusable::MissingSegments);
+        }
+        // An earlier start may have found that the directory is a copy.
+        let is_copy: bool = (findings.is_copy || !state.originals.is_empty()) && !findings.is_moved;
+        let condition: Condition = if self.is_damaged || (is_copy && !mutation.is(Mutant::TrustReplicas)) {
+            Condition::Copied
+        } else if findings.has_rebooted || findings.is_torn {
+            // A torn last write can't be distinguished from a corrupted one, so the journal may be incomplete.
+            Condition::AfterBoot
+        } else {
+            Condition::Whole
+        };
+        let level: Level = state.table.as_ref().map_or(first_level, |table| table.level);
+        Ok(ReadJournal { level, keys: state.keys(), condition, findings })
+    }
+}
+
+impl ReadJournal {
+    /// Lets the node continue or rejoin the cluster that the journal records, or else look for a cluster as usual. `log`
+    /// is the Raft log, if the directory has a readable one.
+    pub fn resume(self, engine: &mut Engine, now: Now, log: Option<StoredLog>) -> Resumed {
+        Resumed { is_member: engine.resume(now, self, log), _private: () }
+    }
+}
+
+impl Resumed {
+    /// The bytes of entries that remain of a rewrite that the previous process did not finish. `None` if there is no such
+    /// rewrite, or if the node has rejoined its cluster. The time of a call grows with the result.
+    pub fn interrupted_rewrite_bytes(&self, engine: &Engine) -> Option<u64> {
+        engine.journal_state.replay()?.interrupted_rewrite_bytes(&engine.lanes)
+    }
+
+    /// Appends about `bytes_max` bytes of the interrupted rewrite. `at` is the current end of the journal. Returns false if
+    /// there is nothing to append.
+    ///
+    /// Afterwards the driver must begin a new segment before it passes any other event to the engine: the appended items
+    /// follow no partition table, so their segment must never become the first.
+    pub fn continue_rewrite(&self, engine: &mut Engine, at: Position, bytes_max: usize) -> bool {
+        let (now, state) = (engine.node.view.now, engine.journal_state.replay_mut());
+        state.is_some_and(|state| state.continue_rewrite(&mut engine.lanes, now, at, bytes_max))
+    }
+}
+
+const REPLAYS: &str = "the engine keeps the state of a replay until the node has resumed";
+
+/// How complete a data directory is when its node restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Condition {
+    /// The directory has everything that the node wrote.
+    Whole,
+    /// The machine has rebooted, or the journal ends in a torn write. The latest writes may be missing, unless the node
+    /// shut down cleanly.
+    AfterBoot,
+    /// The directory may be outdated: it is damaged, or it is a copy that was opened without `--data-moved`.
+    Copied,
+}
+
 /// Whether a Raft log belongs to this journal, and has every vote that was cast under its voter id.
-fn is_intact(log: &StoredLog, replay: &Replay, table: &Table, is_moved: bool) -> bool {
+fn is_intact(log: &StoredLog, replay: &ReplayState, table: &Table, is_moved: bool) -> bool {
     let is_own = match replay.own {
         // A backup of a running node copies the files one at a time, so the Raft log of a moved directory may be older
         // than its journal.
@@ -43,12 +185,21 @@ fn is_intact(log: &StoredLog, replay: &Replay, table: &Table, is_moved: bool) ->
 }
 
 impl Engine {
-    /// Finishes the replay of the journal. If the journal records a cluster that this node belongs to, the node
-    /// continues or rejoins that cluster, and the result is true. Otherwise the node looks for a cluster as usual.
-    pub fn resume(&mut self, now: Now, arrival: Arrival) -> bool {
+    /// Prepares to replay the journal of a data directory.
+    pub fn begin_replay(&mut self) -> Replay {
+        self.journal_state.begin_replay();
+        Replay { is_damaged: false }
+    }
+
+    fn replay_state(&mut self) -> &mut ReplayState {
+        self.journal_state.replay_mut().expect(REPLAYS)
+    }
+
+    /// Returns whether the journal records a cluster that this node belongs to.
+    fn resume(&mut self, now: Now, journal: ReadJournal, log: Option<StoredLog>) -> bool {
         self.node.view.set_now(now);
-        let Arrival { condition, end, log, is_moved } = arrival;
-        let Some(replay) = self.journal_state.replay_mut() else { return false };
+        let ReadJournal { condition, findings: Findings { end, is_moved, .. }, .. } = journal;
+        let replay: &mut ReplayState = self.journal_state.replay_mut().expect(REPLAYS);
         replay.is_read = true;
         let node = self.node.view.me;
         let processes = [&replay.originals[..], &replay.processes].concat();
@@ -98,7 +249,7 @@ impl Engine {
                 if condition == Condition::Copied { Vec::new() } else { processes },
                 standing,
             );
-            self.journal_identity(now, Level::FIRST);
+            self.journal().write_identity(now, Level::FIRST);
             return false;
         };
         // The segment has the level of the journal's table, whatever the Raft log proposes.
@@ -133,7 +284,7 @@ impl Engine {
         }
         let is_copy = condition == Condition::Copied && !is_alone;
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
-        if is_copy && let Some(journal) = self.journal() {
+        if is_copy && let Some(journal) = self.lanes.journal() {
             journal.push(&Item::Copied);
         }
         let table = Arc::new(table);
@@ -152,7 +303,7 @@ impl Engine {
         };
         self.node.start_recovery(stored, processes);
         self.journal_state.set_level_at_start(level);
-        self.journal_identity(now, level);
+        self.journal().write_identity(now, level);
         true
     }
 
@@ -194,97 +345,5 @@ impl Engine {
                 false => lane.free_lazily(replica.shard),
             }
         }
-    }
-
-    /// Handles a peer's message about the peer's data directory, or about the local node's.
-    pub(super) fn handle_directory_message(&mut self, from: NodeId, message: DirectoryMessage) {
-        match message {
-            // The check needs the sender's earlier progress reports. They are in the journal, which is still being
-            // read. The sender will ask again.
-            DirectoryMessage::Opened(_) if self.is_reading() => {}
-            DirectoryMessage::Opened(store) => {
-                if self.node.check_store(from, *store) {
-                    let incarnation = self.table().incarnation;
-                    self.record_data_loss(incarnation, incarnation, SUPERSEDED);
-                }
-            }
-            DirectoryMessage::Witnessed(peer_ancestry) => self.node.check_witnessed(from, &peer_ancestry),
-            DirectoryMessage::Descends(ancestry) => {
-                self.node.directories.record_ancestry(&self.node.view, from, *ancestry);
-            }
-            DirectoryMessage::Checked { is_stale } => {
-                if self.node.handle_check_result(from, is_stale) {
-                    let incarnation = self.table().incarnation;
-                    self.record_data_loss(
-                        incarnation,
-                        incarnation,
-                        "the data directory had been set back to an older state",
-                    );
-                    self.node.directories.marks_mut().found_stale();
-                    self.with_marks(|marks, journal| marks.write_own(journal));
-                }
-                self.journal_entry();
-                self.node.tick_recovery(self.node.view.now);
-            }
-            DirectoryMessage::IsSeed => {
-                self.node.joining.add_reverse_seed(&self.node.view, &self.node.directories, from)
-            }
-            DirectoryMessage::Reached(progress) => {
-                // Journal the peer's progress now only if other items are waiting to be written. Otherwise it waits for
-                // the next tick, because a separate write would delay replies.
-                let is_member = !self.node.recovery.is_returning();
-                if self.node.directories.record_progress(self.node.view.now, from, progress, is_member)
-                    && self.unwritten_bytes() > 0
-                {
-                    self.journal_notes();
-                }
-            }
-        }
-    }
-
-    /// Records that the Raft log of `voter` has synced this many changes.
-    pub fn log_written(&mut self, voter: VoterId, writes: u64) {
-        if self.node.directories.marks_mut().log_written(voter, writes) {
-            self.with_marks(|marks, journal| marks.write_own(journal));
-        }
-    }
-
-    /// Journals that this process has entered a cluster of level 4 or later. Does nothing until that is the case.
-    pub(super) fn journal_entry(&mut self) {
-        let (table, voter) = (self.table(), self.voter());
-        if table.incarnation.0 != 0
-            && table.level >= Level::DURABLE
-            && self.node.directories.marks_mut().enter(voter)
-        {
-            self.with_marks(Marks::write_all);
-        }
-    }
-
-    /// Journals the progress that peers have reported since the last call.
-    pub(super) fn journal_notes(&mut self) {
-        self.with_marks(Marks::write_notes);
-        if self.table().level >= Level::ANCESTRY {
-            self.with_marks(Marks::write_peer_ancestries);
-        }
-    }
-
-    pub(super) fn with_marks(&mut self, write: impl FnOnce(&mut Marks, &mut Buffer)) {
-        if let Some(journal) = self.lanes.journal() {
-            write(self.node.directories.marks_mut(), journal);
-        }
-    }
-
-    /// Tells the peers how far this node's journal has been written and synced.
-    pub(super) fn report_progress(&mut self) {
-        let Some(buffer) = self.lanes.journal() else { return };
-        let (written, synced, is_written) = (buffer.changed_until(), buffer.synced(), buffer.is_empty());
-        let node = &mut self.node;
-        node.directories.marks_mut().report(
-            &mut node.peers,
-            node.view.now.mono_us,
-            written,
-            synced,
-            is_written,
-        );
     }
 }

@@ -2,25 +2,12 @@
 
 use super::Engine;
 use crate::journal::Item;
-use crate::node::Rival;
 use crate::partition::Partition;
 use ringdove_core::table::Table;
-use ringdove_core::time::Now;
-use std::net::SocketAddr;
 
 impl Engine {
-    /// A second cluster that the seeds of some node connect to this node's cluster.
-    pub fn rival(&self) -> Option<Rival> {
-        self.node.known_rival()
-    }
-
-    /// Records that the node at `quic` has dialled this node, which does not [accept the link](Engine::accepts_link).
-    pub fn link_refused(&mut self, now: Now, quic: SocketAddr) {
-        self.node.rivals.record_refusal(now.mono_us, quic);
-    }
-
     pub(super) fn tick_rivals(&mut self) {
-        if self.is_reading() || !self.node.watch_rivals() {
+        if self.view().is_reading() || !self.node.watch_rivals() {
             return;
         }
         self.finish_installing();
@@ -45,11 +32,11 @@ impl Engine {
     /// that cluster.
     fn journal_departure(&mut self, former: &Table) {
         let (version, level) = (former.version.next(), former.level);
-        self.journal_table(
+        self.journal().write_table(
             &Table { version, level, ..Table::new(former.incarnation, former.settings) },
             version,
         );
-        if let Some(journal) = self.journal() {
+        if let Some(journal) = self.lanes.journal() {
             for partition in former.partition_ids() {
                 journal.push(&Item::Unlearned { partition });
                 journal.push(&Item::Gone { partition });

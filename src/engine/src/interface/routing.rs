@@ -1,13 +1,13 @@
 //! Routes operations. Each operation runs on this node, is forwarded to its primary, or waits (`waiting.rs`).
 
-use super::{Engine, append_error};
-use crate::lane::{HELD_BACK_BYTES_MIN, Lanes};
-use crate::message::ForwardOutcome;
-use crate::node::{Interest, MISDIRECTED};
+use super::Engine;
+use crate::context::HELD_BACK_BYTES_MIN;
+use crate::message::{ForwardOutcome, Interest};
+use crate::node::MISDIRECTED;
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
-use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes};
+use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes, append_error};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
@@ -44,7 +44,7 @@ impl Engine {
                         false => self.node.forward(op, reply_to, deadline_us, out),
                     };
                 }
-                if self.is_loading() {
+                if self.view().is_loading() {
                     append_error(out, LOADING.error);
                     return Executed::Failed(LOADING.outcome);
                 }
@@ -78,22 +78,17 @@ impl Engine {
 
     /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
-        if let Some(reason) = self.try_run(&mut parked) {
-            self.park_or_refuse(Parked { reason, ..parked });
-        }
-    }
-
-    /// Retries a parked operation. Returns the reason if the operation has to wait longer.
-    pub(super) fn try_run(&mut self, parked: &mut Parked) -> Option<WaitReason> {
         if let ReplyTo::Local(_) = parked.reply_to
             && let Some(partition) = parked.op.encoded().moved_to(&self.node.view.table)
         {
             parked.op.set_partition(partition);
         }
-        let Parked { reply_to, ref op, deadline_us, .. } = *parked;
-        match reply_to {
+        let reason: Option<WaitReason> = match parked.reply_to {
             ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(WaitReason::FullLink),
-            _ => self.run_encoded(op.encoded(), reply_to, deadline_us),
+            reply_to => self.run_encoded(parked.op.encoded(), reply_to, parked.deadline_us),
+        };
+        if let Some(reason) = reason {
+            self.park_or_refuse(Parked { reason, ..parked });
         }
     }
 
@@ -148,10 +143,7 @@ impl Engine {
             self.node.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
             return None;
         }
-        // A paused script would be undone if it missed its turn.
-        let has_script =
-            |lanes: &Lanes| lanes.get(op.partition().index()).and_then(Partition::paused_script).is_some();
-        if self.is_input_overlong() && self.leads(op.partition()) && !has_script(&self.lanes) {
+        if self.is_input_overlong() && self.leads(op.partition()) {
             return Some(WaitReason::Overload);
         }
         let mut out = std::mem::take(&mut self.scratch);

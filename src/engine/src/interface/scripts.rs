@@ -1,14 +1,15 @@
 //! Gives paused scripts their turns, and kills scripts. `partition/primary/script.rs` explains how scripts pause.
 
 use super::Engine;
-use crate::lane::{LaneId, LaneInput, ScriptInProgress};
+use crate::lane::{LaneId, LaneInput};
+use crate::message::Message;
+use crate::node::Purpose;
 use crate::partition::Partition;
-use crate::waiting::Parked;
-use ringdove_commands::command::CrossSlotScript;
+use crate::partition::primary::{Executed, ScriptJob};
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::RequestId;
-use ringdove_core::script::{RunningScript, Stopwatch};
+use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;
 use std::sync::Arc;
 
@@ -27,41 +28,44 @@ impl Engine {
     /// Gives one partition of each lane a turn. The partition resumes its paused script for one time slice, or else
     /// runs the operations that have waited.
     pub fn run_scripts(&mut self, now: Now) {
-        self.node.view.set_now(now);
-        for lane in self.lanes.active() {
-            if let Some(id) = self.lanes.lane_mut(lane).and_then(|lane| lane.state.scripts.next_turn()) {
-                self.run_turn(id);
+        self.input(now, |engine| {
+            for lane in engine.lanes.active() {
+                if let Some(id) = engine.lanes.lane_mut(lane).and_then(|lane| lane.state.scripts.next_turn())
+                {
+                    engine.run_turn(id);
+                }
             }
-        }
-        self.settle();
+        });
     }
 
     fn run_turn(&mut self, id: PartitionId) {
-        let Some((reply_to, _)) = self.lanes.get(id.index()).and_then(Partition::paused_script) else {
+        if self.lanes.get(id.index()).and_then(Partition::paused_script).is_none() {
             return self.node.queues.mark_runnable(id);
-        };
-        self.lanes.lane_of(id).state.scripts.grant_turn(id);
-        if let Some(mut parked) = self.node.waiting.take_parked(id, reply_to)
-            && let Some(reason) = self.try_run(&mut parked)
-        {
-            parked.reason = reason;
-            self.node.waiting.park_first(parked);
         }
-        let Some((partition, lane)) = self.enter(id) else { return };
-        if lane.scripts.take_turn(id) {
-            // The turn is unused, for example because the operation was refused.
-            partition.undo_script(lane);
+        if self.config().bytes_max != 0 {
+            self.lanes().divide_memory();
         }
-        // If the script has ended, the parked operations run in the next turn. Compaction can use the gap.
-        lane.scripts.request_turn(id);
+        match self.enter(id).and_then(|(partition, lane)| partition.continue_script(lane)) {
+            None => {}
+            Some(ScriptJob::Continue) => self.start_slice(id),
+            Some(ScriptJob::Restart(parked)) => {
+                let opened = parked.op.encoded().open(&self.node.view.table.places);
+                let started =
+                    opened.map(|op| self.start_operation(&op.as_op(), parked.reply_to, parked.deadline_us));
+                if !matches!(started, Some(Executed::Waiting(_))) {
+                    self.node.waiting.park_first(parked);
+                }
+            }
+        }
     }
 
     /// Kills the running scripts on all reachable nodes, and undoes their writes. The reply is that of `SCRIPT KILL`, and
     /// arrives as for [`Engine::publish`].
     pub fn kill_scripts(&mut self, now: Now, request_id: RequestId, out: &mut Vec<u8>) -> Submitted {
-        self.node.view.set_now(now);
-        let killed = self.kill_local_scripts();
-        self.node.broadcast_kill(request_id, killed, out)
+        self.input(now, |engine| {
+            let own = (Purpose::Kill(request_id), engine.kill_local_scripts());
+            engine.node.count_at_nodes(own, |_, _| None, |number| Message::KillScripts { number }, out)
+        })
     }
 
     /// Kills the paused scripts on this node, and returns their number. A script in a busy lane is killed after its
@@ -88,40 +92,5 @@ impl Engine {
             self.run_turn(id);
         }
         paused.len() as u64
-    }
-
-    fn scripts_in_progress(&self) -> impl Iterator<Item = &ScriptInProgress> {
-        let in_busy_lanes = self.lanes.absences().flat_map(|(_, absence)| &absence.scripts);
-        self.lanes.iter().filter_map(Partition::script_in_progress).chain(in_busy_lanes)
-    }
-
-    /// Whether a parked operation is that of a paused script. Such an operation does not expire, because the client must
-    /// not be told to retry a script that has run out of time. The script's own time limit ends it instead.
-    pub(super) fn is_paused_script(&self, parked: &Parked) -> bool {
-        let id = parked.op.encoded().partition();
-        let is_own = |script: &ScriptInProgress| script.reply_to == parked.reply_to;
-        match self.lanes.get(id.index()) {
-            Some(partition) => partition.script_in_progress().is_some_and(is_own),
-            None => self.lanes.absences().any(|(_, absence)| absence.scripts.iter().any(is_own)),
-        }
-    }
-
-    /// The script that has been running on this node for the longest time.
-    pub fn running_script(&self) -> Option<RunningScript> {
-        let script = self.scripts_in_progress().min_by_key(|script| script.started_us)?;
-        Some(RunningScript {
-            command: script.command.to_vec(),
-            duration_ms: self.node.view.now.mono_us.saturating_sub(script.started_us) / 1_000,
-        })
-    }
-
-    /// The last script that has failed with `CROSSSLOT` on this node, and the time of that on the boot-time clock.
-    pub fn last_cross_slot_script(&self) -> Option<&(CrossSlotScript, u64)> {
-        self.node.cross_slot_scripts.latest.as_ref()
-    }
-
-    /// The memory of this node's Lua interpreters, in bytes.
-    pub fn script_memory(&self) -> u64 {
-        self.lanes.sum(|lane| lane.state.scripts.used_memory() as u64)
     }
 }

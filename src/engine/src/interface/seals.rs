@@ -6,8 +6,9 @@
 //! enough, because a long script keeps its lane busy nearly all the time.
 
 use super::Engine;
+use crate::context::NodeView;
 use crate::controller::{Order, Report, Sealed, SealedPartition};
-use crate::lane::{LaneId, LaneInput, NodeView};
+use crate::lane::{LaneId, LaneInput};
 use crate::message::Message;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;

@@ -8,13 +8,13 @@
 use super::Engine;
 use crate::config::EngineConfig;
 use crate::lane::{Gate, LaneId, LaneSet, LaneStore};
-use ringdove_commands::session::{Oversight, ScriptLocation, UsersState};
 use ringdove_core::clients::{ConnectionId, Pause};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_core::time::cluster::TimeReader;
+use ringdove_session::{Oversight, ScriptLocation, UsersState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -144,16 +144,11 @@ impl Engine {
             me: view.me,
             table: view.table.clone(),
             config: view.config,
-            users_state: self.users_state(),
+            users_state: self.view().users_state(),
             is_monitored: view.reported.commands,
             pause: view.pause,
             no_touch: self.no_touch.clone(),
             time: self.node.clock.time().reader(),
         }
-    }
-
-    /// The reading of the machine's clocks that corresponds to the cluster's time `now`.
-    pub fn machine_time(&self, now: Now) -> Now {
-        Now { wall_ms: now.wall_ms.saturating_add_signed(-self.node.clock.time().ahead_ms(now)), ..now }
     }
 }

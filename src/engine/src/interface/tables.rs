@@ -20,7 +20,7 @@ impl Engine {
         }
         let Some(is_foreign) = self.node.screen_table(from, &table) else { return };
         if is_foreign {
-            let keys = self.unreplicated().keys;
+            let keys = self.view().unreplicated().keys;
             if keys > 0 {
                 tracing::warn!(
                     keys,
@@ -111,11 +111,6 @@ impl Engine {
         self.tick_installing();
     }
 
-    /// The latest table that any lane uses.
-    pub fn latest_table(&self) -> &Arc<Table> {
-        self.installer.table().unwrap_or(self.table())
-    }
-
     /// Installs the table in the lanes that are due. The node starts to use the table once all lanes have it.
     pub(super) fn tick_installing(&mut self) {
         let now_us = self.node.view.now.mono_us;
@@ -128,13 +123,13 @@ impl Engine {
     }
 
     fn install_until(&mut self, until_us: u64) {
-        if !self.is_installing() {
+        if !self.view().is_installing() {
             return;
         }
         self.update_lanes();
         if let Some((table, since, due)) = self.installer.take_due(until_us) {
             self.node.router.routes.follow(&table);
-            self.journal_table(&table, since);
+            self.journal().write_table(&table, since);
             // A busy lane installs the node's table when it returns.
             due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));
         }
@@ -143,9 +138,9 @@ impl Engine {
             self.live_members_changed();
         }
         self.node.publish_cluster_events(&before, &table);
-        self.journal_entry();
+        self.journal().write_entry();
         // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
-        self.journal_notes();
+        self.journal().write_notes();
     }
 
     fn enter_incarnation(&mut self, table: &Table) {
@@ -203,7 +198,7 @@ impl Engine {
         self.restore_replicas(table);
         // Write the time to the journal before the table, because a node that restarts from this table needs both.
         let now = self.node.view.now;
-        self.journal_time(now, 1);
+        self.journal().write_time(now, 1);
     }
 
     /// Abandons the current cluster. The node then looks for a cluster as it does at startup.

@@ -33,7 +33,7 @@ impl Engine {
         self.measure_databases();
         self.update_outages();
         self.update_full_peers();
-        self.tick_full_disks();
+        self.journal().tick_full_disks();
         self.tick_eviction();
         self.lanes().divide_memory();
         self.lanes().lanes_mut().for_each(|lane| lane.tick_digests());
@@ -43,14 +43,14 @@ impl Engine {
         let is_provisional = self.node.joining.is_provisional(&self.node.view);
         self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
         self.tick_membership(now);
-        if !self.is_installing() && !self.has_long_job() {
+        if !self.view().is_installing() && !self.view().has_long_job() {
             // This may start a new incarnation of the cluster from the node's current table, so no lane (group of
             // partitions) may have a later table.
             self.node.tick_succession(now);
         }
         self.node.tick_level(now);
         if self.node.view.config.keeps_journal {
-            self.tick_journal(now);
+            self.journal().tick(now);
         }
         let table = self.node.view.table.clone();
         self.node.peers.retain(now.mono_us, |node| table.members.contains_key(&node));
@@ -100,7 +100,7 @@ impl Engine {
         let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
         self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());
-        let stats = self.stats();
+        let stats = self.view().stats();
         self.node.update_load(&all, used, &stats);
     }
 }

@@ -2,9 +2,10 @@
 //! [`Waiting`](crate::waiting) holds the operations meanwhile.
 //!
 //! A new operation that cannot run goes through [`Engine::reason_to_refuse`]. Every operation that has waited goes through
-//! [`Engine::resume_waiting`], except for a paused script, which continues in its turn (`scripts.rs`).
+//! [`Engine::resume_waiting`].
 
 use super::Engine;
+use crate::context::Refusal;
 use crate::lane::LaneId;
 use crate::message::ForwardOutcome;
 use crate::node::{NO_LINK, Node};
@@ -40,10 +41,17 @@ impl Engine {
             .filter(|_| !op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
     }
 
-    /// Why an operation on a partition is refused instead of being parked, if it is.
-    fn reason_to_refuse(&self, partition: PartitionId) -> Option<WaitReason> {
-        self.fail_fast_reason(partition)
-            .or_else(|| (!self.node.has_room_to_wait()).then_some(WaitReason::Overload))
+    /// Why an operation that would wait for `reason` is refused instead, if it is. Waiting is in vain if the cause has
+    /// already outlasted the timeout of operations.
+    fn reason_to_refuse(&self, partition: PartitionId, reason: WaitReason) -> Option<WaitReason> {
+        match self.lasting_outage(partition) {
+            _ if reason == WaitReason::StuckLock => Some(reason),
+            // A lack of replicas only concerns the operations that need them.
+            Some(outage) if outage != WaitReason::NoReplicas || outage == reason => Some(outage),
+            _ if self.node.has_room_to_wait() => None,
+            _ if reason.unavailable() == Unavailable::TryAgain => Some(WaitReason::Overload),
+            _ => Some(reason),
+        }
     }
 
     /// Parks an operation that a local client has just submitted, or appends its refusal to `out`.
@@ -56,8 +64,12 @@ impl Engine {
         reason: WaitReason,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        if let Some(reason) = self.reason_to_refuse(op.partition) {
-            return Submitted::Failed(self.node.refuse_at_once(op, reason, out));
+        if let Some(reason) = self.reason_to_refuse(op.partition, reason) {
+            let reply = Refusal::of(op.may_have_run, reason).reply(&self.node.view, request_id, op.partition);
+            self.node.stats.expired_patience += 1;
+            self.node.stats.in_doubt += u64::from(op.may_have_run);
+            out.extend_from_slice(&reply);
+            return Submitted::Failed(reply.outcome());
         }
         self.node.stats.parked += 1;
         let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.view.table.places));
@@ -77,9 +89,8 @@ impl Engine {
             let version = if has_no_link { NO_LINK } else { self.node.view.table.version };
             return self.node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
         }
-        let is_overdue: bool = self.node.view.is_overdue(parked.deadline_us)
-            && (self.node.view.in_minority() || !self.is_paused_script(&parked));
-        match self.reason_to_refuse(partition).or(is_overdue.then_some(parked.reason)) {
+        let is_overdue: bool = self.node.view.is_overdue(parked.deadline_us);
+        match self.reason_to_refuse(partition, parked.reason).or(is_overdue.then_some(parked.reason)) {
             Some(reason) => self.node.expire(parked.reply_to, parked.op.encoded(), reason),
             None => {
                 self.node.stats.parked += 1;
@@ -93,7 +104,7 @@ impl Engine {
     /// Handles an operation that has left its queue. An overdue operation expires, an operation that must not overtake
     /// an earlier operation is parked again, and any other operation is retried.
     fn resume_waiting(&mut self, parked: Parked) {
-        if self.node.view.now.mono_us >= parked.deadline_us && !self.is_paused_script(&parked) {
+        if self.node.view.now.mono_us >= parked.deadline_us {
             self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
         } else if self.must_queue(parked.op.encoded(), parked.reply_to).is_some() {
             self.node.waiting.park(parked);
@@ -138,20 +149,13 @@ impl Engine {
     #[inline]
     pub(super) fn requeue(&mut self) {
         let Node { router, waiting, queues, .. } = &mut self.node;
+        waiting.park_recalled(|partition| queues.mark_runnable(partition));
+        // Returned operations were sent before the recalled ones, so they end up ahead of them.
         for (partition, should_pause) in router.routes.reopen() {
             waiting.park_returned(partition);
             if !should_pause {
                 queues.mark_runnable(partition);
             }
         }
-        waiting.park_recalled(|partition| queues.mark_runnable(partition));
-    }
-
-    /// The number of operations that have not run yet, for each reason.
-    pub fn waiting_by_reason(&self) -> Vec<(WaitReason, usize)> {
-        let mut counts: Vec<(WaitReason, usize)> =
-            WaitReason::ALL.iter().map(|&reason| (reason, 0)).collect();
-        self.node.waiting.iter().for_each(|parked| counts[parked.reason as usize].1 += 1);
-        counts
     }
 }

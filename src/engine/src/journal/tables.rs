@@ -23,7 +23,7 @@ pub(crate) fn encode(table: &Table, since: TableVersion) -> postcard::Result<Vec
 
 /// Decodes the tables of a journal in order.
 #[derive(Default)]
-pub(super) struct TableReader {
+pub(crate) struct TableReader {
     /// The latest distinct catalogs, newest first.
     recent: VecDeque<(Incarnation, Catalog)>,
 }
@@ -31,7 +31,7 @@ pub(super) struct TableReader {
 impl TableReader {
     /// Decodes and checks the next table. If `accepts_gaps` is true, the catalog may lack the entries that were in a
     /// missing part of the journal.
-    pub(super) fn decode(&mut self, bytes: &[u8], accepts_gaps: bool) -> Result<Table, String> {
+    pub(crate) fn decode(&mut self, bytes: &[u8], accepts_gaps: bool) -> Result<Table, String> {
         let (mut table, rest) =
             postcard::take_from_bytes::<Table>(bytes).map_err(|error| error.to_string())?;
         if !rest.is_empty() {

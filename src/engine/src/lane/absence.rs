@@ -1,6 +1,7 @@
 //! What the engine keeps in place of a busy lane: the lane's last figures, and the input that waits for its return.
 
-use super::{Lane, ScriptInProgress, Survey};
+use super::{Lane, Survey};
+use crate::context::ScriptInProgress;
 use crate::controller::Order;
 use crate::message::AppendError;
 use crate::partition::Partition;
@@ -88,7 +89,7 @@ pub(crate) enum LaneInput {
     /// A client has sent SCRIPT KILL.
     KillScripts,
     /// A step of a distributed transaction has been answered.
-    StepAnswered(crate::partition::primary::CallId, ringdove_commands::op::ReplyBytes),
+    StepAnswered(crate::waiting::CallId, ringdove_commands::op::ReplyBytes),
 }
 
 /// A lane that is lent to a job.

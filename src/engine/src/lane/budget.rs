@@ -5,7 +5,8 @@
 //! exactly, and divides the remaining room again. The size of some results is not known in advance: those of scripts,
 //! transactions and jobs. They may take all the room that was left at the last division, as a single command may in Redis.
 
-use super::{Lane, LaneId, Lanes, Memory};
+use super::{Lane, LaneId, Lanes};
+use crate::context::Memory;
 use ringdove_core::ids::MapId;
 use ringdove_core::table::Table;
 

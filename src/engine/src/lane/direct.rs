@@ -1,7 +1,7 @@
 //! Runs an operation in a lane without the rest of the engine, so that threads can work in different lanes at once.
 //!
 //! This path only handles an operation that its primary can run at once. In every other case it changes nothing, and
-//! the caller passes the operation to [`Engine::submit`](crate::node::Engine::submit), which forwards or parks it.
+//! the caller passes the operation to [`Engine::submit`](crate::interface::Engine::submit), which forwards or parks it.
 
 use super::Lane;
 use crate::partition::primary::Executed;
@@ -23,7 +23,7 @@ pub(crate) struct Gate {
 }
 
 impl Lane {
-    /// Runs an operation of a local client, with the result of [`Engine::submit`](crate::node::Engine::submit). Returns
+    /// Runs an operation of a local client, with the result of [`Engine::submit`](crate::interface::Engine::submit). Returns
     /// `None`, and has done nothing, if the operation needs the engine.
     ///
     /// `reading` is a reading of the machine's clocks from after the request was received.

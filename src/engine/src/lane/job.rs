@@ -9,12 +9,14 @@ use crate::message::Records;
 use crate::partition::primary::Executed;
 use crate::waiting::{Parked, WaitReason};
 use bytes::Bytes;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{NodeId, PartitionId};
 
 /// What a job does.
 pub(crate) enum Work {
     /// Executes an operation as the primary. The job fills in `executed` and `reply`.
     Operation { parked: Parked, executed: Executed, reply: Vec<u8> },
+    /// Runs the next slice of this partition's paused script.
+    Script(PartitionId),
     /// Applies records as a follower. `head` describes the records, which are in `bytes`.
     Records { from: NodeId, head: Records<'static>, bytes: Bytes },
 }
@@ -25,8 +27,8 @@ impl Work {
     }
 }
 
-/// A lane with one piece of long work. The driver takes it from [`Engine::take_job`](crate::node::Engine::take_job),
-/// calls [`Job::run`] on another thread, and passes it to [`Engine::finish_job`](crate::node::Engine::finish_job).
+/// A lane with one piece of long work. The driver takes it from [`Engine::take_job`](crate::interface::Engine::take_job),
+/// calls [`Job::run`] on another thread, and passes it to [`Engine::finish_job`](crate::interface::Engine::finish_job).
 pub struct Job {
     pub(crate) id: LaneId,
     pub(crate) lane: Box<Lane>,
@@ -50,6 +52,11 @@ impl Job {
                     && let Some((partition, state)) = lane.enter(op.encoded().partition())
                 {
                     *executed = partition.execute(state, &opened.as_op(), *reply_to, *deadline_us, reply);
+                }
+            }
+            Work::Script(id) => {
+                if let Some((partition, state)) = lane.enter(*id) {
+                    partition.continue_script(state);
                 }
             }
             Work::Records { from, head, bytes } => {

@@ -10,8 +10,9 @@
 //!
 //! No accessor returns a busy lane or its partitions, so nothing can wait for a job by accident.
 
-use super::{Absence, Figures, LANES_MAX, Lane, LaneId, LaneSet, LaneState};
+use super::{Absence, Figures, LANES_MAX, Lane, LaneId, LaneSet};
 use crate::config::EngineConfig;
+use crate::context::LaneState;
 use crate::journal::Buffer;
 use crate::partition::Partition;
 use ringdove_core::ids::{NodeId, PartitionId};

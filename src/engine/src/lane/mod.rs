@@ -1,11 +1,9 @@
 //! A lane is a group of partitions that share memory and an outbox. A lane is used by one thread at a time, and
 //! that thread touches no other lane meanwhile.
 //!
-//! A lane and the node exchange only values. The lane receives [`NodeView`], and [`PeerViews`] about the other
-//! nodes. Its messages, reports and replies leave through its [`Outbox`]. It has no access to links, membership or
-//! the controller.
+//! A lane and the node exchange only values. Those values are the lane's [context](crate::context). A lane has no access
+//! to links, membership or the controller.
 //!
-//! - [`state`](LaneState): state that the partitions of a lane share.
 //! - `lanes.rs`: all lanes of a node, and where each of them is.
 //! - `direct.rs`: running an operation without the engine.
 //! - `job.rs`, `absence.rs`: long work, and what stands in for a lane meanwhile.
@@ -13,52 +11,31 @@
 //! - `eviction.rs`: freeing memory for writes.
 //! - `victims.rs`: choosing the entries to evict.
 //! - `timers.rs`: housekeeping, in bounded steps.
-//! - `scripts.rs`: the Lua interpreter, and the turns of scripts.
-//! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
 
 mod absence;
-mod activity;
 mod budget;
 mod direct;
 mod eviction;
 mod job;
 mod lanes;
-mod memory;
-mod node_view;
-mod outbox;
-mod peer_view;
 mod prefetch;
-mod record_work;
-mod scripts;
 mod set;
-mod snapshots;
-mod state;
 mod timers;
 mod victims;
 
 pub(crate) use absence::{Absence, Gone, LaneInput};
 pub use absence::{BusyLane, Figures};
-pub use activity::Activity;
 pub(crate) use direct::Gate;
 pub use job::Job;
 pub(crate) use job::Work;
 pub use lanes::{LaneStore, Lanes};
-pub use memory::Memory;
-pub use node_view::NodeView;
-pub use outbox::{ForNode, Outbox, ToPeer};
-pub(crate) use outbox::{HELD_BACK_BYTES_MIN, forward_reply};
-pub use peer_view::{PeerView, PeerViews, Returns};
 pub use prefetch::prefetch;
 pub(crate) use prefetch::{find_hints, prefetch_where, use_hints};
-pub(crate) use record_work::RecordWork;
-pub(crate) use scripts::ScriptInProgress;
-pub use scripts::Scripts;
 pub use set::{LANES_MAX, LaneId, LaneSet};
-pub use snapshots::SnapshotPace;
-pub use state::LaneState;
 pub use timers::Survey;
 
 use crate::config::EngineConfig;
+use crate::context::LaneState;
 use crate::partition::{Partition, Role};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};

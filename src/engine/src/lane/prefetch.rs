@@ -1,7 +1,8 @@
 //! Loads the memory that several operations will access into the CPU cache, so that their cache misses overlap. No state
 //! changes. Each function receives a closure that finds a partition, and skips the partitions that the closure lacks.
 
-use super::{Lane, LaneState};
+use super::Lane;
+use crate::context::LaneState;
 use crate::partition::{Partition, Replica};
 use arrayvec::ArrayVec;
 use ringdove_commands::op::Lookup;
@@ -11,7 +12,7 @@ use ringdove_store::{Arena, prefetch_entry};
 
 type Found<'a> = Option<(&'a Partition, &'a LaneState)>;
 
-/// As [`Engine::prefetch`](crate::node::Engine::prefetch), for a thread that has entered some lanes itself.
+/// As [`Engine::prefetch`](crate::interface::Engine::prefetch), for a thread that has entered some lanes itself.
 pub fn prefetch<'a>(
     lane_of: impl Fn(PartitionId) -> Option<&'a Lane>,
     keys: &[(PartitionId, u64)],
@@ -21,12 +22,12 @@ pub fn prefetch<'a>(
 }
 
 impl Lane {
-    /// As [`Engine::find_hints`](crate::node::Engine::find_hints), for the partitions of this lane.
+    /// As [`Engine::find_hints`](crate::interface::Engine::find_hints), for the partitions of this lane.
     pub fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
         find_hints(|id| self.get_with_state(id), lookups);
     }
 
-    /// As [`Engine::use_hints`](crate::node::Engine::use_hints), for the partitions of this lane.
+    /// As [`Engine::use_hints`](crate::interface::Engine::use_hints), for the partitions of this lane.
     pub fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
         use_hints(|id| self.get_with_state(id), next, later);
     }

@@ -1,9 +1,10 @@
 //! The periodic work of a lane (a group of partitions): partition timers, flushing, expiry, digests and freeing memory.
 //! The work is done in bounded steps, because requests wait while it runs.
 
-use super::{Lane, Lanes, NodeView};
+use super::{Lane, Lanes};
+use crate::context::NodeView;
 use crate::partition::{Partition, Role};
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::TimelySweep;
 
@@ -243,5 +244,25 @@ impl Lane {
     /// Whether no partition waits for a timer, and nothing is left to be freed.
     pub fn is_idle(&self) -> bool {
         self.state.needs_tick.is_empty() && self.state.memory.is_tidy()
+    }
+}
+
+impl Lane {
+    /// Whether [`Lane::send_chunk`] has anything to do.
+    #[inline]
+    pub fn has_chunk_due(&self, now_us: u64) -> bool {
+        let pace = &self.state.snapshots;
+        pace.has_due(now_us, &self.state.view.config)
+    }
+
+    /// Lets one waiting snapshot send a chunk, if the send window and the rate limit allow it. Returns the receiver
+    /// and the bytes that were sent, or `None` if no snapshot may send.
+    pub fn send_chunk(&mut self) -> Option<(NodeId, u64)> {
+        let Lane { partitions, state, .. } = self;
+        let (node, id) = state.snapshots.begin_turn(state.view.now.mono_us, &state.view.config)?;
+        let sent_before: u64 = state.stats.snapshot_bytes_sent;
+        partitions[id.index() / state.view.config.lanes].pump_to(state, node);
+        state.snapshots.end_turn(node, id);
+        Some((node, state.stats.snapshot_bytes_sent - sent_before))
     }
 }

@@ -5,7 +5,7 @@
 
 use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
-use crate::node::directories::{DirectoryMessage, PROCESSES_MAX};
+use crate::message::{DirectoryMessage, PROCESSES_MAX};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;

@@ -2,8 +2,8 @@
 
 use super::Output;
 use super::queues::WorkQueues;
+use crate::context::NodeView;
 use crate::controller::Controller;
-use crate::lane::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;

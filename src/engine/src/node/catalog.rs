@@ -17,20 +17,19 @@ mod waiters;
 
 use super::queues::WorkQueues;
 use super::quorum::{hears_leader, learns_of_changes};
+use crate::context::NodeView;
 use crate::controller::Report;
-use crate::interface::append_error;
-use crate::lane::NodeView;
 use crate::peers::Peers;
 use propagation::Propagation;
 use ringdove_commands::command::CommandError;
-use ringdove_commands::op::{Failure, Submitted};
-use ringdove_commands::session::{CatalogQuery, CatalogUpdate, ScriptCache, ScriptLocation};
+use ringdove_commands::op::{Failure, Submitted, append_error};
 use ringdove_core::acl::User;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
 use ringdove_core::ids::{Level, NodeId, TableVersion};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::Table;
+use ringdove_session::{CatalogQuery, CatalogUpdate, ScriptCache, ScriptLocation};
 use seeding::Seeding;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -117,7 +116,7 @@ fn decide_locally(
 /// The error reply for a change that the cluster cannot store.
 fn obstacle_to(view: &NodeView, change: &CatalogChange) -> Option<String> {
     if view.table.level < Level::SCRIPTS {
-        return Some(CommandError::ScriptsNeedUpgrade.to_string());
+        return Some(CommandError::NeedsUpgrade("Scripts and functions", Level::SCRIPTS).to_string());
     }
     let is_full = view.is_disk_full || view.is_raft_log_full || !view.full_disks.is_empty();
     let is_large = view.table.catalog.bytes() + change.bytes() > FULL_DISK_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! The services for Redis clients that span the cluster: client-side caching, MONITOR, and queries to all nodes.
+//! The services for Redis clients that span the cluster: client-side caching and MONITOR.
 //!
 //! A node with tracking or monitoring clients subscribes to the *feed* of every other node. A feed is a numbered sequence
 //! of messages with the keys that the node's primaries write, and the commands that its clients send. Only the client's
@@ -18,36 +18,30 @@
 //! - `feeds.rs` sends this node's feed, and `subscriptions.rs` receives the feeds of other nodes.
 //! - `tracking.rs` decides which clients to invalidate. It uses `key_table.rs` and `reads.rs`.
 //! - `inboxes.rs` holds the messages until their connections take them.
-//! - `queries.rs` collects the answers of all nodes to a question.
 
 mod feeds;
 mod inboxes;
 mod key_table;
-mod queries;
 mod reads;
 mod subscriptions;
 mod tracking;
 
-pub use feeds::{FeedHeader, Interest};
-pub(crate) use queries::Purpose;
-
 use super::queues::WorkQueues;
 use super::quorum::{learns_of_changes, may_be_left_behind};
-use super::{Node, Output};
-use crate::lane::Activity;
-use crate::message::Message;
+use super::{Node, Output, Then};
+use crate::context::Activity;
+use crate::message::{FeedHeader, Interest, Message};
 use crate::waiting::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
-use queries::Queries;
-use ringdove_commands::session::OpId;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_session::OpId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use subscriptions::Subscriptions;
-use tracking::Tracking;
+use tracking::{Recipient, Tracking};
 
 /// A node's state for these services.
 #[derive(Default)]
@@ -60,21 +54,17 @@ pub(crate) struct Clients {
     /// The local connections with a command that CLIENT PAUSE holds back.
     paused: BTreeSet<ConnectionId>,
     inboxes: Inboxes,
-    queries: Queries,
 }
 
 impl Clients {
     /// Whether there is nothing to do at a tick.
     pub(crate) fn is_idle(&self) -> bool {
-        self.feeds.is_empty()
-            && self.subscriptions.is_idle()
-            && self.paused.is_empty()
-            && self.queries.is_empty()
+        self.feeds.is_empty() && self.subscriptions.is_idle() && self.paused.is_empty()
     }
 
     /// What the clients of this node need from all nodes.
-    fn local_interest(&self) -> Interest {
-        let starting = self.queries.interest();
+    /// `starting` is the interest of the clients that are about to begin.
+    fn local_interest(&self, starting: Interest) -> Interest {
         Interest {
             writes: starting.writes || self.tracking.is_used(),
             commands: starting.commands || !self.monitors.is_empty(),
@@ -180,6 +170,26 @@ impl Node {
         self.clients.inboxes.take(connection)
     }
 
+    /// Starts tracking or MONITOR once all nodes have answered. `found_at` has the connection to redirect to.
+    pub(super) fn start_pushes(&mut self, connection: ConnectionId, then: Then, found_at: Option<NodeId>) {
+        match then {
+            Then::Track(options) if options.redirect.is_none() || found_at.is_some() => {
+                let node = found_at.filter(|&node| node != self.view.me && options.redirect.is_some());
+                let recipient = Recipient { node, connection: options.redirect.unwrap_or(connection) };
+                self.clients.tracking.start(connection, options, recipient);
+                self.update_coverage();
+            }
+            Then::Monitor => drop(self.clients.monitors.insert(connection)),
+            Then::Track(_) | Then::Reply => {}
+        }
+    }
+
+    /// Notes that a client of `node` redirects its invalidations to the local connection `target`.
+    pub(super) fn expect_redirects(&mut self, target: ConnectionId, node: NodeId) {
+        self.clients.tracking.add_target(target, node, self.view.now.mono_us);
+        self.update_interest();
+    }
+
     /// Ends CLIENT TRACKING.
     pub(crate) fn stop_tracking(&mut self, connection: ConnectionId) {
         self.clients.tracking.stop(connection);
@@ -194,9 +204,9 @@ impl Node {
     pub(crate) fn close_connection(&mut self, connection: ConnectionId) {
         self.stop_tracking(connection);
         self.stop_monitoring(connection);
-        let Node { peers, clients, .. } = self;
+        let Node { peers, clients, surveys, .. } = self;
         clients.paused.remove(&connection);
-        clients.queries.forget(connection);
+        surveys.forget(connection);
         clients.inboxes.take(connection);
         for node in clients.tracking.remove_target(connection) {
             peers.send(node, &Message::RedirectBroken(connection));
@@ -263,8 +273,8 @@ impl Node {
     }
 
     /// Subscribes to the feeds that this node's clients need, and tells the lanes what to report.
-    fn update_interest(&mut self) {
-        let local = self.clients.local_interest();
+    pub(super) fn update_interest(&mut self) {
+        let local = self.clients.local_interest(self.surveys.interest());
         self.clients.subscriptions.renew(&self.view, &mut self.peers, local);
         let interest = local.and(self.clients.feeds.interest());
         if self.view.reported != interest {
@@ -282,12 +292,11 @@ impl Node {
         });
     }
 
-    /// Renews subscriptions, notices silent feeds and new epochs, and ends overdue queries and pauses.
+    /// Renews subscriptions, notices silent feeds and new epochs, and ends overdue pauses.
     pub(crate) fn tick_clients(&mut self) {
         if self.clients.is_idle() {
             return;
         }
-        self.tick_queries();
         self.clients.feeds.tick(&self.view, &mut self.peers);
         self.update_interest();
         self.update_coverage();

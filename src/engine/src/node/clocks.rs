@@ -4,7 +4,7 @@
 use super::Node;
 use super::queues::WorkQueues;
 use super::view::SharedView;
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::message::Message;
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
@@ -102,7 +102,7 @@ impl ClockSync {
         self.time.is_settled()
     }
 
-    /// Records the contents of a peer's hello. See [`Engine::greeted`](crate::node::Engine::greeted).
+    /// Records the contents of a peer's hello. See [`Engine::greeted`](crate::interface::Engine::greeted).
     pub(crate) fn handle_hello(
         &mut self,
         peers: &mut Peers,

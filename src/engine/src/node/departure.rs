@@ -2,8 +2,9 @@
 //! another node to take them over, provided that one can be expected.
 
 use super::Node;
+use crate::context::NodeView;
 use crate::controller::Controller;
-use crate::lane::{Lanes, NodeView};
+use crate::lane::Lanes;
 use crate::membership::Membership;
 use crate::peers::Peers;
 use ringdove_core::ids::NodeId;

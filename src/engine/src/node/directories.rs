@@ -12,17 +12,16 @@ use super::queues::WorkQueues;
 use super::succession::Log;
 use super::view::SharedView;
 use super::{Marks, Node, Output, send_build};
+use crate::context::NodeView;
 use crate::controller::Controller;
 use crate::journal::ancestry::{Ancestry, Descent, PeerAncestry};
-use crate::journal::marks::{Progress, Standing};
-use crate::lane::{NodeView, Returns};
-use crate::message::Message;
-use crate::peers::{Peer, Peers};
-use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use crate::journal::marks::Progress;
+use crate::message::{DirectoryMessage, Entry, Message, Returned, Store};
+use crate::peers::{Peer, Peers, Returns};
+use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -33,92 +32,9 @@ const ANNOUNCE_AGAIN_US: u64 = 2_000_000;
 const ASK_AGAIN_US: u64 = 300_000;
 /// The maximum number of absent members whose ancestry is passed on to a returning node.
 const WITNESSED_MAX: usize = 16;
-/// The maximum number of node ids that are remembered for the processes that used a data directory before.
-pub const PROCESSES_MAX: usize = 256;
-
 /// Why a node's data is set aside after it has met a [fork](PeerDirectory::is_accepted_fork), as a clause for the log.
 pub(crate) const SUPERSEDED: &str =
     "the cluster has continued with a directory that was set back, and may lack writes that this node has";
-
-/// What a node announces about its data directory, at every protocol level.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Returned {
-    /// The incarnation (cluster identity) that was recorded in the directory when the process started.
-    pub incarnation: Incarnation,
-    /// The version of the partition table in the directory when the process started.
-    pub version: TableVersion,
-    /// Whether the directory has everything that the earlier processes have written.
-    pub is_whole: bool,
-    /// The earlier processes that have used the directory; they have ended. Empty if the directory is a copy or stale.
-    pub processes: Vec<NodeId>,
-    /// True if a copied directory was opened with `--data-moved`.
-    pub was_moved: bool,
-    /// Whether the node had another address when it last wrote to the directory.
-    pub had_other_address: bool,
-    /// The latest incarnation that the node has allowed another node to begin.
-    pub promised: Incarnation,
-}
-
-impl Returned {
-    /// True if the directory belongs to a cluster but is a copy or stale, so that its node doesn't count as a member
-    /// that has returned.
-    pub fn is_void(&self) -> bool {
-        self.incarnation.0 != 0 && self.processes.is_empty()
-    }
-}
-
-/// What a node announces about its data directory from level 4 on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Store {
-    /// The voter id that the node uses.
-    pub voter: VoterId,
-    /// The directory's previous voter id, if the node can't keep using it.
-    pub former: Option<VoterId>,
-    /// How far the directory's journal reached when the process started.
-    pub standing: Standing,
-    /// The level of the newest partition table that the node has, in its journal or Raft log.
-    pub level: Level,
-    /// Whether the directory's Raft log listed this node as the only voter when the process started.
-    pub is_sole_voter: bool,
-    /// Whether the node was started with `--data-moved`.
-    pub is_moved: bool,
-    /// Whether and how the node has rejoined its cluster.
-    pub entry: Entry,
-}
-
-/// Whether a node that has started with a data directory is in its cluster, and how it got there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Entry {
-    /// The node is not in the cluster yet.
-    Waiting,
-    /// The node entered the cluster together with other members, and no member found its directory stale.
-    Confirmed,
-    /// The node continued alone, as the only voter. If its directory is stale, its Raft log has forked from the
-    /// cluster's log.
-    Alone,
-}
-
-/// A message about a data directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DirectoryMessage {
-    /// The sender's directory. It follows [`Message::Returned`], and is repeated until it is answered.
-    Opened(Box<Store>),
-    /// The answer to [`DirectoryMessage::Opened`].
-    Checked {
-        /// True if the receiver's directory lacks writes that it had earlier reported to the sender.
-        is_stale: bool,
-    },
-    /// The progress of the sender's journal.
-    Reached(Progress),
-    /// Tells the receiver that it is a seed of the sender, which has restarted with its directory. The receiver may not
-    /// find the sender otherwise, because its own seeds may name the sender's old address.
-    IsSeed,
-    /// The earlier runs of the sender's directory. It precedes [`DirectoryMessage::Opened`], from level 5 on.
-    Descends(Box<Ancestry>),
-    /// The ancestry of an absent member's directory, as the sender last saw it. A node sends this to a returning node
-    /// before [`DirectoryMessage::Checked`], from level 5 on.
-    Witnessed(Box<PeerAncestry>),
-}
 
 /// The data directories of this node and of its peers.
 #[derive(Debug, Default)]

@@ -27,7 +27,7 @@ fn has_id(node: NodeId, text: &[u8]) -> bool {
 }
 
 impl Node {
-    /// Implements [`Engine::forget`](crate::node::Engine::forget).
+    /// Implements [`Engine::forget`](crate::interface::Engine::forget).
     ///
     /// # Errors
     /// [`ForgetError`]: nothing was requested.

@@ -9,13 +9,13 @@
 //! *founder*.
 
 use super::addresses::Addresses;
-use super::directories::{Directories, DirectoryMessage};
+use super::directories::Directories;
 use super::queues::WorkQueues;
 use super::recovery::Recovery;
 use super::{Node, Output};
+use crate::context::NodeView;
 use crate::controller::Controller;
-use crate::lane::NodeView;
-use crate::message::Message;
+use crate::message::{DirectoryMessage, Message};
 use crate::node::bootstrap::{Answer, BootstrapStep, Forming, Reason, SeedAnswers};
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};

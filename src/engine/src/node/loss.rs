@@ -158,7 +158,7 @@ impl Node {
         Ok(survivors)
     }
 
-    /// Implements [`Engine::accept_loss`](crate::node::Engine::accept_loss).
+    /// Implements [`Engine::accept_loss`](crate::interface::Engine::accept_loss).
     ///
     /// # Errors
     /// [`AcceptLossError`]: nothing has changed.

@@ -2,11 +2,10 @@
 //! journal reaches, and keeps a note of each peer's latest report. The notes later reveal a data directory that was set
 //! back to an older state, for example from a backup.
 
-use super::directories::{DirectoryMessage, Store};
 use crate::journal::ancestry::{Ancestry, Descent, PeerAncestry};
 use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
 use crate::journal::{Buffer, Item, Position};
-use crate::message::Message;
+use crate::message::{DirectoryMessage, Message, Store};
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, VoterId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,54 +1,37 @@
 //! Delivers published messages to the subscribers on this node, and forwards them to the other members that may have
-//! subscribers. `pubsub/sharing.rs` finds out which members those are. SCRIPT KILL reaches all members in the same way.
+//! subscribers. `pubsub/sharing.rs` finds out which members those are.
 
 mod sharing;
 
 use super::queues::WorkQueues;
+use super::surveys::{Purpose, SILENCE_US};
 use super::{Node, Output};
-use crate::interface::append_error;
-use crate::lane::NodeView;
 use crate::message::{Message, TopicsUpdate};
 use crate::peers::{Arrival, Peer, Peers};
 use crate::stats::Stats;
-use ringdove_commands::op::Submitted;
+use ringdove_commands::op::{Submitted, append_error};
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{
-    Delivery, InFlight, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, Requester, TopicsVersion,
-    Waiting,
+    Delivery, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, TopicsVersion,
 };
-use ringdove_core::resp::{Proto, ReplyWriter};
-use ringdove_core::script::reply_to_kill;
 use ringdove_core::time::Now;
 use sharing::TopicSharing;
-use smallvec::SmallVec;
 
-/// A member that has been silent for this long is still sent publications, but its answer is not awaited. Healthy
-/// members send something three times a second.
-const SILENCE_US: u64 = 1_000_000;
-/// The maximum wait for a member's answer, which may have been lost. Publishers shouldn't have to wait for the full
-/// operation timeout.
-const ANSWER_TIMEOUT_US: u64 = 2_000_000;
 const LINK_FULL: &str = "TRYAGAIN Too much data is queued for another node; retry in 100 ms";
 
-/// The subscriptions at this node, and the publications that wait for the answers of other members.
+/// The subscriptions at this node.
 #[derive(Default)]
 pub(crate) struct PubSub {
     registry: Registry,
-    publications: InFlight,
     /// Exchanges channels and patterns with the other nodes.
     pub(crate) sharing: TopicSharing,
 }
 
 impl PubSub {
-    /// Holds the reply to a publication back until the members in `waiting` have answered.
-    pub(crate) fn await_answers(&mut self, number: u64, waiting: Waiting) {
-        self.publications.begin(number, waiting);
-    }
-
     /// The subscriptions at this node.
     pub(crate) fn registry(&self) -> &Registry {
         &self.registry
@@ -57,11 +40,6 @@ impl PubSub {
     /// The subscriptions at this node, to be changed.
     pub(crate) fn registry_mut(&mut self) -> &mut Registry {
         &mut self.registry
-    }
-
-    /// Number of publications that other nodes have not answered yet.
-    pub(crate) fn publications(&self) -> usize {
-        self.publications.len()
     }
 
     /// Hands a message to the subscribers here.
@@ -137,56 +115,6 @@ impl PubSub {
             peers.send(from, &Message::Published { number, receivers });
         }
     }
-
-    /// Handles a member's answer that it has delivered a publication to `receivers` subscribers.
-    pub(crate) fn handle_answer(
-        &mut self,
-        queues: &mut WorkQueues,
-        stats: &mut Stats,
-        from: NodeId,
-        number: u64,
-        receivers: u64,
-    ) {
-        match self.publications.answered(from, number, receivers) {
-            Ok(Some(ended)) => reply_to_requester(queues, &ended),
-            Ok(None) => {}
-            Err(_) => stats.refused.unasked += 1,
-        }
-    }
-
-    /// Stops waiting for members that are gone or silent, or whose time is up.
-    pub(crate) fn tick(&mut self, view: &NodeView, peers: &Peers, queues: &mut WorkQueues) {
-        if self.publications.is_empty() {
-            return;
-        }
-
-        let now_us = view.now.mono_us;
-        let ended = self.publications.give_up(now_us, |node| {
-            let peer = peers.get(node).filter(|peer| peer.linked);
-            !view.table.members.contains_key(&node)
-                || peer.is_none_or(|peer| now_us >= peer.heard_us + SILENCE_US)
-        });
-        ended.iter().for_each(|ended| reply_to_requester(queues, ended));
-    }
-}
-
-fn reply_to_requester(queues: &mut WorkQueues, ended: &Waiting) {
-    if let Requester::Publisher(request_id) | Requester::Killer(request_id) = ended.requester {
-        let mut reply = Vec::new();
-        write_total(ended, &mut reply);
-        queues.complete(request_id, reply.into());
-    }
-}
-
-fn write_total(&Waiting { requester, receivers, is_incomplete, .. }: &Waiting, out: &mut Vec<u8>) {
-    match requester {
-        // Publishers take 0 as proof that nobody listens.
-        Requester::Publisher(_) => {
-            ReplyWriter::new(out, Proto::default()).count(receivers.max(is_incomplete.into()))
-        }
-        Requester::Killer(_) => out.extend_from_slice(reply_to_kill(receivers)),
-        Requester::Script => {}
-    }
 }
 
 impl Node {
@@ -258,14 +186,14 @@ impl Node {
         // slowly.
         let is_slow =
             |peer: &Peer| peer.linked && now.mono_us < peer.heard_us + SILENCE_US && !peer.has_capacity();
-        if self.pubsub.publications() + self.pending_operations() >= self.view.config.waiting_max
+        if self.surveys.len() + self.pending_operations() >= self.view.config.waiting_max
             || self.peers.iter().any(|(_, peer)| is_slow(peer))
         {
             // No subscriber has received the message, so the publisher may send it again.
             append_error(out, LINK_FULL);
             return Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
         }
-        match self.publish_as(Requester::Publisher(request_id), publication, out) {
+        match self.publish_as(Some(request_id), publication, out) {
             Submitted::Pending(_) => Submitted::Pending(payload.len()),
             submitted => submitted,
         }
@@ -277,84 +205,23 @@ impl Node {
         &mut self,
         OwnedPublication { sharded, channel, payload }: &OwnedPublication,
     ) {
-        self.publish_as(
-            Requester::Script,
-            &Publication { sharded: *sharded, channel, payload },
-            &mut Vec::new(),
-        );
+        self.publish_as(None, &Publication { sharded: *sharded, channel, payload }, &mut Vec::new());
     }
 
     fn publish_as(
         &mut self,
-        requester: Requester,
+        publisher: Option<RequestId>,
         publication: &Publication<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
         let &Publication { sharded, channel, payload } = publication;
         self.stats.published += 1;
         let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
-        self.broadcast(
-            requester,
-            receivers,
-            |view, node| view.subscribers.count_at(node, publication, view.now.mono_us),
+        self.count_at_nodes(
+            (Purpose::Publish(publisher), receivers),
+            |Node { view, .. }, node| view.subscribers.count_at(node, publication, view.now.mono_us),
             |number| Message::Publish { number, sharded, channel, payload },
             out,
         )
-    }
-
-    /// Asks all other nodes to kill their scripts. The local node has killed `killed` scripts.
-    pub(crate) fn broadcast_kill(
-        &mut self,
-        request_id: RequestId,
-        killed: u64,
-        out: &mut Vec<u8>,
-    ) -> Submitted {
-        let request = |number| Message::KillScripts { number };
-        self.broadcast(Requester::Killer(request_id), killed, |_, _| None, request, out)
-    }
-
-    /// Sends a request to all linked nodes, except those whose count is `expected` to be 0. The reply is made from the sum
-    /// of their counts and `local_count`.
-    fn broadcast<'m>(
-        &mut self,
-        requester: Requester,
-        local_count: u64,
-        expected: impl Fn(&NodeView, NodeId) -> Option<u64>,
-        request: impl FnOnce(u64) -> Message<'m>,
-        out: &mut Vec<u8>,
-    ) -> Submitted {
-        let Node { view, peers, router, pubsub, .. } = self;
-        let (number, now_us) = (router.number(), view.now.mono_us);
-        let (message, is_urgent) = (request(number), matches!(requester, Requester::Killer(_)));
-        let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::<[NodeId; 8]>::new());
-        let mut is_incomplete = view.subscribers.members.iter().any(|&node| peers.get(node).is_none());
-        for (node, peer) in peers.iter() {
-            let expected: Option<u64> = expected(view, node);
-            if expected == Some(0) {
-                continue;
-            }
-            let is_sent =
-                peer.linked && (is_urgent || peer.has_capacity()) && message.since() <= peers.level(node);
-            if is_sent {
-                linked.push(node);
-            }
-            // A joining node can have subscribers before the local partition table lists it. It gets the message, but
-            // is only awaited if it is known to have some.
-            let counts = expected.is_some() || view.table.members.contains_key(&node);
-            if is_sent && counts && now_us < peer.heard_us + SILENCE_US {
-                awaited.push(node);
-            } else {
-                is_incomplete |= expected.is_some() || view.table.is_live(node);
-            }
-        }
-        linked.iter().for_each(|&node| peers.send(node, &message));
-        let deadline_us = now_us + ANSWER_TIMEOUT_US.min(view.config.op_timeout_us);
-        let waiting = Waiting { requester, receivers: local_count, is_incomplete, awaited, deadline_us };
-        if waiting.awaited.is_empty() {
-            write_total(&waiting, out);
-            return Submitted::Done;
-        }
-        pubsub.await_answers(number, waiting);
-        Submitted::Pending(0)
     }
 }

@@ -9,10 +9,10 @@
 //! | `completions`, `outputs` | all parts of the node | the driver, after each input |
 
 use super::Output;
+use crate::context::{ForNode, Outbox};
 use crate::controller::Report;
-use crate::lane::{ForNode, Outbox};
-use crate::partition::primary::CallId;
 use crate::peers::Peers;
+use crate::waiting::CallId;
 use ringdove_commands::op::{Failure, ReplyBytes};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;

@@ -14,7 +14,7 @@
 use super::Node;
 use super::takeover::IN_SYNC_US;
 use super::voter::recorded_voters;
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
@@ -120,14 +120,18 @@ fn answers(view: &NodeView, peers: &Peers, node: NodeId) -> bool {
     node == view.me || (peers.linked(node) && view.now.mono_us < until_us)
 }
 
+/// Whether `leader` is known to be in contact with a quorum.
+fn has_quorum(view: &NodeView, peers: &Peers, leader: NodeId) -> bool {
+    match leader == view.me {
+        true => peers.is_quorate,
+        false => answers(view, peers, leader) && peers.get(leader).is_some_and(|peer| peer.leads),
+    }
+}
+
 /// Whether a leader that is in contact with a quorum has answered within the last lease, or the cluster needs no majority.
 /// This is stricter than contact with most voters, which may have logged a table without knowing that it is committed.
 pub(crate) fn hears_leader(view: &NodeView, peers: &Peers) -> bool {
-    let has_quorum = |leader: NodeId| match leader == view.me {
-        true => peers.is_quorate,
-        false => answers(view, peers, leader) && peers.get(leader).is_some_and(|peer| peer.leads),
-    };
-    !view.table.requires_majority() || peers.leader.is_some_and(has_quorum)
+    !view.table.requires_majority() || peers.leader.is_some_and(|leader| has_quorum(view, peers, leader))
 }
 
 /// Whether the voters may change the partition table without this node learning of it. That can happen even while a
@@ -169,7 +173,7 @@ impl Node {
         match self.voting.is_leader() {
             true => self.peers.is_quorate,
             false => self.peers.leader.is_some_and(|leader| match self.peers.linked(leader) {
-                true => self.answers(leader) && self.peers.get(leader).is_some_and(|peer| peer.leads),
+                true => has_quorum(&self.view, &self.peers, leader),
                 // Perhaps only this node's link to the leader is down, so ask gossip whether the leader is alive.
                 false => self.membership.is_alive(leader) && !self.addresses.is_replaced(leader),
             }),

@@ -30,13 +30,14 @@ mod startup;
 
 use super::availability::linked_peers;
 use super::bootstrap::Reason;
-use super::directories::{Directories, Entry, SUPERSEDED};
+use super::directories::{Directories, SUPERSEDED};
 use super::join::Joining;
 use super::process::Process;
 use super::succession::{Decision, Remedy, decide};
 use super::voter::Voting;
 use super::{Node, Output};
-use crate::lane::NodeView;
+use crate::context::NodeView;
+use crate::message::Entry;
 use crate::peers::Peers;
 use reunion::Reunion;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};

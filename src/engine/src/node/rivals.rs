@@ -18,16 +18,13 @@
 //! again. A member of a cluster with data never reaches the second step.
 
 use super::Node;
-use super::directories::Entry;
 use super::join::{DialResult, Seeds};
-use crate::message::Message;
+use crate::message::{Entry, Message, Rival, RivalNotice, Stance};
 use crate::peers::Peer;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Table};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -48,48 +45,6 @@ const FOREIGN_DIRECTORY_US: u64 = 3_000_000;
 const LOG_AFTER_US: u64 = 8_000_000;
 /// How often a rival is logged again.
 const LOG_EVERY_US: u64 = 60_000_000;
-
-/// A node of a second cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Rival {
-    /// Whether the node is a seed, so that an empty cluster gives way to it.
-    is_seed: bool,
-    /// Whether the node is in its cluster. Otherwise it waits for that cluster with a data directory.
-    is_running: bool,
-    address: SocketAddr,
-}
-
-impl fmt::Display for Rival {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the node at {} belongs to another cluster, and clusters that both hold data never merge. To keep both, \
-             correct --seed. To give one up, save it with `ringdove backup`, restart its nodes with empty data \
-             directories, and load the file with `ringdove restore`",
-            self.address
-        )
-    }
-}
-
-/// Whether a member would leave its cluster for a rival.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Stance {
-    /// The member has data, or can't tell that the cluster is empty.
-    #[default]
-    Staying,
-    /// The member is blank, and still runs operations.
-    Willing,
-    /// The member is blank, and runs no operations.
-    Ready,
-}
-
-/// What a member tells the other members while it knows of a rival.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RivalNotice {
-    /// The rival that the sender has met itself. Reports of other members are not passed on, so that they expire.
-    met: Option<Rival>,
-    stance: Stance,
-}
 
 /// What this node knows about other clusters.
 #[derive(Debug, Default)]

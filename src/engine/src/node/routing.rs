@@ -2,18 +2,17 @@
 //! other member relays the operation.
 
 use super::Node;
-use crate::interface::append_error;
+use crate::context::Refusal;
 use crate::message::{ForwardOutcome, Message};
-use crate::partition::primary::{Executed, IN_DOUBT, ReplyBytes};
+use crate::partition::primary::Executed;
 use crate::router::Forwarded;
 use crate::router::script_tags::own_number;
 use crate::waiting::{Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
-use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
+use ringdove_commands::op::{EncodedOp, Op, OwnedOp, ReplyBytes, append_error};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::table::Assignment;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
@@ -215,7 +214,7 @@ impl Node {
     /// relay passes the question on to the client's node.
     pub(crate) fn wake(&mut self, from: NodeId, id: u64) {
         let Some(forwarded) = self.router.awaited(from, id) else { return };
-        let partition = forwarded.op.encoded().partition();
+        let partition = forwarded.partition();
         match forwarded.reply_to {
             ReplyTo::Local(_) => self.peers.send(from, &Message::Claim { partition, id }),
             ReplyTo::Node(node, id) => self.peers.send(node, &Message::Wake { id }),
@@ -227,7 +226,7 @@ impl Node {
     /// local node relayed the operation.
     pub(crate) fn relay_claim(&mut self, from: NodeId, id: u64) {
         if let Some((id, forwarded)) = self.router.forwarded_for(ReplyTo::Node(from, id)) {
-            let partition = forwarded.op.encoded().partition();
+            let partition = forwarded.partition();
             self.peers.send(forwarded.to, &Message::Claim { partition, id });
         }
     }
@@ -240,37 +239,20 @@ impl Node {
         }
     }
 
-    /// Refuses an operation that cannot wait any longer.
+    /// Refuses an operation that cannot wait any longer. If an earlier attempt may have run, its outcome is unknown.
     pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: WaitReason) {
         // A transaction counts a step that could not run as a conflict, and tries again.
         self.stats.expired_patience += u64::from(!op.is_transaction_step());
-        match reply_to {
-            ReplyTo::Local(request_id) => self.refuse(request_id, op, reason),
-            _ => {
-                let outcome = ForwardOutcome::Expired(reason.unavailable());
-                self.answer(reply_to, outcome, &reason.encode(self.view.table.level));
-            }
+        self.refuse(reply_to, op.partition(), Refusal::of(op.may_have_run(), reason));
+    }
+
+    pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
+        if let ReplyTo::Local(request_id) = reply_to {
+            self.stats.in_doubt += u64::from(refusal == Refusal::InDoubt);
+            return self.queues.complete(request_id, refusal.reply(&self.view, request_id, partition));
         }
-    }
-
-    /// Tells a local client that its operation didn't run. If an earlier attempt may have run, the error says that the
-    /// outcome is unknown.
-    fn refuse(&mut self, request_id: RequestId, op: EncodedOp<'_>, reason: WaitReason) {
-        let error = self.refusal(op.partition(), op.may_have_run(), reason);
-        self.queues.complete_error(request_id, error);
-    }
-
-    /// As [`Node::refuse`], for an operation that has only just arrived.
-    pub(crate) fn refuse_at_once(&mut self, op: &Op<'_>, reason: WaitReason, out: &mut Vec<u8>) -> OpOutcome {
-        self.stats.expired_patience += 1;
-        let Failure { outcome, error } = self.refusal(op.partition, op.may_have_run, reason);
-        append_error(out, error);
-        outcome
-    }
-
-    fn refusal(&mut self, partition: PartitionId, may_have_run: bool, reason: WaitReason) -> Failure {
-        self.stats.in_doubt += u64::from(may_have_run);
-        if may_have_run { IN_DOUBT } else { self.view.refusal(partition, reason) }
+        let (outcome, detail) = refusal.answer(self.view.table.level);
+        self.answer(reply_to, outcome, &detail);
     }
 
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
@@ -283,16 +265,15 @@ impl Node {
 
     fn abort_forwarded(&mut self, mut forwarded: Forwarded, keeps_order: bool) {
         let writes = forwarded.op.encoded().writes();
-        let ReplyTo::Local(request_id) = forwarded.reply_to else {
+        let ReplyTo::Local(_) = forwarded.reply_to else {
             let stale = ForwardOutcome::Stale(self.view.table.version);
             let outcome = if writes { ForwardOutcome::InDoubt } else { stale };
             return self.answer(forwarded.reply_to, outcome, &[]);
         };
         if writes && (forwarded.is_cancelled || !keeps_order || !forwarded.op.encoded().may_repeat()) {
-            self.stats.in_doubt += 1;
-            self.queues.complete_error(request_id, IN_DOUBT);
+            self.refuse(forwarded.reply_to, forwarded.partition(), Refusal::InDoubt);
         } else if forwarded.is_cancelled {
-            self.refuse(request_id, forwarded.op.encoded(), WaitReason::Cancelled);
+            self.refuse(forwarded.reply_to, forwarded.partition(), forwarded.refusal(WaitReason::Cancelled));
         } else {
             if writes {
                 forwarded.op.set_may_have_run();
@@ -329,7 +310,7 @@ impl Node {
         match outcome {
             ForwardOutcome::Done => {
                 if forwarded.ticket.is_some() {
-                    self.router.routes.confirm(forwarded.op.encoded().partition());
+                    self.router.routes.confirm(forwarded.partition());
                 }
                 self.router.script_tags.close(self.view.me, &forwarded.op);
                 // A release before this level calls an operation malformed if it does not know the command.
@@ -340,7 +321,11 @@ impl Node {
             }
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
-                self.refuse(request_id, forwarded.op.encoded(), WaitReason::Cancelled);
+                self.refuse(
+                    forwarded.reply_to,
+                    forwarded.partition(),
+                    forwarded.refusal(WaitReason::Cancelled),
+                );
             }
             ForwardOutcome::Stale(_) => {
                 let Forwarded { reply_to, op, deadline_us, primary, ticket, .. } = forwarded;
@@ -361,7 +346,11 @@ impl Node {
                 }
             }
             ForwardOutcome::Expired(kind) => {
-                self.refuse(request_id, forwarded.op.encoded(), WaitReason::decode(kind, reply));
+                self.refuse(
+                    forwarded.reply_to,
+                    forwarded.partition(),
+                    forwarded.refusal(WaitReason::decode(kind, reply)),
+                );
             }
             ForwardOutcome::InDoubt => {
                 // Later commands of a script's connection may already have run.

@@ -2,8 +2,8 @@
 //! keyspace notifications.
 
 use super::queues::WorkQueues;
+use crate::context::NodeView;
 use crate::controller::Report;
-use crate::lane::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::notifications::Classes;

@@ -7,8 +7,8 @@
 //!    node serves no more reads, so that their writes don't wait for its leases to expire.
 
 use super::queues::WorkQueues;
+use crate::context::NodeView;
 use crate::controller::Report;
-use crate::lane::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
 

@@ -42,7 +42,7 @@ impl Node {
     }
 
     /// Whether `table` lists this node and belongs to an incarnation that a survivor started after the majority was
-    /// permanently lost (see [`Engine::accept_loss`](crate::node::Engine::accept_loss)). This node may have been away
+    /// permanently lost (see [`Engine::accept_loss`](crate::interface::Engine::accept_loss)). This node may have been away
     /// at the time.
     pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
         let (me, mine) = (self.view.me, &self.view.table);

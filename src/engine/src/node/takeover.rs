@@ -8,7 +8,7 @@ use super::succession::{
 };
 use super::voter::recorded_voters;
 use super::{Node, Output};
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use ringdove_core::ids::{Epoch, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::Voters;

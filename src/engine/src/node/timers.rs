@@ -1,9 +1,9 @@
 //! The node's periodic work: repeating requests, expiring forwarded operations, and updating its load.
 
 use super::Node;
+use crate::context::Refusal;
 use crate::lane::Survey;
 use crate::message::{self, Message};
-use crate::partition::primary::IN_DOUBT;
 use crate::stats::Stats;
 use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_core::ids::NodeId;
@@ -76,15 +76,10 @@ impl Node {
     /// Gives up forwarded operations whose answer is overdue.
     pub(crate) fn tick_forwarded(&mut self, now: Now) {
         for forwarded in self.router.expired(now.mono_us) {
-            let ReplyTo::Local(request_id) = forwarded.reply_to else { continue };
-            self.stats.expired_patience += 1;
-            if forwarded.op.encoded().writes() {
-                self.stats.in_doubt += 1;
-                self.queues.complete_error(request_id, IN_DOUBT);
-            } else {
-                let partition = forwarded.op.encoded().partition();
-                let error = self.view.refusal(partition, WaitReason::NoPrimary);
-                self.queues.complete_error(request_id, error);
+            if let ReplyTo::Local(_) = forwarded.reply_to {
+                self.stats.expired_patience += 1;
+                let refusal = Refusal::of(forwarded.op.encoded().writes(), WaitReason::NoPrimary);
+                self.refuse(forwarded.reply_to, forwarded.partition(), refusal);
             }
         }
     }

@@ -2,8 +2,8 @@
 //! the next level, and reports what prevents that.
 
 use super::Node;
+use crate::context::NodeView;
 use crate::controller::Controller;
-use crate::lane::NodeView;
 use crate::message::Message;
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};

@@ -2,7 +2,7 @@
 //! has a copy, which is updated from this one.
 
 use crate::config::EngineConfig;
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::pubsub::Subscribers;

@@ -9,8 +9,8 @@
 
 use super::snapshot::Staging;
 use super::{Partition, Replica, Role};
+use crate::context::LaneState;
 use crate::controller::{Report, Taken};
-use crate::lane::LaneState;
 use ringdove_core::ids::{Epoch, Level, Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;

@@ -5,7 +5,7 @@
 //! keys before they are dropped.
 
 use super::{Partition, Replica, Role};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use ringdove_core::ids::{NodeId, Sequence, Version};
 use ringdove_store::record;
 

@@ -3,7 +3,7 @@
 
 use super::log::Group;
 use super::{Partition, Role, check_records};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::{AppendError, Records};
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, NodeId, Sequence};

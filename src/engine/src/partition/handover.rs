@@ -6,8 +6,8 @@
 //! knows that its own epoch is over.
 
 use super::{Partition, Role};
+use crate::context::LaneState;
 use crate::controller::Report;
-use crate::lane::LaneState;
 use ringdove_core::ids::{Epoch, NodeId, Sequence};
 use ringdove_core::mutants::Mutant;
 

@@ -3,8 +3,8 @@
 use super::Partition;
 use super::recovery::DeltaPart;
 use super::snapshot::{Fingerprint, Manifest};
+use crate::context::LaneState;
 use crate::controller::Report;
-use crate::lane::LaneState;
 use crate::message::Message;
 use ringdove_core::ids::NodeId;
 

@@ -58,15 +58,14 @@ pub mod log;
 mod messages;
 mod mutant;
 mod partial_group;
-pub(crate) mod partition_set;
 pub(crate) mod persistence;
 pub mod primary;
-pub(crate) mod queues;
+mod record_work;
 pub mod recovery;
 pub mod snapshot;
 mod stand_in;
 
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::AppendError;
 use attachment::Attachment;
 use divergence::{DivergencePoint, Led};
@@ -74,6 +73,7 @@ use housekeeping::Housekeeping;
 use log::Tail;
 use partial_group::PartialGroup;
 use primary::{OldLease, Primary};
+pub(crate) use record_work::RecordWork;
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::hlc::Hlc;
@@ -533,7 +533,7 @@ impl Partition {
     }
 
     /// Drops the replica. Its memory is reclaimed in bounded steps. The engine has [set the journal
-    /// aside](crate::node::DiscardedData) by now, unless other replicas replace this one.
+    /// aside](crate::interface::DiscardedData) by now, unless other replicas replace this one.
     fn discard_replica(&mut self, lane: &mut LaneState) {
         if let Some(replica) = self.replica.take() {
             lane.free_lazily(replica.shard);

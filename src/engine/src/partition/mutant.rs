@@ -2,7 +2,7 @@
 //! are here.
 
 use super::Partition;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::RecordLog;
 use ringdove_store::{Keyspace, KeyspaceContext};

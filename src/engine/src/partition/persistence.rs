@@ -5,15 +5,11 @@
 //! allows other replicas to be dropped.
 
 use super::{Partition, Replica, Role};
+use crate::context::{LaneState, SharedKey};
 use crate::journal::Item;
-use crate::lane::LaneState;
 use crate::message::Records;
-use ringdove_core::ids::{Level, MapId, PartitionId, Sequence};
+use ringdove_core::ids::{Level, PartitionId, Sequence};
 use ringdove_store::record::{self, Effect};
-
-/// A key to which a collection was renamed or copied while the journal was being compacted. The collection must be
-/// written under this key too, because the journal may lack the source key.
-pub type SharedKey = (MapId, Box<[u8]>);
 
 /// Appends the destination key of each `Effect::Share` in `records` to `keys`.
 pub(super) fn note_shared(keys: &mut Vec<SharedKey>, mut records: &[u8]) {

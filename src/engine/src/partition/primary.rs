@@ -29,21 +29,17 @@ mod stall;
 mod transactions;
 
 pub use follower::{Follower, Stage};
-pub use replies::Waiter;
-pub use ringdove_commands::op::{IN_DOUBT, ReplyBytes};
-pub use transactions::{CallId, LockFigures, TransactionId};
+pub use transactions::{LockFigures, TransactionId};
 
 use super::handover::Handover;
 use super::persistence::note_shared;
 use super::{Partition, Replica, Role};
-use crate::lane::LaneState;
-use crate::partition::queues::Queue;
+use crate::context::{LaneState, Queue, Release, ReleaseCondition};
 use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
 use pending::Pending;
-use replies::{Release, ReleaseCondition};
 use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources, Stored};
-use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op};
+use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::key::KeyRef;
@@ -54,7 +50,8 @@ use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
 use ringdove_store::{Keyspace, KeyspaceContext, TimelySweep};
-use script::{Script, SnapshotShare};
+pub(crate) use script::ScriptJob;
+use script::{PausedScript, SnapshotShare};
 use smallvec::SmallVec;
 use stall::Stall;
 
@@ -71,7 +68,7 @@ pub struct Primary {
     /// The handover in progress.
     pub handover: Option<Box<Handover>>,
     /// The script that is paused.
-    script: Option<Box<Script>>,
+    script: Option<Box<PausedScript>>,
     /// The locks of the distributed transactions that are prepared here.
     locks: Option<Box<transactions::Locks>>,
     /// Set while the partition table lists too few replicas to commit.
@@ -214,8 +211,8 @@ impl Partition {
             if op.spec.flags.has(Flags::DISTRIBUTED) {
                 return self.execute_step(lane, op, (reply_to, deadline_us), out);
             }
-            if primary.is_locked(&mut cx, op) {
-                return primary.meet_lock(&mut cx, op, reply_to);
+            if let Some(reason) = primary.lock_in_the_way(&mut cx, op) {
+                return Executed::NotNow(reason);
             }
             if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
                 return self.execute_script(lane, op, (reply_to, deadline_us), out);
@@ -290,7 +287,7 @@ impl Partition {
     }
 
     /// Loads the fields that an operation needs into the CPU cache, except for the replica's index. Used by
-    /// [`Engine::prefetch`](crate::node::Engine::prefetch).
+    /// [`Engine::prefetch`](crate::interface::Engine::prefetch).
     #[inline]
     pub fn prefetch_role(&self) -> u64 {
         let Role::Primary(primary) = &self.role else { return 0 };

@@ -9,9 +9,9 @@
 
 use super::snapshot::Reader;
 use super::{Partition, Replica, Role, apply_effect};
+use crate::context::LaneState;
 use crate::controller::{Held, Report};
 use crate::journal::Item;
-use crate::lane::LaneState;
 use crate::message::{DeltaEnd, Message};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};

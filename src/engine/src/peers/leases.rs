@@ -104,7 +104,7 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::PeerConfig;
+    use crate::config::PeerConfig;
     use ringdove_core::ids::Incarnation;
 
     /// Regression: `seal` stopped the leases for a peer just before both nodes moved to a new incarnation (generation)

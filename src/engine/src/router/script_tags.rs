@@ -8,7 +8,7 @@
 //! - The primary refuses to run a retried script once it has run a later script from the same node.
 
 use super::{ANSWER_US, Forwarded};
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::waiting::{Parked, ReplyTo};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::dedup::RequestTag;

@@ -34,6 +34,16 @@ macro_rules! reasons {
                 }
             }
 
+            /// The reason as a sentence, for status pages.
+            pub fn cause(self) -> &'static str {
+                match self {
+                    WaitReason::NoPrimary => "No primary answers",
+                    WaitReason::NoReplicas => "The partition has too few replicas to accept writes",
+                    WaitReason::Unspecified => "The primary is busy",
+                    $(WaitReason::$variant => $cause,)*
+                }
+            }
+
             /// The RESP error for an operation that cannot wait any longer, without the leading `-`.
             pub fn resp_error(self) -> &'static str {
                 match self {
@@ -60,6 +70,7 @@ reasons! {
     Level "level" "The primary has not reached the cluster's level yet",
     Order "order" "Earlier commands on the partition are still waiting",
     Cancelled "cancelled" "The command was cancelled",
+    StuckLock "stuck_lock" "A transaction on several slots has locked a key, and waits for a partition that is unavailable",
 }
 
 impl WaitReason {
@@ -93,14 +104,6 @@ impl WaitReason {
             Unavailable::NoPrimary => WaitReason::NoPrimary,
         })
     }
-
-    /// The reason that `reply`, an error of this node, states.
-    pub fn of_error(kind: Unavailable, reply: &[u8]) -> WaitReason {
-        let is_stated = |reason: &&WaitReason| {
-            reply.get(1..).is_some_and(|text| text.starts_with(reason.resp_error().as_bytes()))
-        };
-        WaitReason::ALL.iter().find(is_stated).copied().unwrap_or_else(|| WaitReason::decode(kind, &[]))
-    }
 }
 
 #[cfg(test)]
@@ -111,8 +114,6 @@ mod tests {
     fn a_reason_survives_a_reply_and_bad_details_are_ignored() {
         for &reason in WaitReason::ALL {
             assert_eq!(WaitReason::decode(reason.unavailable(), &reason.encode(Level::NEWEST)), reason);
-            let error = format!("-{}\r\n", reason.resp_error());
-            assert_eq!(WaitReason::of_error(reason.unavailable(), error.as_bytes()), reason);
         }
         for detail in [&[][..], &[255], &WaitReason::NoPrimary.encode(Level::NEWEST)] {
             assert_eq!(WaitReason::decode(Unavailable::TryAgain, detail), WaitReason::Unspecified);

@@ -100,6 +100,11 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
             duration_ms: 2_500 + tick % 20 * 1_000,
         }],
         cross_slot_script: None,
+        waiting: vec![super::WaitingView {
+            reason: "lock".into(),
+            cause: "A transaction on several slots has locked a key".into(),
+            count: 2,
+        }],
         locks: Some(LocksView { count: 3, oldest_ms: 40 + tick % 20 * 1_000, oldest_partition: 131 }),
         hot_partitions: [(48, vec![3], 21_000.0), (131, vec![], 4_200.0), (7, vec![], 310.0)]
             .map(|(partition, databases, ops_per_s)| HotPartitionView {

@@ -14,7 +14,7 @@ pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CrossSlotScriptView, DataDirectoryView, DatabaseView, Health,
     HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus, PartitionView,
-    PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing, ThreadView,
+    PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing, ThreadView, WaitingView,
 };
 
 use axum::Router;

@@ -61,6 +61,9 @@ pub struct ClusterStatus {
     /// The locks of distributed transactions in the partitions whose primary is the answering node, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locks: Option<LocksView>,
+    /// The operations at the answering node that cannot run yet, by reason.
+    #[serde(default)]
+    pub waiting: Vec<WaitingView>,
     /// The last script that has failed with `CROSSSLOT` on the answering node, if there is one. The counter
     /// `cross_slot_scripts` counts such failures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -331,6 +334,18 @@ pub struct LongCommandView {
     pub partition: u16,
     /// How long the command has been running, in milliseconds.
     pub duration_ms: u64,
+}
+
+/// The operations that wait at a node for one reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WaitingView {
+    /// The name of the reason, as in the metric `ringdove_waiting_operations`.
+    pub reason: String,
+    /// The reason as a sentence.
+    pub cause: String,
+    /// The number of operations.
+    pub count: u64,
 }
 
 /// The locks that distributed transactions hold on a node.

@@ -3,7 +3,7 @@
 //! accepts only the value that describes what ringdove does.
 
 use super::ByteSize;
-use ringdove_commands::session::ConfigSetError;
+use ringdove_session::ConfigSetError;
 use std::collections::BTreeMap;
 
 /// The values that a parameter accepts.

@@ -2,8 +2,8 @@
 //! and the configuration file.
 
 use crate::journal::SyncPolicy;
-pub use ringdove_commands::session::ServerMode;
 use ringdove_core::text::{Quoted, cleaned};
+pub use ringdove_session::ServerMode;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;

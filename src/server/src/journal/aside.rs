@@ -12,8 +12,8 @@
 use super::directory::{DirectoryError, JOURNAL, failed};
 use super::reader::Source;
 use super::segments::{self, Segment};
+use ringdove_engine::interface::DiscardedData;
 use ringdove_engine::journal::{Position, StoreId};
-use ringdove_engine::node::DiscardedData;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};

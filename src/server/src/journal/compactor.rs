@@ -13,8 +13,8 @@ use super::Journal;
 use super::budget::{Budget, HEADROOM_BYTES_MIN, Sizes, Stage};
 use super::segments::SEGMENT_BYTES;
 use ringdove_core::time::Now;
+use ringdove_engine::interface::Engine;
 use ringdove_engine::journal::Position;
-use ringdove_engine::node::Engine;
 use std::time::{Duration, Instant};
 
 /// The size of one compaction step. Requests wait while a step runs.
@@ -177,15 +177,17 @@ impl Journal {
             .appender
             .end()
             .after((headroom / 8).clamp(BUDGET_INTERVAL_BYTES.0, BUDGET_INTERVAL_BYTES.1) as usize);
-        engine.set_disk_full(is_full);
+        engine.journal().set_disk_full(is_full);
         let space = headroom.saturating_add_unsigned(self.aside.bytes()).saturating_sub(DELETES_BYTES);
-        engine.set_disk_free_bytes((space < WRITE_BYTES_CHECKED).then_some(space.max(0).cast_unsigned()));
-        self.plan_round(engine.bytes_used());
+        engine
+            .journal()
+            .set_disk_free_bytes((space < WRITE_BYTES_CHECKED).then_some(space.max(0).cast_unsigned()));
+        self.plan_round(engine.view().bytes_used());
     }
 
     fn budget(&self, engine: &Engine) -> Budget {
         let Some(capacity_bytes) = self.pacing.capacity_bytes else { return Budget::UNLIMITED };
-        let turns = engine.compaction_turns();
+        let turns = engine.view().compaction_turns();
         // Each segment that compaction fills begins with the catalog.
         let catalog_bytes = engine.table().catalog.bytes() as u64;
         let with_catalogs =
@@ -196,7 +198,7 @@ impl Journal {
             partition_bytes: turns.iter().map(|turn| turn.bytes).max().unwrap_or_default(),
             write_bytes: self.pacing.write_bytes,
         };
-        let unwritten_bytes = engine.unwritten_bytes() as u64;
+        let unwritten_bytes = engine.view().unwritten_bytes() as u64;
         let stage = |needed_from, written_bytes| Stage {
             kept_bytes: self.kept_bytes(needed_from) + unwritten_bytes,
             written_bytes,
@@ -239,7 +241,7 @@ impl Journal {
         let pace = required.max(self.pace_for_length(engine));
         self.pacing.owed_bytes = match pace {
             0 => 0,
-            _ => (self.pacing.owed_bytes + bytes * pace).min(engine.bytes_used() + HEADS_BYTES),
+            _ => (self.pacing.owed_bytes + bytes * pace).min(engine.view().bytes_used() + HEADS_BYTES),
         };
         if self.pacing.owed_bytes < STEP_BYTES_MIN {
             return;
@@ -252,7 +254,7 @@ impl Journal {
         while let Some(written) = self.step(engine, now, self.pacing.owed_bytes.min(STEP_BYTES)) {
             // Count at least 64 bytes per step, because a step that finds nothing to write takes time, too.
             self.pacing.owed_bytes = self.pacing.owed_bytes.saturating_sub(written.max(64));
-            if engine.needed_from() >= from {
+            if engine.view().needed_from() >= from {
                 self.pacing.owed_bytes = 0;
             }
             if self.pacing.owed_bytes <= later_bytes + STEP_BYTES_MIN / 4
@@ -271,17 +273,17 @@ impl Journal {
 
     /// The number of bytes by which the journal exceeds the live data.
     fn surplus(&self, engine: &Engine) -> u64 {
-        self.bytes().saturating_sub(engine.bytes_used())
+        self.bytes().saturating_sub(engine.view().bytes_used())
     }
 
     /// The number of bytes to compact for each byte written, so that the journal stays small and restarts stay fast. It
     /// doesn't depend on the disk's size.
     fn pace_for_length(&self, engine: &Engine) -> u64 {
         // The last reported size is enough for the usual case. The current size would take the locks of all lanes.
-        if self.bytes().saturating_sub(engine.load().bytes) < SLACK_BYTES {
+        if self.bytes().saturating_sub(engine.view().load().bytes) < SLACK_BYTES {
             return 0;
         }
-        let enough = engine.bytes_used() + SLACK_BYTES;
+        let enough = engine.view().bytes_used() + SLACK_BYTES;
         match self.surplus(engine) {
             ..SLACK_BYTES => 0,
             surplus if surplus <= enough => 1,
@@ -320,7 +322,7 @@ impl Journal {
             self.change_segment(engine, now);
             return self.appender.last_base() >= end && self.compact_step(engine, now);
         }
-        let live_bytes = engine.bytes_used() + engine.bytes_used() / 4 + HEADS_BYTES;
+        let live_bytes = engine.view().bytes_used() + engine.view().bytes_used() / 4 + HEADS_BYTES;
         self.appender.segments().len() > 1
             && (self.damaged_before.is_some() || self.surplus(engine) > live_bytes + SLACK_BYTES)
             && self.compact_step(engine, now)
@@ -329,7 +331,7 @@ impl Journal {
     /// Called during shutdown to continue rewriting the current partition by one step. Does nothing if a restarted node
     /// would have enough space to start that rewrite over. Returns true if it took a step.
     pub fn finish_partition(&mut self, engine: &mut Engine, now: Now) -> bool {
-        let done_bytes = engine.compacted_of_partition();
+        let done_bytes = engine.view().compacted_of_partition();
         done_bytes > 0
             && self.pacing.budget.headroom_bytes.saturating_sub_unsigned(done_bytes)
                 < HEADROOM_BYTES_MIN + RECOVERY_BYTES
@@ -349,14 +351,14 @@ impl Journal {
         }
         // Replicas received from other nodes are written first. They are new to the journal, so they don't count as
         // compaction.
-        let compacts = !engine.has_unsaved();
-        if !engine.turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
+        let compacts = !engine.view().has_unsaved();
+        if !engine.journal().turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
             return None;
         }
-        if !engine.rewrite(self.appender.end(), bytes as usize) {
+        if !engine.journal().rewrite(self.appender.end(), bytes as usize) {
             return None;
         }
-        let written = engine.unwritten_bytes() as u64;
+        let written = engine.view().unwritten_bytes() as u64;
         if compacts {
             self.compaction.count(written, Instant::now());
         }
@@ -372,26 +374,26 @@ impl Journal {
     /// method drops those records from the journal.
     fn frees_oldest(&mut self, engine: &mut Engine) -> bool {
         // A rewrite into the only segment that is needed would use space without freeing any.
-        if engine.needed_from() >= self.appender.last_base() {
+        if engine.view().needed_from() >= self.appender.last_base() {
             return false;
         }
-        if !engine.needs_segments() {
+        if !engine.view().needs_segments() {
             return true;
         }
-        let is_long = self.surplus(engine) > 2 * engine.bytes_used() + RECEIVED_BYTES_MAX;
+        let is_long = self.surplus(engine) > 2 * engine.view().bytes_used() + RECEIVED_BYTES_MAX;
         if is_long || self.pacing.budget.is_pressing {
-            engine.release_segments();
+            engine.journal().release_segments();
         }
-        self.write_buffers(engine) && !engine.needs_segments()
+        self.write_buffers(engine) && !engine.view().needs_segments()
     }
 
     /// Removes the segments that are no longer needed, once everything written so far is on the disk.
     pub(super) fn drop_segments(&mut self, engine: &mut Engine) {
-        let base = self.appender.base_for(engine.needed_from());
+        let base = self.appender.base_for(engine.view().needed_from());
         if base == self.appender.first_base() || self.is_stalled {
             return;
         }
-        engine.journal_removed(base);
+        engine.journal().write_removed(base);
         if !self.write_buffers(engine) {
             return;
         }

@@ -5,7 +5,7 @@
 use super::syncer::SpaceTask;
 use super::{Journal, disk};
 use ringdove_core::text::visible_path;
-use ringdove_engine::node::DiscardedData;
+use ringdove_engine::interface::DiscardedData;
 use std::fs;
 
 impl Journal {

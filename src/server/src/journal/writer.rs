@@ -13,8 +13,8 @@ use super::reader::ScanResult;
 use super::syncer::Progress;
 use ringdove_core::ids::{Incarnation, Level};
 use ringdove_core::time::Now;
+use ringdove_engine::interface::{Engine, Resumed};
 use ringdove_engine::journal::Position;
-use ringdove_engine::node::Engine;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -154,7 +154,7 @@ impl Journal {
     /// sync has to reach.
     #[inline]
     pub fn write(&mut self, engine: &mut Engine, now: Now) -> Option<Position> {
-        let has_written = engine.unwritten().is_some();
+        let has_written = engine.journal().unwritten().is_some();
         if has_written {
             self.append(engine, now);
         }
@@ -215,7 +215,7 @@ impl Journal {
                 false => tracing::info!("the disk with the data directory has caught up"),
             }
         }
-        self.others_keep_up = engine.set_disk_late(is_late || !self.syncs());
+        self.others_keep_up = engine.journal().set_disk_late(is_late || !self.syncs());
     }
 
     /// How long the oldest unsynced data has been waiting.
@@ -228,7 +228,7 @@ impl Journal {
 
     /// Writes the items in the engine's buffers. Returns whether all of them are written.
     pub(super) fn write_buffers(&mut self, engine: &mut Engine) -> bool {
-        if let Some(why) = engine.take_discarded_data() {
+        if let Some(why) = engine.journal().take_discarded_data() {
             self.set_aside(&why);
         }
         let (synced, has_failed) = {
@@ -243,7 +243,7 @@ impl Journal {
         if synced >= self.appender.end() {
             self.unsynced_since = Instant::now();
         }
-        while let Some(buffer) = engine.unwritten() {
+        while let Some(buffer) = engine.journal().unwritten() {
             if self.failure.is_none() {
                 match self.appender.write(buffer, synced) {
                     Ok(()) => {}
@@ -308,7 +308,7 @@ impl Journal {
         }
         match self.appender.begin_segment(level) {
             Ok(true) => {
-                engine.begin_segment(now);
+                engine.journal().begin_segment(now);
                 self.note_beginning(engine);
             }
             Ok(false) => {}
@@ -318,18 +318,18 @@ impl Journal {
 
     /// Records where the oldest segment begins, so that the next start can detect a missing segment.
     pub fn note_beginning(&mut self, engine: &mut Engine) {
-        engine.journal_removed(self.appender.first_base());
+        engine.journal().write_removed(self.appender.first_base());
         self.write_buffers(engine);
     }
 
     /// Finishes the rewrite that the previous process left unfinished, unless the disk has plenty of space to start it over.
     /// Must be called directly after [`Engine::resume`]. This blocks, which delays only a node that does not serve yet.
-    pub fn finish_interrupted_rewrite(&mut self, engine: &mut Engine, now: Now) {
-        let plenty_bytes = engine.bytes_used() + PLENTY_BYTES;
+    pub fn finish_interrupted_rewrite(&mut self, resumed: &Resumed, engine: &mut Engine, now: Now) {
+        let plenty_bytes = engine.view().bytes_used() + PLENTY_BYTES;
         if self.appender.space_bytes().is_none_or(|space| space >= plenty_bytes) {
             return;
         }
-        let Some(left_bytes) = engine.interrupted_rewrite_bytes() else { return };
+        let Some(left_bytes) = resumed.interrupted_rewrite_bytes(engine) else { return };
         // The measurement is exact only while the syncer is idle.
         self.appender.wait_until_idle();
         let has_room = |appender: &Appender, bytes: u64| {
@@ -344,7 +344,7 @@ impl Journal {
         // Another program may use the disk meanwhile, and the next segment needs space too.
         while self.write_buffers(engine)
             && has_room(&self.appender, 0)
-            && engine.continue_interrupted_rewrite(self.appender.end(), REWRITE_STEP_BYTES)
+            && resumed.continue_rewrite(engine, self.appender.end(), REWRITE_STEP_BYTES)
         {}
         self.appender.prepare_spare();
         while !self.appender.wait_until_idle() {}
@@ -366,7 +366,7 @@ impl Journal {
         }
         let synced = self.appender.progress().borrow().synced;
         if synced >= self.end() && self.marker_end < self.end() {
-            engine.journal_mark(now);
+            engine.journal().write_mark(now);
             self.write_buffers(engine);
             self.marker_end = self.end();
         }

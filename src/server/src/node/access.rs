@@ -17,9 +17,6 @@ use super::lock::{NodeGuard, Purpose, UNWRITTEN_BYTES_MAX};
 use crate::handoff::{Cached, Entered, Slots};
 use ringdove_commands::command::{Flags, LongWork};
 use ringdove_commands::op::{Lookup, Op, ReplyBytes, Submitted};
-use ringdove_commands::session::{
-    Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation, UsersState,
-};
 use ringdove_core::clients::{ConnectionId, Pushes};
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
@@ -31,9 +28,12 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{RunningScript, ScriptHash};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
+use ringdove_engine::interface::{Engine, EngineSink, Summary};
 use ringdove_engine::lane::{self, Lane, LaneId, LaneSet};
-use ringdove_engine::node::{Engine, Output, Summary};
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::node::Output;
+use ringdove_session::{
+    Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation, UsersState,
+};
 use smallvec::SmallVec;
 use std::cell::{Ref, RefCell};
 
@@ -82,7 +82,7 @@ impl<'a> Locks<'a> {
     fn lock_node(&mut self) {
         self.release();
         let guard = self.node.insert(self.core.lock(Purpose::Commands));
-        self.unwritten_bytes = guard.locked.engine.unwritten_bytes();
+        self.unwritten_bytes = guard.locked.engine.view().unwritten_bytes();
     }
 
     /// Enters a lane. Returns `None` if the engine or a job has that lane.
@@ -104,7 +104,7 @@ impl<'a> Locks<'a> {
             self.wants_flush |= lane.wants_flush() || unwritten_bytes >= UNWRITTEN_BYTES_MAX;
             self.lane = None;
         } else if let Some(guard) = &self.node {
-            self.has_changed |= guard.locked.engine.unwritten_bytes() != self.unwritten_bytes;
+            self.has_changed |= guard.locked.engine.view().unwritten_bytes() != self.unwritten_bytes;
             (self.node, self.is_forwarding) = (None, false);
         }
     }
@@ -322,7 +322,9 @@ impl Backend for Access<'_> {
     }
 
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
-        let Some(lanes) = self.lanes_for_prefetch() else { return self.engine().prefetch(keys, writes) };
+        let Some(lanes) = self.lanes_for_prefetch() else {
+            return self.engine().view().prefetch(keys, writes);
+        };
         self.unlock();
         // Holding several lanes cannot deadlock, because this thread waits for none of them.
         let (mut entered, mut held) = (SmallVec::<[Entered<'_, Lane>; 16]>::new(), LaneSet::default());
@@ -341,7 +343,7 @@ impl Backend for Access<'_> {
     }
 
     fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
-        let Some(lanes) = self.lanes_for_prefetch() else { return self.engine().find_hints(lookups) };
+        let Some(lanes) = self.lanes_for_prefetch() else { return self.engine().view().find_hints(lookups) };
         self.unlock();
         for id in self.led_lanes(lookups.iter().flatten().map(|lookup| lookup.key.0)) {
             if let Some(lane) = lanes.try_enter(id.index()) {
@@ -353,7 +355,7 @@ impl Backend for Access<'_> {
     fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
         let mut locks = self.locks.borrow_mut();
         let Some(lanes) = self.lanes.filter(|_| !locks.is_forwarding) else {
-            return locks.node().locked.engine.use_hints(next, later);
+            return locks.node().locked.engine.view().use_hints(next, later);
         };
         // The next operation needs this lane anyway.
         if let Some(id) = next.or(later).and_then(|lookup| self.summary().led_lane(lookup.key.0))
@@ -400,7 +402,7 @@ impl Backend for Access<'_> {
     }
 
     fn users_state(&self) -> UsersState {
-        self.engine().users_state()
+        self.engine().view().users_state()
     }
 
     fn stop_waiting(&mut self) {
@@ -412,7 +414,7 @@ impl Backend for Access<'_> {
     }
 
     fn running_script(&self) -> Option<RunningScript> {
-        self.engine().running_script()
+        self.engine().view().running_script()
     }
 
     fn ask_nodes(

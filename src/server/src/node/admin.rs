@@ -17,8 +17,9 @@ use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_core::time::Now;
 use ringdove_engine::controller::pending_voters;
+use ringdove_engine::interface::EngineView;
 use ringdove_engine::message::DatabaseLoad;
-use ringdove_engine::node::{Engine, LevelObstacle};
+use ringdove_engine::node::LevelObstacle;
 use ringdove_engine::partition::Role;
 use ringdove_engine::waiting::WaitReason;
 use std::collections::BTreeMap;
@@ -63,6 +64,7 @@ pub async fn answer(
             long_commands: load::long_commands(engine, now),
             hot_partitions: load.hot_partitions(),
             locks: load::locks(engine, now),
+            waiting: load::waiting(engine),
             cross_slot_script: cross_slot_script(engine, now),
             ..cluster(engine, started_with, rates)
         });
@@ -120,7 +122,7 @@ pub async fn answer(
 }
 
 impl Rates {
-    fn sample(&mut self, engine: &Engine, now: Now) {
+    fn sample(&mut self, engine: EngineView<'_>, now: Now) {
         let elapsed_s = (now.mono_us.saturating_sub(self.at_us)) as f64 / 1e6;
         self.at_us = now.mono_us;
         let own = (engine.me(), engine.load().operations);
@@ -154,7 +156,7 @@ impl Rates {
 }
 
 /// The snapshots that this node is sending, as (partition, learner, bytes sent, percent done).
-fn outgoing_snapshots(engine: &Engine) -> Vec<(u16, NodeId, u64, f64)> {
+fn outgoing_snapshots(engine: EngineView<'_>) -> Vec<(u16, NodeId, u64, f64)> {
     let mut found = Vec::new();
     for partition in engine.partitions().iter() {
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else { continue };
@@ -187,7 +189,7 @@ fn settings_status(settings: &ClusterSettings) -> SettingsStatus {
     }
 }
 
-fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> ClusterStatus {
+fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates) -> ClusterStatus {
     let table = engine.table();
     let me = engine.me();
     let mut held: BTreeMap<NodeId, (u32, u32, u32)> = BTreeMap::new();
@@ -290,6 +292,7 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
         long_commands: Vec::new(),
         hot_partitions: Vec::new(),
         locks: None,
+        waiting: Vec::new(),
         cross_slot_script: None,
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
@@ -309,7 +312,7 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
     }
 }
 
-fn cross_slot_script(engine: &Engine, now: Now) -> Option<CrossSlotScriptView> {
+fn cross_slot_script(engine: EngineView<'_>, now: Now) -> Option<CrossSlotScriptView> {
     engine.last_cross_slot_script().map(|(failed, at_us)| CrossSlotScriptView {
         script: failed.script.clone(),
         age_s: now.mono_us.saturating_sub(*at_us) / 1_000_000,
@@ -317,7 +320,7 @@ fn cross_slot_script(engine: &Engine, now: Now) -> Option<CrossSlotScriptView> {
     })
 }
 
-fn databases(engine: &Engine) -> Vec<DatabaseView> {
+fn databases(engine: EngineView<'_>) -> Vec<DatabaseView> {
     let databases = engine.databases().into_iter().map(|(load, node)| DatabaseView {
         number: load.number,
         keys: load.keys,
@@ -330,7 +333,7 @@ fn databases(engine: &Engine) -> Vec<DatabaseView> {
 }
 
 /// Why the cluster isn't at the next feature level, as text.
-fn level_obstacle(engine: &Engine) -> Option<String> {
+fn level_obstacle(engine: EngineView<'_>) -> Option<String> {
     let table = engine.table();
     if table.incarnation.0 == 0 {
         return None;
@@ -347,7 +350,7 @@ fn level_obstacle(engine: &Engine) -> Option<String> {
     })
 }
 
-fn lag(engine: &Engine, node: NodeId) -> u64 {
+fn lag(engine: EngineView<'_>, node: NodeId) -> u64 {
     let mut records = 0;
     for partition in engine.partitions().iter() {
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else { continue };
@@ -363,7 +366,7 @@ fn lag(engine: &Engine, node: NodeId) -> u64 {
 
 /// All replicas being built, according to the partition table. Progress is only known for the replicas whose snapshots
 /// the local node sends.
-fn migrations(engine: &Engine, rates: &Rates) -> Vec<MigrationStatus> {
+fn migrations(engine: EngineView<'_>, rates: &Rates) -> Vec<MigrationStatus> {
     let own: BTreeMap<(u16, NodeId), f64> = outgoing_snapshots(engine)
         .into_iter()
         .map(|(partition, node, _, percent)| ((partition, node), percent))
@@ -385,7 +388,7 @@ fn migrations(engine: &Engine, rates: &Rates) -> Vec<MigrationStatus> {
 }
 
 /// Total progress of the replicas being built in the cluster.
-fn copying(engine: &Engine, rates: &Rates) -> CopyingStatus {
+fn copying(engine: EngineView<'_>, rates: &Rates) -> CopyingStatus {
     let live = engine.peers().iter().filter(|(_, peer)| peer.linked).map(|(_, peer)| peer.load);
     let bytes_left = live.chain([*engine.load()]).map(|load| load.copy_left_bytes).sum();
     let bytes_per_s = rates.copied.values().map(|&(_, rate)| rate).sum::<u64>();
@@ -397,7 +400,7 @@ fn copying(engine: &Engine, rates: &Rates) -> CopyingStatus {
     CopyingStatus { bytes_left, bytes_per_s, eta_s }
 }
 
-fn counters(engine: &Engine) -> BTreeMap<String, u64> {
+fn counters(engine: EngineView<'_>) -> BTreeMap<String, u64> {
     let stats = engine.stats();
     let gossip = engine.membership_counters();
     [
@@ -511,7 +514,7 @@ fn mesh_metrics(counters: &crate::quic::MeshCounters, metrics: &mut Metrics) {
     }
 }
 
-fn partitions(engine: &Engine) -> PartitionsStatus {
+fn partitions(engine: EngineView<'_>) -> PartitionsStatus {
     let table = engine.table();
     PartitionsStatus {
         incarnation: table.incarnation.0,
@@ -536,7 +539,7 @@ fn partitions(engine: &Engine) -> PartitionsStatus {
 
 /// The number of replicas that this node has yet to receive since it entered its cluster. `was_caught_up` identifies the
 /// cluster in which there were last none; later moves of replicas don't count.
-fn pending_replicas(engine: &Engine, was_caught_up: &mut Incarnation) -> usize {
+fn pending_replicas(engine: EngineView<'_>, was_caught_up: &mut Incarnation) -> usize {
     let cluster = engine.table().incarnation;
     let pending = if *was_caught_up == cluster { 0 } else { engine.pending_replicas() };
     if pending == 0 && engine.is_ready() {
@@ -550,7 +553,7 @@ fn pending_replicas(engine: &Engine, was_caught_up: &mut Incarnation) -> usize {
 ///
 /// Once the node has been ready in a cluster, it stays ready while it rebuilds replicas that other nodes lost. All
 /// nodes rebuild at the same time, so otherwise no node would be ready.
-fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
+fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> Readiness {
     let table = engine.table();
     let mut reasons = Vec::new();
     match table.members.get(&engine.me()) {
@@ -566,7 +569,7 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
             reasons.push("no leader can commit changes: too few voters are reachable".to_owned());
         }
         Some(_) if let Some(reason) = engine.waits_for() => reasons.push(reason.to_string()),
-        Some(_) if engine.users_state() != ringdove_commands::session::UsersState::Known => {
+        Some(_) if engine.users_state() != ringdove_session::UsersState::Known => {
             reasons.push("the users of the ACL file are not in the cluster yet".to_owned());
         }
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {

@@ -8,7 +8,6 @@ use super::reply_queue::ReplyQueue;
 use super::status_requests::StatusRequests;
 use crate::admin_http::AdminSource;
 use ringdove_client::quic::ClientConnection;
-use ringdove_commands::session::{Backend, Call, Calls};
 use ringdove_core::client_wire::frame::OFFLINE;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
@@ -17,6 +16,7 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
+use ringdove_session::{Backend, Call, Calls};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
@@ -263,7 +263,7 @@ impl ClientHost for Host<'_> {
         // The request is answered once the partition table contains the map. The connection's task checks every new
         // table.
         self.maps.0.entry(name.to_owned()).or_default().push(request_id);
-        self.access.with(|engine, now| engine.open_map(now, name, defaults));
+        self.access.with(|engine, now| engine.admin(now).open_map(name, defaults));
     }
 
     fn subscribe(&mut self, call_id: CallId, is_pattern: bool, name: &[u8]) -> Poll<Result<(), String>> {

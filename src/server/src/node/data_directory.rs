@@ -7,7 +7,7 @@ use crate::journal::aside::Set;
 use crate::journal::disk;
 use crate::journal::replay_progress::ReplayProgress;
 use crate::journal::writer::JournalStatus;
-use ringdove_commands::session::JournalStats;
+use ringdove_session::JournalStats;
 use std::time::UNIX_EPOCH;
 
 /// The statistics for the admin server; `None` without a data directory.

@@ -23,7 +23,7 @@ use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
-use ringdove_engine::node::Summary;
+use ringdove_engine::interface::Summary;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt;

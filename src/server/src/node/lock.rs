@@ -11,8 +11,9 @@ use crate::handoff::{Flagged, Slots};
 use crate::journal::Journal;
 use parking_lot::MutexGuard;
 use ringdove_core::time::Now;
+use ringdove_engine::interface::Engine;
 use ringdove_engine::lane::{Job, Lane, LaneId, LaneSet, LaneStore};
-use ringdove_engine::node::{Engine, Output};
+use ringdove_engine::node::Output;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 
@@ -99,7 +100,7 @@ impl NodeCore {
         // The clock is read under the lock, so that the engine's time never goes back.
         let reading = self.0.clock.now();
         let now = match purpose {
-            Purpose::Read => locked.engine.cluster_now(reading),
+            Purpose::Read => locked.engine.view().cluster_now(reading),
             _ => locked.engine.clocks(reading),
         };
         let due =
@@ -114,7 +115,7 @@ impl NodeGuard<'_> {
     pub(super) fn write_journal(&mut self) {
         if let Locked { engine, journal: Some(journal), .. } = &mut *self.locked {
             journal.write(engine, self.now);
-            self.due.saving |= engine.has_unsaved() || journal.is_behind();
+            self.due.saving |= engine.view().has_unsaved() || journal.is_behind();
         }
     }
 
@@ -143,13 +144,13 @@ impl NodeGuard<'_> {
     }
 
     fn conclude_journal(&mut self) {
-        let is_full = || self.locked.engine.unwritten_bytes() >= UNWRITTEN_BYTES_MAX;
+        let is_full = || self.locked.engine.view().unwritten_bytes() >= UNWRITTEN_BYTES_MAX;
         if self.purpose == Purpose::Input || (self.purpose == Purpose::Commands && is_full()) {
             self.write_journal();
         }
         let Locked { engine, journal: Some(journal), .. } = &*self.locked else { return };
         // This must be stored before the lanes return, because their items may have moved to the engine's buffer.
-        let is_settled = engine.unwritten_bytes() == 0 && journal.required_sync(false).is_none();
+        let is_settled = engine.view().unwritten_bytes() == 0 && journal.required_sync(false).is_none();
         let flag = &self.due.core.0.is_journal_settled.0;
         if flag.load(Relaxed) != is_settled {
             flag.store(is_settled, Release);

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// [`Error::MapRefused`] if there are too many maps, [`Error::ClusterDown`] if the cluster doesn't create the map in
 /// time, or [`Error::ShutDown`] if the node stops.
 pub async fn open(core: NodeCore, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
-    core.with(|engine, now| engine.open_map(now, name, defaults));
+    core.with(|engine, now| engine.admin(now).open_map(name, defaults));
     wait_for_map(&core, name, Table::permanent_map_id).await
 }
 
@@ -29,10 +29,10 @@ pub async fn open(core: NodeCore, name: &str, defaults: MapDefaults) -> Result<M
 /// As for [`open`].
 pub(super) async fn create(core: NodeCore, name: &str) -> Result<MapId, Error> {
     core.with(|engine, now| match engine.table().level >= Level::TEMPORARY_MAPS {
-        true => engine.change_map(now, MapChange::Create(name.to_owned())),
-        false => {
-            engine.define_map(now, MapDefinition { name: name.to_owned(), defaults: MapDefaults::default() })
-        }
+        true => engine.admin(now).change_map(MapChange::Create(name.to_owned())),
+        false => engine
+            .admin(now)
+            .define_map(MapDefinition { name: name.to_owned(), defaults: MapDefaults::default() }),
     });
     wait_for_map(&core, name, Table::map_id).await
 }
@@ -42,10 +42,10 @@ pub(super) async fn create(core: NodeCore, name: &str) -> Result<MapId, Error> {
 /// # Errors
 /// [`Error::ClusterDown`] if the cluster doesn't decide in time, or [`Error::ShutDown`] if the node stops.
 pub(super) async fn destroy(core: NodeCore, map: MapId) -> Result<(), Error> {
-    core.with(|engine, now| engine.change_map(now, MapChange::Destroy(map)));
+    core.with(|engine, now| engine.admin(now).change_map(MapChange::Destroy(map)));
     if let Err(error) = wait_for(&core, |table| (!table.is_temporary(map)).then_some(())).await {
         // A late request would delete the keys that clients write after they have been told of the failure.
-        core.with(|engine, _| engine.drop_map_change(&MapChange::Destroy(map)));
+        core.with(|engine, now| engine.admin(now).drop_map_change(&MapChange::Destroy(map)));
         return Err(error);
     }
     raft_tasks::wait_for_all_members(&core).await;
@@ -58,11 +58,11 @@ pub(super) async fn destroy(core: NodeCore, map: MapId) -> Result<(), Error> {
 /// [`Error::ClusterDown`] if the node does not reach a majority of the members in time.
 pub(super) async fn refresh(core: NodeCore) -> Result<(), Error> {
     let since_us = core.with(|engine, now| {
-        engine.ask_for_tables();
+        engine.admin(now).ask_for_tables();
         now.mono_us
     });
     let waiting = async {
-        while !core.with(|engine, _| engine.has_newest_table(since_us)) {
+        while !core.with(|engine, now| engine.admin(now).has_newest_table(since_us)) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };

@@ -14,7 +14,7 @@
 //! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
-//! - `surveys`: asks other members to count their keys or to sync their journals.
+//! - `surveys`: waits for the answers of other members, also for those of level 4.
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
@@ -51,7 +51,6 @@ mod reclamation;
 pub mod reply_queue;
 mod requests;
 pub mod resp;
-mod restart;
 mod seeds;
 pub mod serve;
 pub mod status_requests;
@@ -66,14 +65,15 @@ use crate::raft::Loaded;
 use crate::turn::Turn;
 use lock::{Locked, Purpose};
 use parking_lot::Mutex;
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::ids::{Incarnation, VoterId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
 use ringdove_core::time::Now;
+use ringdove_engine::interface::{Engine, EngineView, Summary};
 use ringdove_engine::lane::Lane;
-use ringdove_engine::node::{Engine, Output, Summary};
-use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::node::Output;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -125,6 +125,7 @@ struct Shared {
     next_sink: AtomicU64,
     log_orders: mpsc::UnboundedSender<LogOrder>,
     queries: mpsc::UnboundedSender<Arc<Query>>,
+    inquiries: surveys::Inquiries,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
     /// Has one receiver for each connection that waits for the reply to `RD.LEFT`.
@@ -190,6 +191,7 @@ impl NodeCore {
             next_sink: AtomicU64::new(ConnectionId::first_of(engine.me()).0),
             log_orders,
             queries,
+            inquiries: surveys::Inquiries::new(),
             tables: watch::Sender::new(engine.table().clone()),
             left: watch::Sender::default(),
             leave_waiters: watch::Sender::default(),
@@ -214,9 +216,9 @@ impl NodeCore {
 
     /// Reads the engine's state under the node lock. `read` must not use the `NodeCore` to reach the engine or the
     /// journal.
-    pub fn inspect<R>(&self, read: impl FnOnce(&Engine, Now) -> R) -> R {
+    pub fn inspect<R>(&self, read: impl FnOnce(EngineView<'_>, Now) -> R) -> R {
         let guard = self.lock(Purpose::Read);
-        read(&guard.locked.engine, guard.now)
+        read(guard.locked.engine.view(), guard.now)
     }
 
     /// The threads that serve clients.
@@ -331,14 +333,14 @@ impl NodeCore {
     /// Ticks the engine whenever it is due, and frees memory in between.
     pub async fn run_ticker(self) {
         loop {
-            let wake_us = self.inspect(|engine, _| engine.next_wake_us());
+            let wake_us = self.lock(Purpose::Read).locked.engine.next_wake_us();
             let wait_us = || self.inspect(|_, now| wake_us.saturating_sub(now.mono_us));
             reclamation::free_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
             let has_hung_lane = self.with(|engine, now| {
-                self.sample_memory(engine.bytes_used());
+                self.sample_memory(engine.view().bytes_used());
                 engine.tick(now);
-                engine.has_hung_lane()
+                engine.view().has_hung_lane()
             });
             if has_hung_lane {
                 self.stay_silent_while_hung();
@@ -393,6 +395,10 @@ impl NodeCore {
                 }
             }
             Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
+            Output::AskEarlierBuild(node, query) => {
+                tokio::task::spawn_local(self.clone().ask_earlier_build(mesh.clone(), node, query));
+            }
+            Output::Found(id, finding) => self.0.inquiries.finish(id, *finding),
             Output::Query(query) => drop(self.0.queries.send(query)),
             Output::Send(peer, class, frame) => {
                 // The frame is dropped if there is no link or the queue is full. The engine retransmits it.

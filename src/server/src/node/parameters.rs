@@ -5,8 +5,8 @@ use crate::config::tuning::{Tuning, integer};
 use crate::config::{
     Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of,
 };
-use ringdove_commands::session::{ConfigSetError, STREAM_BLOCK_LEN};
 use ringdove_core::table::REPLICAS_MAX;
+use ringdove_session::{ConfigSetError, STREAM_BLOCK_LEN};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,17 +1,20 @@
 //! Connects the engine to the journal in the data directory. This module replays the journal at startup, runs syncing
 //! and compaction in the background, and lets connections wait for the disk before they send replies.
 
+use super::LogOrder;
 use super::NodeCore;
 use super::lock::{Locked, Purpose};
-use super::restart::Findings;
 use crate::journal::directory::{DirectoryError, RESTORE};
 use crate::journal::reader::{self, PositionedItems, ScanResult};
 use crate::journal::replay_progress::ReplayProgress;
 use crate::journal::writer::JournalStatus;
 use crate::journal::{Directory, Journal, SyncPolicy, preallocation};
+use crate::raft::{FILE_NAME, Loaded};
 use ringdove_core::time::Now;
-use ringdove_engine::journal::{ItemError, Position, ReplayError};
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::Engine;
+use ringdove_engine::interface::{Findings, Replay, Unusable};
+use ringdove_engine::journal::{ItemError, Position};
+use ringdove_engine::persistence::ReplayError;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -67,7 +70,11 @@ impl NodeCore {
     ///
     /// # Errors
     /// A message that explains why the node can't use the directory.
-    pub(super) async fn load(&self, directory: Directory, options: LoadOptions) -> Result<(), String> {
+    pub(super) async fn load(
+        &self,
+        (directory, mut replay): (Directory, Replay),
+        options: LoadOptions,
+    ) -> Result<(), String> {
         let path = directory.path().to_owned();
         let mut replay_progress = ReplayProgress::begin(&directory).map_err(|error| error.to_string())?;
         let show = |replay_progress: &ReplayProgress| {
@@ -79,7 +86,7 @@ impl NodeCore {
             false => (directory, false),
         };
         if is_damaged {
-            self.with(|engine, _| engine.accept_gaps());
+            self.with(|engine, _| replay.accept_gaps(engine));
         }
         let (batches, mut read_ahead) = mpsc::channel::<Vec<PositionedItems>>(AHEAD_MAX);
         let (done, read): (_, Read) = oneshot::channel();
@@ -99,15 +106,17 @@ impl NodeCore {
         while let Some(batch) = read_ahead.recv().await {
             if self.inspect(|engine, _| engine.bytes_used()) >= preallocation::LOADED_BYTES_MIN {
                 let blocks = blocks.get_or_insert_with(preallocation::blocks);
-                self.with(|engine, _| engine.stock(|| blocks.try_recv().ok()));
+                self.with(|engine, _| replay.stock(engine, || blocks.try_recv().ok()));
             }
             for (at, frame) in batch {
-                self.with(|engine, now| engine.replay(now, at, &frame)).map_err(|error| match error {
-                    ReplayError::Item(ItemError::Unknown(_)) => {
-                        format!("{}: {error}: install the version that wrote it", path.display())
-                    }
-                    _ => format!("{}: the journal is inconsistent ({error}). {RESTORE}", path.display()),
-                })?;
+                self.with(|engine, now| replay.apply(engine, now, at, &frame)).map_err(
+                    |error| match error {
+                        ReplayError::Item(ItemError::Unknown(_)) => {
+                            format!("{}: {error}: install the version that wrote it", path.display())
+                        }
+                        _ => format!("{}: the journal is inconsistent ({error}). {RESTORE}", path.display()),
+                    },
+                )?;
                 replay_progress.has_replayed(at, frame.len());
             }
             // Free deleted data now: replay deletes much faster than clients did, and later entries need the memory.
@@ -125,34 +134,37 @@ impl NodeCore {
             return Err("the thread that read the data directory has ended".to_owned());
         };
         let (directory, found) = read.map_err(|error| error.to_string())?;
-        if let Some(first) = found.segments.first()
-            && !is_damaged
-            && self.inspect(|engine, _| engine.lacks_segments(first.base))
-        {
-            let path = first.path.clone();
-            return Err(DirectoryError::MissingSegments { path }.to_string());
-        }
-        if is_damaged && self.inspect(|engine, _| engine.lacks_table()) {
-            let reason =
-                "the damaged parts contain the partition table, which is needed to read the remaining data";
-            return Err(format!("{}: {reason}. {RESTORE}", path.display()));
-        }
         let ScanResult { torn_bytes, damaged_bytes, .. } = found;
-        let findings =
-            Findings { is_damaged, is_torn: torn_bytes > 0, is_moved: options.is_moved, end: found.end };
-        let arrival = self.examine(&directory, findings).await?;
-        let level = self.inspect(|engine, _| engine.journaled_level());
-        let journal =
-            Journal::start(directory, found, options.policy, level).map_err(|error| error.to_string())?;
+        let findings = Findings {
+            first: found.segments.first().map(|first| first.base),
+            end: found.end,
+            is_torn: torn_bytes > 0,
+            has_rebooted: !directory.previous_use().is_same_boot,
+            is_copy: directory.previous_use().is_copy,
+            is_moved: options.is_moved,
+        };
+        let read = self.with(|engine, _| replay.finish(engine, findings)).map_err(|unusable| match unusable {
+            Unusable::MissingSegments => DirectoryError::MissingSegments { path: found.segments[0].path.clone() }.to_string(),
+            Unusable::MissingTable => format!(
+                "{}: the damaged parts contain the partition table, which is needed to read the remaining data. {RESTORE}",
+                path.display()
+            ),
+        })?;
+        let loaded = Loaded::read(&path).await.map_err(|error| {
+            format!("{}: cannot use the Raft log: {error}", path.join(FILE_NAME).display())
+        })?;
+        let (log, keys) = (loaded.as_ref().and_then(Loaded::summary), read.keys);
+        loaded.into_iter().for_each(|loaded| self.order(LogOrder::Keep(Box::new(loaded))));
+        let journal = Journal::start(directory, found, options.policy, read.level)
+            .map_err(|error| error.to_string())?;
         self.lock(Purpose::Upkeep).locked.journal = Some(journal);
-        let keys = self.inspect(|engine, _| engine.loaded_keys());
         replay_progress.end();
         show(&replay_progress);
-        let has_data = self.with(|engine, now| engine.resume(now, arrival));
+        let resumed = self.with(|engine, now| read.resume(engine, now, log));
         // Nothing may be awaited between `resume` and this step, because the node must not rejoin its cluster yet.
         self.with_journal_and_engine(|journal, engine, now| {
             journal.note_beginning(engine);
-            journal.finish_interrupted_rewrite(engine, now);
+            journal.finish_interrupted_rewrite(&resumed, engine, now);
         });
         self.0.flush.0.notify();
         // `record_use` erases the evidence that the directory is a copy, so the journal must record that fact on disk
@@ -160,7 +172,7 @@ impl NodeCore {
         if self.wait_all_synced().await.is_ok() {
             self.with_journal(|journal| journal.directory().record_use());
         }
-        if has_data {
+        if resumed.is_member {
             let (mib, ms) = (replay_progress.bytes() >> 20, replay_progress.duration().as_millis() as u64);
             tracing::info!(path = %path.display(), keys, mib, ms, "read the data directory");
         }
@@ -252,7 +264,7 @@ impl NodeCore {
     /// Writes the replicas received from other nodes to the journal. Their senders wait until all the data is on disk.
     async fn save_received_replicas(&self) {
         while self.with_journal_and_engine(|journal, engine, now| {
-            engine.has_unsaved() && !journal.is_full() && journal.compact_step(engine, now)
+            engine.view().has_unsaved() && !journal.is_full() && journal.compact_step(engine, now)
         }) {
             // Let client requests run between steps.
             tokio::task::yield_now().await;
@@ -264,7 +276,7 @@ impl NodeCore {
             self.with_journal(|journal| (!journal.is_stalled()).then(|| (journal.end(), journal.syncs())));
         let Some((end, waits)) = unsynced else { return };
         if !waits || self.wait_synced(end).await.is_ok() {
-            self.with(|engine, _| engine.synced(end));
+            self.with(|engine, _| engine.journal().synced(end));
         }
     }
 
@@ -371,7 +383,7 @@ impl NodeCore {
         }
         let required_sync = {
             let mut guard = self.lock(Purpose::Commands);
-            if guard.locked.engine.unwritten_bytes() > 0 {
+            if guard.locked.engine.view().unwritten_bytes() > 0 {
                 guard.write_journal();
             }
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(has_changed))
@@ -433,7 +445,7 @@ impl NodeCore {
         self.written_by(deadline).await?;
         self.wait_all_synced().await?;
         // The frame that holds the end marker records that everything before it is on disk.
-        self.with(|engine, _| engine.end_journal());
+        self.with(|engine, _| engine.journal().write_stop());
         self.written_by(deadline).await?;
         self.wait_all_synced().await?;
         let is_removed = self.with_journal(|journal| journal.is_removed());

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Waits up to `TIMEOUT` until all connected members have the partition table changes that the local node requested.
 pub async fn wait_for_all_members(core: &NodeCore) {
     let waiting = async {
-        while !core.with(|engine, _| engine.is_agreed_everywhere()) {
+        while !core.with(|engine, now| engine.admin(now).is_agreed_everywhere()) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
@@ -29,7 +29,7 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
     let mut tables = core.tables();
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let number = loop {
-        match core.with(|engine, _| engine.swap(databases)) {
+        match core.with(|engine, now| engine.admin(now).swap(databases)) {
             Ok(number) => break number,
             Err(SwapError::Busy) if tokio::time::Instant::now() < deadline => {
                 let _changed = tokio::time::timeout_at(deadline, tables.changed()).await;
@@ -47,7 +47,7 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
     match tokio::time::timeout_at(deadline, swapped).await {
         Ok(Ok(_)) => "+OK\r\n",
         _ => {
-            core.with(|engine, _| engine.drop_swap(number));
+            core.with(|engine, now| engine.admin(now).drop_swap(number));
             "-INDOUBT The databases may have been swapped, or may be soon\r\n"
         }
     }
@@ -111,7 +111,7 @@ async fn watch_disk(core: NodeCore, mut synced: watch::Receiver<Synced>) {
     while synced.changed().await.is_ok() {
         let Synced { voter, writes, failure } = synced.borrow_and_update().clone();
         match failure {
-            None => core.with(|engine, _| engine.log_written(voter, writes)),
+            None => core.with(|engine, _| engine.journal().log_written(voter, writes)),
             Some(reason) => {
                 return core.end(format!(
                     "the Raft log in the data directory can't be written ({reason}): check the disk, then start the node again"
@@ -128,7 +128,7 @@ async fn watch_space(core: NodeCore, mut spaces: watch::Receiver<Space>) {
     let mut before = Space::Ample;
     loop {
         let space = *spaces.borrow_and_update();
-        core.with(|engine, _| engine.set_raft_log_full(space != Space::Ample));
+        core.with(|engine, _| engine.journal().set_raft_log_full(space != Space::Ample));
         match space {
             _ if space == before => {}
             Space::Ample => tracing::info!("the Raft log has enough disk space again"),

@@ -20,10 +20,12 @@ use ringdove_core::client_wire::{SessionLimits, frame};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{Member, MemberStatus};
+use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::{Engine, Replay};
 use ringdove_engine::lane::LANES_MAX;
 use ringdove_engine::membership::MembershipConfig;
-use ringdove_engine::node::{Engine, UnreplicatedData};
+use ringdove_engine::node::UnreplicatedData;
 use ringdove_store::record;
 use std::cell::OnceCell;
 use std::io;
@@ -206,11 +208,9 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     );
     engine.set_stopwatch(Arc::new(clock.clone()));
     if let Some(file) = &config.acl_file {
-        engine.set_acl_file(file.users());
+        engine.admin(Now::default()).set_acl_file(file.users());
     }
-    if directory.is_some() {
-        engine.begin_replay();
-    }
+    let directory = directory.map(|directory| (directory, engine.begin_replay()));
     let (core, orders) = NodeCore::new(engine, clock, threads, is_embedded || thread_count > 1);
     let (clients, client_connections) = mpsc::unbounded_channel();
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));
@@ -225,7 +225,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
         tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
     ];
-    let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
+    let front = RespServer::start(core.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
     tasks.push(tokio::task::spawn_local(front.clone().watch_users()));
@@ -282,7 +282,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
 }
 
 /// Loads the data directory, if there is one, and then joins or forms a cluster.
-async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, directory: Option<Directory>) {
+async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, directory: Option<(Directory, Replay)>) {
     if let Some(directory) = directory {
         let (is_moved, skips_damage) = (config.data_moved, config.data_damaged);
         let options = LoadOptions { policy: config.sync, is_moved, skips_damage };
@@ -368,7 +368,7 @@ impl RunningNode {
             return true;
         }
         let mut left = self.core.left();
-        self.core.with(|engine, now| engine.leave(now));
+        self.core.with(|engine, now| engine.admin(now).leave());
         loop {
             if *left.borrow_and_update() {
                 break;
@@ -401,7 +401,7 @@ impl RunningNode {
         self.log.resign().await;
         let (mut left_before, mut progress) = (usize::MAX, Instant::now());
         loop {
-            let left = self.core.with(|engine, now| engine.prepare_stop(now));
+            let left = self.core.with(|engine, now| engine.admin(now).prepare_stop());
             // The partitions of a busy lane can only be handed over when its job has ended.
             if left != left_before || self.core.has_job_from_before_stop() {
                 (left_before, progress) = (left, Instant::now());
@@ -411,7 +411,7 @@ impl RunningNode {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        self.core.with(|engine, now| engine.announce_stop(now));
+        self.core.with(|engine, now| engine.admin(now).announce_stop());
     }
 
     /// Stops the node once Redis clients have received the replies to their commands, or after a timeout. Without a
@@ -432,7 +432,7 @@ impl RunningNode {
         match self.core.has_failed() {
             // The journal has failed, so no reply can be sent. Let the other nodes take over immediately.
             true => {
-                self.core.with(|engine, now| engine.announce_stop(now));
+                self.core.with(|engine, now| engine.admin(now).announce_stop());
                 tokio::time::sleep(GOODBYE_TIME).await;
             }
             false => self.front.close().await,

@@ -1,188 +1,103 @@
-//! Questions that a node asks other members on behalf of a Redis client: whether they are alive, how many keys they
-//! hold, and whether their journals are synced. They belong to level 4.
+//! Lets the server's tasks wait for the engine's surveys, and exchanges queries with nodes of level 4.
 //!
-//! The questions travel as requests of the mesh, like the messages of Raft. A node has at most one survey of each kind
-//! in progress, which all waiting clients share, so that clients cannot crowd Raft out.
+//! Such a node counts its keys and syncs its journal only when it receives a request of the mesh, which is how the
+//! messages of Raft travel too.
 
 use super::NodeCore;
 use crate::quic::Mesh;
 use bytes::Bytes;
-use futures_util::future::join_all;
-use ringdove_commands::session::KeyCounts;
-use ringdove_core::ids::{Level, NodeId};
-use ringdove_engine::node::Engine;
-use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
+use parking_lot::Mutex;
+use ringdove_core::clients::{Query, Question, Tally};
+use ringdove_core::ids::NodeId;
+use ringdove_engine::node::{Finding, Inquiry, InquiryId};
+use ringdove_session::KeyCounts;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, oneshot};
 
-/// The requests. No request of Raft begins with their first byte.
+/// The requests of level 4. No request of Raft begins with their first byte.
 const COUNT_KEYS: &[u8] = &[0x85, 1];
 const SYNC_JOURNAL: &[u8] = &[0x85, 2];
 const PROBE: &[u8] = &[0x85, 3];
+/// No survey waits for longer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most requests at a time, so that clients cannot crowd Raft out.
+const REQUESTS_MAX: usize = 8;
 
-/// How long INFO and SENTINEL wait for another member. Clients send both when they connect, with short timeouts. A
-/// client may wait twice as long, because it first waits for the survey in progress.
-const SHORT_TIMEOUT: Duration = Duration::from_millis(150);
-/// How long a member may take to sync its journal.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+/// The inquiries that tasks are waiting for.
+pub(super) struct Inquiries {
+    waiting: Mutex<(InquiryId, BTreeMap<InquiryId, oneshot::Sender<Finding>>)>,
+    requests: Semaphore,
+}
+
+impl Inquiries {
+    pub(super) fn new() -> Inquiries {
+        Inquiries { waiting: Mutex::default(), requests: Semaphore::new(REQUESTS_MAX) }
+    }
+
+    /// Passes a result to its task.
+    pub(super) fn finish(&self, id: InquiryId, finding: Finding) {
+        if let Some(task) = self.waiting.lock().1.remove(&id) {
+            let _timed_out = task.send(finding);
+        }
+    }
+}
 
 /// Whether a request of another member is a question of this module.
 pub fn is_question(request: &[u8]) -> bool {
     [COUNT_KEYS, SYNC_JOURNAL, PROBE].contains(&request)
 }
 
-/// Answers a question of another member.
+/// Answers a question of a node of level 4.
 pub async fn answer(core: &NodeCore, question: &[u8]) -> Bytes {
     let encoded = match question {
         COUNT_KEYS => {
-            let KeyCounts { keys, expiring, subexpiring } = core.inspect(|engine, _| own_keys(engine));
+            let KeyCounts { keys, expiring, subexpiring } = core.inspect(|engine, _| engine.key_counts());
             postcard::to_stdvec(&[keys, expiring, subexpiring])
         }
-        SYNC_JOURNAL => postcard::to_stdvec(&sync_own(core).await),
+        SYNC_JOURNAL => postcard::to_stdvec(&core.sync_journal().await),
         _ => postcard::to_stdvec(&true),
     };
     encoded.unwrap_or_default().into()
 }
 
-/// The keys in the partitions that this node is the primary of.
-fn own_keys(engine: &Engine) -> KeyCounts {
-    KeyCounts {
-        keys: engine.keys_of_databases(),
-        expiring: engine.expiring_of_databases(),
-        subexpiring: engine.subexpiring_of_databases(),
-    }
-}
-
-/// Syncs this node's journal. Returns false if there is none, or if it can't be written.
-async fn sync_own(core: &NodeCore) -> bool {
-    // Write the changes that the engine still holds.
-    core.with(|_, _| ());
-    core.journal_status().is_some_and(|journal| !journal.is_removed) && core.wait_all_synced().await.is_ok()
-}
-
-async fn ask<T: DeserializeOwned>(
-    core: &NodeCore,
-    mesh: &Mesh,
-    node: NodeId,
-    question: &'static [u8],
-    timeout: Duration,
-) -> Option<T> {
-    let understands = core.inspect(|engine, _| engine.peers().builds.level(node) >= Level::SCRIPTS);
-    let mesh = understands.then_some(mesh)?;
-    postcard::from_bytes(&mesh.request(node, Bytes::from_static(question), timeout).await.ok()?).ok()
-}
-
-/// The result of the latest survey of one kind, and the time at which that survey began.
-#[derive(Default)]
-struct Shared<T>(Mutex<Option<(Instant, T)>>);
-
-impl<T: Clone> Shared<T> {
-    /// Returns the result of a survey that began after this call. Runs `survey` unless another caller has run one.
-    async fn fresh(&self, survey: impl Future<Output = T>) -> T {
-        let asked_at = Instant::now();
-        let mut latest = self.0.lock().await;
-        match &*latest {
-            Some((began_at, result)) if *began_at > asked_at => result.clone(),
-            _ => latest.insert((Instant::now(), survey.await)).1.clone(),
-        }
-    }
-}
-
-/// How far all acknowledged writes are on disk.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Durability {
-    /// Whether the primary of every partition has synced its journal.
-    pub on_primaries: bool,
-    /// The number of other replicas that have synced their journals, as the minimum over all partitions.
-    pub replicas: usize,
-    /// The names of the members with in-sync replicas that have not confirmed.
-    pub unconfirmed: Vec<String>,
-}
-
-/// The surveys of one node. They run on the links thread.
-pub struct Surveys {
-    mesh: Mesh,
-    /// The member that has answered the latest probe.
-    alive: Shared<Option<NodeId>>,
-    keys: Shared<KeyCounts>,
-    durability: Shared<Durability>,
-}
-
-impl Surveys {
-    /// Surveys that reach the other members through `mesh`.
-    pub fn new(mesh: Mesh) -> Surveys {
-        Surveys { mesh, alive: Shared::default(), keys: Shared::default(), durability: Shared::default() }
-    }
-
-    /// Whether `node` has answered a request that was sent after this call.
-    pub async fn probe(&self, core: &NodeCore, node: NodeId) -> bool {
-        let survey = async { ask::<bool>(core, &self.mesh, node, PROBE, SHORT_TIMEOUT).await.map(|_| node) };
-        self.alive.fresh(survey).await == Some(node)
-    }
-
-    /// Counts the keys of the whole cluster. For a primary that doesn't answer in time, the count is the one that the
-    /// primary reported last, which says nothing about expiry times.
-    pub async fn count_keys(&self, core: &NodeCore) -> KeyCounts {
-        let of_primary =
-            async |node: NodeId| match ask::<[_; 3]>(core, &self.mesh, node, COUNT_KEYS, SHORT_TIMEOUT).await
-            {
-                Some([keys, expiring, subexpiring]) => KeyCounts { keys, expiring, subexpiring },
-                None => core.inspect(|engine, _| {
-                    let mut counts = KeyCounts::default();
-                    for load in engine.peers().get(node).iter().flat_map(|peer| &peer.databases) {
-                        counts.keys[usize::from(load.number)] = load.keys;
-                    }
-                    counts
-                }),
-            };
-        let survey = async {
-            let (me, table, mut counts) =
-                core.inspect(|engine, _| (engine.me(), engine.table().clone(), own_keys(engine)));
-            let primaries = table.partitions.iter().map(|assignment| assignment.primary);
-            let others: BTreeSet<NodeId> =
-                primaries.filter(|&node| node != me && table.is_live(node)).collect();
-            join_all(others.into_iter().map(of_primary)).await.iter().for_each(|other| counts.add(other));
-            counts
+impl NodeCore {
+    /// Asks other members, and waits for the result.
+    pub(super) async fn inquire(&self, inquiry: Inquiry) -> Finding {
+        let (task, finding) = oneshot::channel();
+        let id: InquiryId = {
+            let (last, tasks) = &mut *self.0.inquiries.waiting.lock();
+            last.0 += 1;
+            tasks.insert(*last, task);
+            *last
         };
-        self.keys.fresh(survey).await
+        self.with(|engine, now| engine.inquire(now, id, inquiry));
+        finding.await.unwrap_or_default()
     }
 
-    /// Makes all members with in-sync replicas sync their journals. A replica has journaled every acknowledged write, so
-    /// those writes are then on its disk.
-    pub async fn sync_journals(&self, core: &NodeCore) -> Durability {
-        let survey = async {
-            let (me, table) = core.inspect(|engine, _| (engine.me(), engine.table().clone()));
-            let holders: BTreeSet<NodeId> =
-                table.partitions.iter().flat_map(|held| held.isr.clone()).collect();
-            let confirm = async |&node: &NodeId| {
-                let is_synced = match node == me {
-                    true => sync_own(core).await,
-                    false => ask(core, &self.mesh, node, SYNC_JOURNAL, SYNC_TIMEOUT).await.unwrap_or(false),
-                };
-                is_synced.then_some(node)
-            };
-            let mut synced: BTreeSet<NodeId> =
-                join_all(holders.iter().map(confirm)).await.into_iter().flatten().collect();
-            // A node with a stale table may have asked members that lack recent writes.
-            let (is_current, table) = core.inspect(|engine, _| {
-                (engine.sees_majority() && engine.table().is_live(me), engine.table().clone())
-            });
-            synced.retain(|_| is_current);
-            let replicas = table.partitions.iter().map(|held| {
-                held.isr.iter().filter(|node| **node != held.primary && synced.contains(node)).count()
-            });
-            Durability {
-                on_primaries: is_current
-                    && table.partitions.iter().all(|held| synced.contains(&held.primary)),
-                replicas: replicas.min().unwrap_or(0),
-                unconfirmed: holders
-                    .difference(&synced)
-                    .map(|&node| table.name_of(node).to_string())
-                    .collect(),
+    /// Syncs this node's journal. Returns false if there is none, or if it can't be written.
+    pub(super) async fn sync_journal(&self) -> bool {
+        // Write the changes that the engine still holds.
+        self.with(|_, _| ());
+        self.journal_status().is_some_and(|journal| !journal.is_removed)
+            && self.wait_all_synced().await.is_ok()
+    }
+
+    /// Sends a query to a node of level 4, and passes the answer to the engine.
+    pub(super) async fn ask_earlier_build(self, mesh: Mesh, node: NodeId, query: Arc<Query>) {
+        let counts: bool = query.question == Question::CountKeys;
+        let ask = async {
+            let _permit = self.0.inquiries.requests.acquire().await.ok()?;
+            let request = Bytes::from_static(if counts { COUNT_KEYS } else { SYNC_JOURNAL });
+            let answer = mesh.request(node, request, REQUEST_TIMEOUT).await.ok()?;
+            if !counts {
+                return Some(Tally::of(postcard::from_bytes::<bool>(&answer).ok()?.into()));
             }
+            let [keys, expiring, subexpiring] = postcard::from_bytes(&answer).ok()?;
+            Some(KeyCounts { keys, expiring, subexpiring }.to_tally())
         };
-        self.durability.fresh(survey).await
+        let tally: Option<Tally> = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.ok().flatten();
+        self.with(|engine, now| engine.query_answered(now, node, &query, tally));
     }
 }

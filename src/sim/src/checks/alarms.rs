@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 
 pub(super) fn silent(cluster: &Cluster) -> Finding {
     for (node, sim) in &cluster.nodes {
-        let stats = sim.engine.stats();
+        let stats = sim.engine.view().stats();
         let alarms = [
             ("digest_mismatches", stats.digest_mismatches),
             ("snapshot_mismatches", stats.snapshot_mismatches),

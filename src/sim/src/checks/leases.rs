@@ -37,7 +37,7 @@ fn alone(seen: Observation<'_>, committed: Sequence) -> Finding {
     let Observation { cluster, node, incarnation, partition, .. } = seen;
     for (&other, sim) in &cluster.nodes {
         let engine = &sim.engine;
-        let theirs = (engine.table().incarnation, engine.partitions().get(partition.id.index()));
+        let theirs = (engine.table().incarnation, engine.view().partitions().get(partition.id.index()));
         let (their_incarnation, Some(former)) = theirs else { continue };
         let Role::Primary(primary) = &former.role else { continue };
         let is_earlier = (their_incarnation, former.epoch) < (incarnation, partition.epoch);
@@ -57,7 +57,7 @@ fn alone(seen: Observation<'_>, committed: Sequence) -> Finding {
             continue;
         }
         let alone = followers.peek().is_none();
-        if !alone && followers.all(|follower| now_us < engine.peers().lease_until_us(follower.node)) {
+        if !alone && followers.all(|follower| now_us < engine.view().peers().lease_until_us(follower.node)) {
             return Err(format!(
                 "{} {} at {node} has committed {}, {other} may still read in {}",
                 partition.id, partition.epoch, committed, former.epoch

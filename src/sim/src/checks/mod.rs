@@ -30,7 +30,7 @@ pub use transactions::{locked_partitions, unfinished_transaction};
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
 use ringdove_core::table::Table;
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::EngineView;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,7 +65,7 @@ pub(crate) type Finding = Result<(), String>;
 pub(crate) struct Observation<'c> {
     pub(crate) cluster: &'c Cluster,
     pub(crate) node: NodeId,
-    pub(crate) engine: &'c Engine,
+    pub(crate) engine: EngineView<'c>,
     pub(crate) incarnation: Incarnation,
     pub(crate) partition: &'c Partition,
     /// The partition tables that the node has had since the last check. At least some of its lanes (groups of

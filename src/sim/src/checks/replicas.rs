@@ -5,7 +5,7 @@ use super::{Finding, Observation};
 use crate::cluster::SimNode;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::Table;
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::EngineView;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The nodes that were seen with a complete replica.
@@ -53,7 +53,7 @@ impl Replicas {
             |other| listed(other) && cluster.agreed().is_some_and(|now| !lists(now, other)) && !relied(other);
         // Also count a replica whose holder dropped it to join a later incarnation (generation) of the cluster, which
         // `node` does not know of yet.
-        let moved = |other, engine: &Engine| listed(other) && engine.table().incarnation > incarnation;
+        let moved = |other, engine: EngineView<'_>| listed(other) && engine.table().incarnation > incarnation;
         let others = || cluster.nodes.iter().filter(|(other, _)| **other != node);
         let last = |sim: &SimNode| {
             let other = sim.partition(partition.id);
@@ -62,7 +62,7 @@ impl Replicas {
         let complete: BTreeSet<NodeId> = others()
             .filter(|(other, sim)| {
                 let held = last(sim).is_some_and(|last| last >= committed);
-                held || counted_out(**other) || moved(**other, &sim.engine)
+                held || counted_out(**other) || moved(**other, sim.engine.view())
             })
             .map(|(other, _)| *other)
             .collect();

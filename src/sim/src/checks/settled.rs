@@ -124,7 +124,7 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
 /// The primary's view of the other replicas of a partition.
 fn followers(cluster: &Cluster, id: PartitionId, assignment: &Assignment) -> String {
     let primary = cluster.nodes.get(&assignment.primary);
-    let primary = primary.and_then(|sim| sim.engine.partitions().get(id.index()));
+    let primary = primary.and_then(|sim| sim.engine.view().partitions().get(id.index()));
     match primary.map(|primary| (&primary.role, &primary.replica)) {
         Some((Role::Primary(primary), Some(replica))) => {
             format!("at {} of {}, followed by {:?}", replica.commit, replica.last, primary.followers)

@@ -74,7 +74,7 @@ impl Cluster {
 
     /// Dials the address of a lost peer, where another process may have started meanwhile.
     pub(super) fn find_replacement(&mut self, node: NodeId, peer: NodeId) {
-        let Some(addr) = self.nodes.get(&peer).map(|sim| sim.engine.member().quic) else { return };
+        let Some(addr) = self.nodes.get(&peer).map(|sim| sim.engine.view().member().quic) else { return };
         if !self.proves_deaths || self.lives(peer) {
             return;
         }

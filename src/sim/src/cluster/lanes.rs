@@ -6,8 +6,8 @@ use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::time::Now;
+use ringdove_engine::interface::Engine;
 use ringdove_engine::lane::{Lane, LaneId, LaneSet, LaneStore};
-use ringdove_engine::node::Engine;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -45,12 +45,14 @@ pub fn submit_in_lane(
     op: &Op<'_>,
     out: &mut Vec<u8>,
 ) -> Option<Submitted> {
-    let store = engine.partitions().store()?.clone();
-    let id =
-        engine.summary().led_lane(op.partition).filter(|_| !engine.partitions().is_busy(op.partition))?;
+    let store = engine.view().partitions().store()?.clone();
+    let id = engine
+        .summary()
+        .led_lane(op.partition)
+        .filter(|_| !engine.view().partitions().is_busy(op.partition))?;
     engine.release_lanes();
     let mut lane = store.take(id);
-    let submitted = lane.submit(engine.machine_time(now), request_id, op, out);
+    let submitted = lane.submit(engine.view().machine_time(now), request_id, op, out);
     store.put(id, lane);
     submitted
 }
@@ -59,7 +61,7 @@ impl SimNode {
     /// One of the node's partitions, even if its lane is lent to a job.
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         let in_job = || self.jobs.values().find_map(|job| Some(job.lane().get_with_state(id)?.0));
-        self.engine.partitions().get(id.index()).or_else(in_job)
+        self.engine.view().partitions().get(id.index()).or_else(in_job)
     }
 }
 

@@ -4,8 +4,8 @@ use super::{Cluster, NodeSpec, SimNode};
 use crate::network::NetworkConfig;
 use ringdove_core::ids::{NodeId, VoterId};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::Engine;
 use ringdove_engine::membership::MembershipConfig;
-use ringdove_engine::node::Engine;
 
 impl Cluster {
     /// The cluster that results if all processes are killed now, and all machines start again. The machine whose
@@ -38,7 +38,8 @@ impl Cluster {
             else {
                 continue;
             };
-            let node_spec = NodeSpec { machine, weight: user.engine.member().weight, clock: user.clock };
+            let node_spec =
+                NodeSpec { machine, weight: user.engine.view().member().weight, clock: user.clock };
             let node = second.start_unlinked(node_spec, false);
             started.iter().for_each(|&other| second.connect(node, other));
             started.push(node);

@@ -139,8 +139,8 @@ impl Faults {
             if !cluster.lives(node) {
                 continue;
             }
-            let is_ready =
-                cluster.runs(node) && cluster.input(node, |engine, now| engine.prepare_stop(now)) == 0;
+            let is_ready = cluster.runs(node)
+                && cluster.input(node, |engine, now| engine.admin(now).prepare_stop()) == 0;
             if !is_ready && now_us < until_us {
                 self.operator.stopping.push((node, until_us));
                 continue;
@@ -152,7 +152,7 @@ impl Faults {
             }
         }
         for (node, _) in self.operator.full.extract_if(.., |(_, until_us)| *until_us <= now_us) {
-            cluster.input(node, |engine, _| engine.set_disk_full(false));
+            cluster.input(node, |engine, _| engine.journal().set_disk_full(false));
             set_behind(cluster, node, false);
         }
         cluster.log_config.stays_joint = now_us < self.operator.joint_until_us;
@@ -265,7 +265,7 @@ impl Faults {
             76..86 if by_majority && self.cuts_until_us == 0 => self.cut(cluster, &live, left_us),
             86..90 => {
                 if let Some(node) = cluster.random.pick(&live) {
-                    cluster.input(node, |engine, _| engine.set_disk_full(true));
+                    cluster.input(node, |engine, _| engine.journal().set_disk_full(true));
                     set_behind(cluster, node, true);
                     self.operator.full.push((node, now_us + cluster.random.below(5 * SECOND_US)));
                     self.counts.full_disks += 1;

@@ -5,7 +5,7 @@ use super::Faults;
 use crate::cluster::Cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::Engine;
 
 const SECOND_US: u64 = 1_000_000;
 /// How long the other nodes continue without the paused one.
@@ -113,7 +113,8 @@ impl Faults {
             Episode::LostLogs => {
                 if live.iter().any(|&node| cluster.engine(node).remedy().is_some()) {
                     // All nodes but one refuse the command.
-                    let accept = |engine: &mut Engine, now| engine.accept_loss(now, Loss::Members).is_ok();
+                    let accept =
+                        |engine: &mut Engine, now| engine.admin(now).accept_loss(Loss::Members).is_ok();
                     _ = live.into_iter().find(|&node| cluster.input(node, accept));
                 }
                 (Some(episode), SECOND_US)

@@ -49,7 +49,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
 pub fn forget(cluster: &mut Cluster, at: NodeId, name: &str) -> Result<(), ForgetError> {
     let (mut member, deadline_us) = (name.to_owned(), cluster.now().mono_us + OPERATOR_US);
     while cluster.now().mono_us < deadline_us {
-        match cluster.input(at, |engine, now| Some(engine.forget(now, member.as_bytes()))) {
+        match cluster.input(at, |engine, now| Some(engine.admin(now).forget(member.as_bytes()))) {
             Some(Ok(Forgetting::Done)) => return Ok(()),
             Some(Ok(Forgetting::Requested(node))) => member = node.to_string(),
             Some(Err(ForgetError::TooEarly)) | None => {}

@@ -10,10 +10,10 @@ use super::tracked_engine::TrackedEngine;
 use super::{Intent, Pending};
 use crate::cluster::Cluster;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_commands::session::{Call, Calls};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::outcome::RequestId;
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
+use ringdove_session::{Call, Calls};
 use std::collections::BTreeMap;
 
 /// How a command is sent.

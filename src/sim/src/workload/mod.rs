@@ -599,7 +599,7 @@ impl Workload {
     pub fn check_reported(&self, cluster: &Cluster) -> Result<(), Violation> {
         let lost: u64 =
             self.lost.iter().filter(|(node, _)| cluster.lives(**node)).map(|(_, lost)| lost).sum();
-        let reported: u64 = cluster.nodes.values().map(|sim| sim.engine.stats().divergent).sum();
+        let reported: u64 = cluster.nodes.values().map(|sim| sim.engine.view().stats().divergent).sum();
         if lost > reported {
             let detail = format!("{lost} were lost by {:?}, {reported} reported", self.lost.keys());
             return Err(violation(cluster, "divergent writes are reported", detail));

@@ -3,15 +3,15 @@
 use super::answer::Reply;
 use super::tracked_engine::TrackedEngine;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
-    Stats,
-};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::pubsub::{Publication, Registry};
 use ringdove_core::resp::{self, ReplyLimits};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
+use ringdove_session::{
+    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
+    Stats,
+};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
@@ -129,7 +129,7 @@ impl Host for Node<'_> {
         self.0.sink.engine.registry_mut()
     }
     fn count_subscribers(&mut self, publication: &Publication<'_>) -> u64 {
-        self.0.sink.engine.count_subscribers(self.0.sink.now, publication)
+        self.0.sink.engine.view().count_subscribers(self.0.sink.now, publication)
     }
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         None

@@ -2,9 +2,6 @@
 
 use super::requests::PendingRequests;
 use crate::cluster::lanes::submit_in_lane;
-use ringdove_commands::session::{
-    Backend, CatalogCommand, ClientRequest, ClusterRequest, Op, OpId, Oversight, ScriptLocation, Submitted,
-};
 use ringdove_core::clients::Pushes;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
@@ -14,7 +11,10 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Publication;
 use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
+use ringdove_session::{
+    Backend, CatalogCommand, ClientRequest, ClusterRequest, Op, OpId, Oversight, ScriptLocation, Submitted,
+};
 
 /// An engine, and the operations that it has not answered yet.
 pub(super) struct TrackedEngine<'a> {

@@ -102,7 +102,7 @@ fn the_first_node_dies_while_one_voter_becomes_three() {
             0 => cluster.start_on(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE }),
             _ => {
                 let is_accepted = |cluster: &mut Cluster, node| {
-                    cluster.input(node, |engine, now| engine.accept_loss(now, Loss::Members).is_ok())
+                    cluster.input(node, |engine, now| engine.admin(now).accept_loss(Loss::Members).is_ok())
                 };
                 cluster.run(10 * SECOND_US);
                 assert!(is_accepted(&mut cluster, nodes[1].min(third)), "seed {seed}");

@@ -232,7 +232,7 @@ fn the_catalog_survives_an_accepted_loss() {
     for loss in [Loss::Members, Loss::Partitions] {
         cluster.run(20 * SECOND_US);
         cluster
-            .input(nodes[2], |engine, now| engine.accept_loss(now, loss).ok())
+            .input(nodes[2], |engine, now| engine.admin(now).accept_loss(loss).ok())
             .expect("the loss is accepted");
     }
     cluster.run(10 * SECOND_US);
@@ -253,7 +253,7 @@ fn a_cluster_at_level_3_refuses_code() {
 #[test]
 fn a_full_disk_refuses_only_large_catalogs() {
     let (mut cluster, nodes) = three(11);
-    cluster.input(nodes[0], |engine, _| engine.set_disk_full(true));
+    cluster.input(nodes[0], |engine, _| engine.journal().set_disk_full(true));
     load(&mut cluster, nodes[1]);
     assert!(ask(&mut cluster, nodes[1], &["SCRIPT", "LOAD", &" ".repeat(1 << 20)]).starts_with("-MISCONF"));
 }

@@ -49,7 +49,7 @@ fn a_database_too_large_for_other_nodes_refuses_writes() {
     let slot = Spread { map: MapId::of_database(DATABASE), partitions: 16 }.together().expect("a slot");
     let holders = cluster.engine(nodes[0]).table().partitions[slot.partition(16).index()].clone();
     let spare = *nodes.iter().find(|node| !holders.holds(**node)).expect("one without a copy");
-    cluster.input(spare, |engine, _| engine.configure(|config| config.bytes_max = 4 << 20));
+    cluster.input(spare, |engine, now| engine.admin(now).configure(|config| config.bytes_max = 4 << 20));
     cluster.run(2 * SECOND_US);
 
     let value = vec![b'v'; 10_000];
@@ -136,7 +136,7 @@ fn databases_are_never_seen_half_swapped() {
             match asked {
                 None if round % 40 == 0 => {
                     let node = live[(round / 40) as usize % live.len()];
-                    let swap = cluster.input(node, |engine, _| engine.swap([1, 2]).ok());
+                    let swap = cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok());
                     asked = swap.map(|swap| (node, swap));
                     swaps.begun += u64::from(asked.is_some());
                 }

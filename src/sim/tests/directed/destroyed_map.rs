@@ -31,7 +31,7 @@ fn await_table(cluster: &mut Cluster, check: impl Fn(&Table) -> bool) {
 }
 
 fn create(cluster: &mut Cluster, node: NodeId) -> MapId {
-    cluster.input(node, |engine, now| engine.change_map(now, MapChange::Create("m".to_owned())));
+    cluster.input(node, |engine, now| engine.admin(now).change_map(MapChange::Create("m".to_owned())));
     await_table(cluster, |table| table.map_id("m").is_some());
     cluster.engine(node).table().map_id("m").expect("it was created")
 }
@@ -48,7 +48,7 @@ fn a_destroyed_map_leaves_no_entries_even_if_a_primary_dies() {
     let map = create(&mut cluster, nodes[0]);
     (0..30).for_each(|number| assert_eq!(set(&mut cluster, nodes[0], map, number), b"+OK\r\n"));
     cluster.crash(nodes[2]);
-    cluster.input(nodes[1], |engine, now| engine.change_map(now, MapChange::Destroy(map)));
+    cluster.input(nodes[1], |engine, now| engine.admin(now).change_map(MapChange::Destroy(map)));
     await_table(&mut cluster, |table| table.is_destroyed(map));
     assert!(cluster.run_until(20 * SECOND_US, |cluster| entries(cluster) == 0));
     assert!(set(&mut cluster, nodes[0], map, 100).starts_with(b"-TRYAGAIN The map was destroyed"));
@@ -60,9 +60,9 @@ fn a_map_that_a_rust_client_has_opened_stays() {
     let (mut cluster, nodes) = formed(2, SETTINGS, 3);
     let map = create(&mut cluster, nodes[0]);
     let defaults = MapDefaults { ttl_ms: 1, ..MapDefaults::default() };
-    cluster.input(nodes[1], |engine, now| engine.open_map(now, "m", defaults));
+    cluster.input(nodes[1], |engine, now| engine.admin(now).open_map("m", defaults));
     // This node still takes the map for a temporary one.
-    cluster.input(nodes[1], |engine, now| engine.change_map(now, MapChange::Destroy(map)));
+    cluster.input(nodes[1], |engine, now| engine.admin(now).change_map(MapChange::Destroy(map)));
     cluster.run(5 * SECOND_US);
     await_table(&mut cluster, |table| table.permanent_map_id("m") == Some(map));
     assert_eq!(cluster.engine(nodes[2]).table().map_defaults(map), MapDefaults::default());

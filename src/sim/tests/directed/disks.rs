@@ -115,7 +115,7 @@ fn a_segment_that_begins_before_the_node_has_rejoined_names_the_earlier_processe
     cluster.log_config.unavailable_until_us = cluster.now().mono_us + 3 * SECOND_US;
     let is_compacted = (0..100).any(|_| {
         let end = Position(cluster.disks[&2].end() as u64);
-        cluster.input(second, |engine, _| engine.rewrite(end, 4_000));
+        cluster.input(second, |engine, _| engine.journal().rewrite(end, 4_000));
         cluster.engine(second).needed_from() >= begin
     });
     cluster.run(2 * SECOND_US);
@@ -576,7 +576,7 @@ fn a_clone_ends_and_changes_nothing() {
 fn a_full_disk_refuses_writes_and_loses_none() {
     for seed in 0..10 {
         let (mut cluster, nodes) = cluster(seed, 3);
-        cluster.input(nodes[0], |engine, _| engine.set_disk_full(true));
+        cluster.input(nodes[0], |engine, _| engine.journal().set_disk_full(true));
         cluster.run(SECOND_US);
         let mut expected = Vec::new();
         for i in 0..KEYS {

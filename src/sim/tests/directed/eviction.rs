@@ -36,7 +36,7 @@ fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
 #[test]
 fn nodes_with_the_same_partitions_share_the_eviction() {
     let (mut cluster, nodes) = filled(63, 2, 0);
-    cluster.input(nodes[1], |engine, _| engine.configure(|config| config.bytes_max = 9 << 20));
+    cluster.input(nodes[1], |engine, now| engine.admin(now).configure(|config| config.bytes_max = 9 << 20));
     let small = vec![b'v'; 1_000];
     // Write two megabytes per second.
     for round in 0..2_000 {
@@ -103,7 +103,7 @@ fn a_partial_write_needs_memory_only_for_its_own_bytes() {
     }
     let before = cluster.engine(node).stats().evicted;
     for policy in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
-        cluster.input(node, |engine, _| engine.configure(|config| config.eviction = policy));
+        cluster.input(node, |engine, now| engine.admin(now).configure(|config| config.eviction = policy));
         let patched = call(&mut cluster, node, number, &[b"SETRANGE", b"long", b"3000000", b"x"]);
         assert_eq!(patched, b":3145728\r\n", "{}", patched.escape_ascii());
         number += 1;

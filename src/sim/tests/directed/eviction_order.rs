@@ -2,13 +2,13 @@
 
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_commands::session::{Backend, ClientRequest, OpId};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
+use ringdove_session::{Backend, ClientRequest, OpId};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
 use ringdove_sim::testing::{SECOND_US, arrived, formed_with, whole};
@@ -192,7 +192,9 @@ fn a_few_expiring_keys_do_not_let_a_primary_overfill_a_smaller_backup() {
     let table = cache.cluster.engine(cache.nodes[0]).table().clone();
     let spread = Spread { map: table.places.map_of(1), partitions: table.settings.partitions };
     let primary = table.partitions[spread.partition(b"k").index()].primary;
-    cache.cluster.input(primary, |engine, _| engine.configure(|config| config.bytes_max = 64 << 20));
+    cache
+        .cluster
+        .input(primary, |engine, now| engine.admin(now).configure(|config| config.bytes_max = 64 << 20));
     let value = "v".repeat(4_000);
     assert!((0..800).any(|number| {
         cache.cluster.run(5_000);
@@ -253,8 +255,8 @@ fn object_reports_what_the_policy_uses() {
     assert!(cache.call(0, "OBJECT IDLETIME k").starts_with("-ERR An LFU maxmemory policy is selected"));
     cache.cluster.run(120 * SECOND_US);
     assert_eq!(cache.call(0, "OBJECT FREQ k"), ":4");
-    cache.cluster.input(cache.nodes[0], |engine, _| {
-        engine.configure(|config| config.eviction = EvictionPolicy::VolatileLru);
+    cache.cluster.input(cache.nodes[0], |engine, now| {
+        engine.admin(now).configure(|config| config.eviction = EvictionPolicy::VolatileLru);
     });
     assert!(cache.call(0, "OBJECT FREQ k").starts_with("-ERR An LFU maxmemory policy is not selected"));
     assert_eq!(cache.call(0, "OBJECT FREQ absent"), "$-1");

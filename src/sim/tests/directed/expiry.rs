@@ -25,10 +25,9 @@ fn keys_and_fields_are_deleted_soon_after_they_expire() {
         }
     }
     cluster.run(2 * SECOND_US);
-    let engine = cluster.engine(node);
-    let woken_us = engine.next_wake_us();
+    let woken_us = cluster.nodes[&node].engine.next_wake_us();
     cluster.run(woken_us + 1_000 - cluster.now_at(node).mono_us);
-    assert!(cluster.engine(node).next_wake_us() >= woken_us + 200_000, "the node is idle again");
+    assert!(cluster.nodes[&node].engine.next_wake_us() >= woken_us + 200_000, "the node is idle again");
 }
 
 #[test]

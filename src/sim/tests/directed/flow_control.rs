@@ -51,7 +51,10 @@ fn operations_wait_while_many_replies_are_on_their_way() {
     let mut frame = Vec::new();
     let engine = cluster.engine(primary);
     message::begin(engine.table().incarnation, &mut frame);
-    let get = OwnedOp::new(&op_of(engine, &[b"GET", b"k"], None), &DatabaseMaps::UNSWAPPED);
+    let get = OwnedOp::new(
+        &op_of(&cluster.nodes[&engine.me()].engine, &[b"GET", b"k"], None),
+        &DatabaseMaps::UNSWAPPED,
+    );
     for id in 1_000..2_000 {
         message::append(&Message::Forward { id, patience_ms: 8_000, op: get.encoded().0 }, &mut frame);
     }

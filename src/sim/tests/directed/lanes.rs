@@ -255,7 +255,7 @@ fn misses_journal_item(mutation: Mutation) -> bool {
     let mut stage = Stage::new(1, 1, EngineConfig { mutation, ..EngineConfig::default() });
     let node = stage.primary("t");
     assert_eq!(stage.in_lane(node, &[b"SET", b"t", b"1"]).unwrap(), b"+OK\r\n");
-    stage.cluster.nodes.get_mut(&node).unwrap().engine.unwritten().is_none()
+    stage.cluster.nodes.get_mut(&node).unwrap().engine.journal().unwritten().is_none()
 }
 
 #[test]
@@ -271,8 +271,8 @@ fn a_segment_begins_with_the_table_although_other_threads_write() {
     stage.in_lane(node, &[b"SET", b"t", b"1"]).unwrap();
     let now = stage.cluster.now_at(node);
     let engine = &mut stage.cluster.nodes.get_mut(&node).unwrap().engine;
-    engine.begin_segment(now);
-    let frames = engine.unwritten().unwrap().seal(StoreId(1), Position(0), Position(0));
+    engine.journal().begin_segment(now);
+    let frames = engine.journal().unwritten().unwrap().seal(StoreId(1), Position(0), Position(0));
     assert!(matches!(Item::decode(&mut &frames[FRAME_HEAD_BYTES..]), Ok(Item::Table { .. })));
 }
 
@@ -296,7 +296,9 @@ fn large_results_in_different_lanes_do_not_exceed_the_limit_together() {
     const LIMIT: u64 = 4 << 20;
     let mut stage = Stage::new(1, 1, EngineConfig { bytes_max: LIMIT, ..EngineConfig::default() });
     let node = stage.primary("t");
-    stage.cluster.input(node, |engine, _| engine.configure(|config| config.short_steps_max = u64::MAX));
+    stage
+        .cluster
+        .input(node, |engine, now| engine.admin(now).configure(|config| config.short_steps_max = u64::MAX));
     let stored = keys()
         .iter()
         .filter(|key| stage.call(node, &["SETRANGE", key, "3000000", "x"]).starts_with(':'))
@@ -374,8 +376,8 @@ fn a_segment_begins_with_one_table_while_lanes_have_different_tables() {
     let now = cluster.now_at(nodes[0]);
     let engine = &mut cluster.nodes.get_mut(&nodes[0]).unwrap().engine;
     cluster.disks.get_mut(&0).unwrap().write(engine);
-    engine.begin_segment(now);
-    let frames = engine.unwritten().unwrap().seal(StoreId(1), Position(0), Position(0));
+    engine.journal().begin_segment(now);
+    let frames = engine.journal().unwritten().unwrap().seal(StoreId(1), Position(0), Position(0));
     let (mut at, mut tables) = (0, 0);
     while let Ok(frame) = Frame::read(&frames[at..], StoreId(1), Position(at as u64)) {
         let mut items = frame.items;

@@ -29,7 +29,7 @@ fn cluster_with(seed: u64, nodes: usize, survival: Survival) -> (Cluster, Vec<No
 }
 
 fn accept_loss(cluster: &mut Cluster, node: NodeId, loss: Loss) -> Result<usize, AcceptLossError> {
-    let accepted = cluster.input(node, |engine, now| Some(engine.accept_loss(now, loss)));
+    let accepted = cluster.input(node, |engine, now| Some(engine.admin(now).accept_loss(loss)));
     accepted.expect("it runs")
 }
 

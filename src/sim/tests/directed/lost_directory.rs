@@ -265,7 +265,7 @@ fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
         assert!(
             stage
                 .cluster
-                .input(stage.nodes[2], |engine, now| engine.accept_loss(now, Loss::Partitions).is_ok())
+                .input(stage.nodes[2], |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok())
         );
         stage.cluster.run(10 * SECOND_US);
         assert_eq!(stage.offline(), []);
@@ -293,7 +293,7 @@ fn an_accepted_loss_uses_the_records_of_learners() {
         assert!(
             stage
                 .cluster
-                .input(stage.nodes[2], |engine, now| engine.accept_loss(now, Loss::Partitions).is_ok())
+                .input(stage.nodes[2], |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok())
         );
         stage.settle();
         audit(&mut stage.cluster, stage.nodes[2], 1);
@@ -408,8 +408,8 @@ fn a_slow_delta_is_completed() {
     let take_turns = |stage: &mut Stage, turns: u64| {
         (0..turns).any(|_| {
             for (bytes, us) in [(1, SECOND_US / 10), (0, 2 * SECOND_US)] {
-                stage.cluster.input(stage.nodes[2], |engine, _| {
-                    engine.configure(|config| config.snapshot_window_bytes = bytes)
+                stage.cluster.input(stage.nodes[2], |engine, now| {
+                    engine.admin(now).configure(|config| config.snapshot_window_bytes = bytes)
                 });
                 stage.cluster.run(us);
             }
@@ -455,7 +455,9 @@ fn a_compacted_replica_that_is_not_in_sync_keeps_its_epoch() {
     stage.cluster.log_config.unavailable_until_us = stage.cluster.now().mono_us + 30 * SECOND_US;
     stage.cluster.set_snapshot_rate(0);
     for node in stage.cluster.live() {
-        stage.cluster.input(node, |engine, _| engine.configure(|config| config.rebuild_after_us = 0));
+        stage
+            .cluster
+            .input(node, |engine, now| engine.admin(now).configure(|config| config.rebuild_after_us = 0));
     }
     stage.cluster.run(29 * SECOND_US);
     let leader = 1 + usize::from(stage.cluster.engine(stage.nodes[2]).is_leading());

@@ -44,8 +44,9 @@ impl Keys {
         let classes = Classes::parse(letters).expect("letters");
         let node = self.cluster.live()[0];
         // Retry, because a new leader needs a moment before it accepts changes to the settings.
-        let is_taken =
-            |cluster: &mut Cluster| cluster.input(node, |engine, _| engine.set_notifications(classes));
+        let is_taken = |cluster: &mut Cluster| {
+            cluster.input(node, |engine, now| engine.admin(now).set_notifications(classes))
+        };
         assert!((0..100).any(|_| {
             self.pass(SECOND_US / 10);
             is_taken(&mut self.cluster)

@@ -206,7 +206,7 @@ impl Run {
             let cluster = &mut self.stage.cluster;
             for node in cluster.live() {
                 let end = Position(cluster.disks[&cluster.nodes[&node].disk.unwrap()].end() as u64);
-                cluster.input(node, |engine, _| engine.rewrite(end, 3_000));
+                cluster.input(node, |engine, _| engine.journal().rewrite(end, 3_000));
             }
         }
     }

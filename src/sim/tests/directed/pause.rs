@@ -123,7 +123,7 @@ fn a_busy_partition_gets_a_replica_on_a_distant_node() {
     let distant = nodes.into_iter().find(|&node| !held.holds(node)).expect("a node without a copy");
     cluster.network.slow_down(distant, 550_000);
     let held_replicas = CopyCounts { replicas: 3, min_copies: 2 };
-    assert!(cluster.input(held.primary, |engine, _| engine.set_replicas(held_replicas)));
+    assert!(cluster.input(held.primary, |engine, now| engine.admin(now).set_replicas(held_replicas)));
     let mut load = Load { number: 0, open_us: BTreeMap::new(), taken_us: Vec::new() };
     // Writes don't wait for a node that is too slow to attach.
     let until_us = cluster.now().mono_us + 6 * SECOND_US;

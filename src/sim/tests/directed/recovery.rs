@@ -247,7 +247,7 @@ fn an_accepted_loss_recovers_the_best_remaining_replica() {
     let table = stage.cluster.agreed().expect("a table").clone();
     let dead: Vec<PartitionId> = exposed.into_iter().filter(|&id| table.is_dead(id)).collect();
     assert!(!dead.is_empty(), "nobody may go on by itself where a write may be missing");
-    stage.cluster.input(at, |engine, now| engine.accept_loss(now, Loss::Partitions).is_ok());
+    stage.cluster.input(at, |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok());
     assert!(stage.cluster.run_until(60 * SECOND_US, whole), "{:?}", stage.cluster.agreed());
     // Most keys were in the replica of the paused node.
     let mut found = 0;

@@ -15,7 +15,7 @@ fn a_running_cluster_gets_more_replicas_and_fewer() {
     }
     let set = |cluster: &mut Cluster, replicas, min_copies| {
         let held_replicas = CopyCounts { replicas, min_copies };
-        assert!(cluster.input(nodes[3], |engine, _| engine.set_replicas(held_replicas)));
+        assert!(cluster.input(nodes[3], |engine, now| engine.admin(now).set_replicas(held_replicas)));
         assert!(cluster.run_until(20 * SECOND_US, |cluster| {
             cluster.agreed().is_some_and(|table| table.settings.copies() == held_replicas) && whole(cluster)
         }));
@@ -30,7 +30,7 @@ fn a_running_cluster_gets_more_replicas_and_fewer() {
     // that was still in force.
     for replicas in [4, 3] {
         let held_replicas = CopyCounts { replicas, min_copies: 2 };
-        assert!(cluster.input(nodes[3], |engine, _| engine.set_replicas(held_replicas)));
+        assert!(cluster.input(nodes[3], |engine, now| engine.admin(now).set_replicas(held_replicas)));
     }
     cluster.run(5 * SECOND_US);
     assert_eq!(cluster.agreed().map(|table| table.settings.replicas), Some(3));

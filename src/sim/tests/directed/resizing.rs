@@ -294,7 +294,7 @@ fn a_member_with_the_only_copy_is_not_forgotten_before_the_loss_is_accepted() {
     cluster.run(2 * SECOND_US);
     let refusal = forget(&mut cluster, nodes[0], "n2").expect_err("a refusal");
     assert!(matches!(refusal, ForgetError::OnlyCopy(1..)) && refusal.resp_error().contains("accept-loss"));
-    assert!(cluster.input(nodes[0], |engine, now| engine.accept_loss(now, Loss::Partitions).is_ok()));
+    assert!(cluster.input(nodes[0], |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok()));
     unite(&mut cluster);
     assert_eq!(forget(&mut cluster, nodes[0], "n2"), Ok(()));
     assert_eq!(cluster.engine(nodes[0]).table().members.len(), 2);

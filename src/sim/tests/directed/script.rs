@@ -2,7 +2,6 @@
 
 use crate::disks::node_spec;
 use ringdove_commands::op::Submitted;
-use ringdove_commands::session::{Call, Calls};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::mutants::Mutation;
@@ -10,8 +9,9 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
 use ringdove_engine::waiting::WaitReason;
+use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, arrived, reply, whole};
@@ -97,7 +97,7 @@ impl Stage {
     pub fn assert_both(&mut self, value: &str) {
         assert!(self.cluster.run_until(60 * SECOND_US, whole));
         assert_eq!(self.call(self.primary(), &["MGET", "{t}a", "{t}b"]), format!("*2 $3 {value} $3 {value}"));
-        assert!(self.cluster.nodes.values().all(|node| node.engine.stats().invariant_alarms == 0));
+        assert!(self.cluster.nodes.values().all(|node| node.engine.view().stats().invariant_alarms == 0));
     }
 }
 
@@ -327,8 +327,8 @@ fn blocked_clients_are_served_after_the_whole_script() {
 fn a_full_node_runs_scripts_that_need_no_memory() {
     let mut stage = Stage::new(10, 1, Mutation::default());
     let node = stage.primary();
-    stage.cluster.input(node, |engine, _| {
-        engine.configure(|config| {
+    stage.cluster.input(node, |engine, now| {
+        engine.admin(now).configure(|config| {
             (config.bytes_max, config.eviction) = (1, ringdove_store::EvictionPolicy::NoEviction)
         });
     });

@@ -67,7 +67,10 @@ impl Absence {
     fn swap_databases(&mut self) {
         let node = self.nodes[2];
         for databases in (1..15).step_by(2).map(|number| [number, number + 1]).chain([[15, 1]]) {
-            let swap = self.cluster.input(node, |engine, _| engine.swap(databases).ok()).expect("a request");
+            let swap = self
+                .cluster
+                .input(node, |engine, now| engine.admin(now).swap(databases).ok())
+                .expect("a request");
             let is_done = |cluster: &Cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap);
             assert!(self.cluster.run_until(5 * SECOND_US, is_done), "{databases:?} are not swapped");
         }
@@ -335,10 +338,10 @@ fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
             // Compact all partitions. Afterwards, only the partitions with a stand-in's records still need the old
             // journal files.
             for step in 0..1_000 {
-                engine.rewrite(Position(u64::MAX / 2 + step), 1 << 20);
+                engine.journal().rewrite(Position(u64::MAX / 2 + step), 1 << 20);
             }
-            assert!(engine.needs_segments());
-            engine.release_segments();
+            assert!(engine.view().needs_segments());
+            engine.journal().release_segments();
         });
         absence.cluster.run(5 * SECOND_US);
         assert_eq!(absence.short().len(), before - 1, "seed {seed}");

@@ -49,7 +49,7 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
             let (stops, stays) = (nodes[usize::from(machine)], nodes[usize::from((machine + 1) % count)]);
             let case = format!("seed {seed}, machine {machine} of {count}");
             let mut writers = Writers { node: stays, sent: 0, answered: 0, case: case.clone() };
-            while cluster.input(stops, |engine, now| engine.prepare_stop(now)) > 0 {
+            while cluster.input(stops, |engine, now| engine.admin(now).prepare_stop()) > 0 {
                 // Transfer the Raft leadership, as the driver of a stopping node would.
                 if count > 2 && writers.sent.is_multiple_of(50) && cluster.engine(stops).is_leading() {
                     cluster.depose_leader();
@@ -57,7 +57,7 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
                 writers.step(&mut cluster);
                 assert!(writers.sent * STEP_US < 20 * SECOND_US, "{case}: it never may stop");
             }
-            cluster.input(stops, |engine, now| engine.announce_stop(now));
+            cluster.input(stops, |engine, now| engine.admin(now).announce_stop());
             cluster.crash(stops);
             cluster.close_links(stops);
             (0..20).for_each(|_| writers.step(&mut cluster));

@@ -1,11 +1,11 @@
 //! Tests streams and their blocking reads, including while nodes die, leave, join and restart.
 
 use super::disks::{empty_cluster, node_spec};
-use ringdove_commands::session::{Call, Calls};
 use ringdove_core::ids::{MapId, NodeId, Slot};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
+use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, formed, whole};
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ impl Run {
 
     /// The number of operations that all nodes have executed.
     fn operations(&self) -> u64 {
-        self.cluster.nodes.values().map(|node| node.engine.stats().operations).sum()
+        self.cluster.nodes.values().map(|node| node.engine.view().stats().operations).sum()
     }
 }
 
@@ -355,7 +355,8 @@ fn deliveries_across_a_failover(mutation: Mutation) -> usize {
     let mut run = Run::new(1, 3);
     assert_eq!(run.call("XADD a 1-0 f v"), "1-0");
     let [primary, other] = run.nodes();
-    run.cluster.input(primary, |engine, _| engine.configure(|config| config.mutation = mutation));
+    run.cluster
+        .input(primary, |engine, now| engine.admin(now).configure(|config| config.mutation = mutation));
     run.cluster.live().into_iter().for_each(|node| run.cluster.break_link(primary, node));
     let first = run.send(primary, "XREADGROUP GROUP g c STREAMS a >");
     run.cluster.crash(primary);

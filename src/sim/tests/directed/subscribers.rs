@@ -1,6 +1,5 @@
 //! Tests the number of subscribers that scripts and transactions count without asking other nodes.
 
-use ringdove_commands::session::{Call, Calls};
 use ringdove_core::ids::{Level, MapId, NodeId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
@@ -9,8 +8,9 @@ use ringdove_core::pubsub::{
 };
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::EngineSink;
 use ringdove_engine::message::{self, Message, TopicsUpdate};
-use ringdove_engine::sink::EngineSink;
+use ringdove_session::{Call, Calls};
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;

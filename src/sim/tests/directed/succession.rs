@@ -58,7 +58,7 @@ fn formed(
 fn run_named_command(cluster: &mut Cluster, mut asked: NodeId) {
     for loss in [Loss::Members, Loss::Partitions] {
         let is_accepted = (0..80).any(|_| {
-            match cluster.input(asked, |engine, now| Some(engine.accept_loss(now, loss))) {
+            match cluster.input(asked, |engine, now| Some(engine.admin(now).accept_loss(loss))) {
                 Some(Ok(_)) => return true,
                 Some(Err(AcceptLossError::TooEarly)) => cluster.run(SECOND_US / 4),
                 Some(Err(AcceptLossError::Another { quic, .. })) => {
@@ -334,7 +334,7 @@ fn an_operator_continues_from_a_running_member_with_a_newer_table() {
     cluster.disks.get_mut(&0).expect("a disk").voter_state = None;
     let returned = cluster.start_on(node_spec(0));
     cluster.run(10 * SECOND_US);
-    let answer = cluster.input(returned, |engine, now| Some(engine.accept_loss(now, Loss::Members)));
+    let answer = cluster.input(returned, |engine, now| Some(engine.admin(now).accept_loss(Loss::Members)));
     let quic = cluster.engine(nodes[2]).member().quic;
     assert_eq!(answer, Some(Err(AcceptLossError::Another { resp: None, quic })));
 }

@@ -271,7 +271,8 @@ fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
         let mut cluster = after_outage(seed);
         let returned = cluster.start_on(node_spec(0));
         cluster.run(8 * SECOND_US);
-        let accepted = cluster.input(returned, |engine, now| Some(engine.accept_loss(now, Loss::Members)));
+        let accepted =
+            cluster.input(returned, |engine, now| Some(engine.admin(now).accept_loss(Loss::Members)));
         assert_eq!(accepted, Some(Ok(2)), "seed {seed}");
         for machine in 3..5 {
             cluster.start_on(node_spec(machine));
@@ -342,7 +343,7 @@ fn the_only_voter_reads_nothing_alone_unless_an_operator_says_so() {
     cluster.crash(nodes.into_iter().find(|&node| node != voter).expect("two nodes"));
     cluster.run(15 * SECOND_US);
     assert!(call(&mut cluster, voter, 1 << 40, &[b"GET", b"any"]).starts_with(b"-CLUSTERDOWN"));
-    assert!(cluster.input(voter, |engine, now| engine.accept_loss(now, Loss::Members).is_ok()));
+    assert!(cluster.input(voter, |engine, now| engine.admin(now).accept_loss(Loss::Members).is_ok()));
     cluster.run(5 * SECOND_US);
     audit(&mut cluster, voter, 0);
 }

@@ -7,8 +7,7 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
-use ringdove_engine::peers::PeerConfig;
+use ringdove_engine::config::{EngineConfig, PeerConfig};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
 

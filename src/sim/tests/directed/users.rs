@@ -2,9 +2,9 @@
 
 use super::disks::{cluster, empty_cluster, node_spec};
 use ringdove_commands::command::parse_acl_file;
-use ringdove_commands::session::UsersState;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutation;
+use ringdove_session::UsersState;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, formed, whole};
 use ringdove_sim::workload::Connections;
@@ -37,7 +37,8 @@ fn ask(cluster: &mut Cluster, node: NodeId, commands: &[&str]) -> String {
 
 fn start_with_file(cluster: &mut Cluster, machine: u16) -> NodeId {
     let node = cluster.start_on(node_spec(machine));
-    cluster.input(node, |engine, _| engine.set_acl_file(parse_acl_file(FILE.as_bytes()).unwrap()));
+    cluster
+        .input(node, |engine, now| engine.admin(now).set_acl_file(parse_acl_file(FILE.as_bytes()).unwrap()));
     node
 }
 

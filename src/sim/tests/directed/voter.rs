@@ -335,9 +335,9 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
         cluster.holds_level = false;
         cluster.log_config.slow_us_max = 200_000;
         for &node in &nodes {
-            cluster.input(node, |engine, _| {
-                engine.configure(|config| config.level_after_us = SECOND_US);
-                engine.hold_level(false);
+            cluster.input(node, |engine, now| {
+                engine.admin(now).configure(|config| config.level_after_us = SECOND_US);
+                engine.admin(now).hold_level(false);
             });
         }
         assert!(cluster.run_until(20 * SECOND_US, |cluster| cluster.level() == Level(3)), "seed {seed}");

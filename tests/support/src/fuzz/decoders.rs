@@ -18,9 +18,10 @@ use ringdove_core::resp::{
 use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableChange};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::Engine;
 use ringdove_engine::membership::{GossipId, Membership, MembershipConfig, MembershipOutput};
 use ringdove_engine::message::{self, TableStep};
-use ringdove_engine::node::{Engine, Output};
+use ringdove_engine::node::Output;
 use ringdove_server::config::{NodeConfig, Settings};
 use ringdove_server::raft;
 use ringdove_store::rdb;
@@ -435,7 +436,7 @@ pub fn member(input: &[u8]) {
         }
         let table = engine.table();
         assert_eq!(table.checks(), Ok(()));
-        for partition in engine.partitions().iter() {
+        for partition in engine.view().partitions().iter() {
             assert!(partition.promised >= partition.epoch);
             if let Some(copy) = &partition.replica {
                 assert!(copy.commit <= copy.last);

@@ -17,8 +17,6 @@ pub(super) mod excerpt;
 mod plan;
 mod replies;
 mod request;
-#[cfg(test)]
-pub(crate) mod tests;
 mod trial;
 
 pub use plan::{Fragment, Plan};
@@ -29,6 +27,7 @@ pub use trial::{Changes, Trial, TrialError, TrialLimits};
 use super::error::CommandError;
 use super::events::Events;
 use super::spec::{CommandSpec, Flags, Group, SessionOp};
+use ringdove_core::ids::Level;
 
 /// The limit on a transaction's commands, on the values that it lends, and on the effects in each partition, in bytes.
 pub const BYTES_MAX: usize = 16 << 20;
@@ -39,6 +38,7 @@ pub const SPEC: &CommandSpec = &SPECS[0];
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(Group::RINGDOVE, "rd.tx", -2, Flags::WRITE.and(Flags::DISTRIBUTED).and(Flags::NOSCRIPT), SessionOp::Distributed, "0.2.0", "Run a step of a transaction on several partitions. For internal use")
+        .with_level(Level::TRANSACTIONS, "Transactions on several partitions")
         // Each command of the transaction sends its own events.
         .with_events(Events::Silent),
 ];

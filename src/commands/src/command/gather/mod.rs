@@ -40,7 +40,7 @@ pub struct PartRequest<'g> {
 
 impl PartRequest<'_> {
     /// The reply of an empty partition to this part of DBSIZE, KEYS or SCAN.
-    pub(crate) fn reply_without_keys(&self) -> &'static [u8] {
+    pub fn reply_without_keys(&self) -> &'static [u8] {
         match self.spec.route {
             Route::PerPartition(Gathering::Sum) => b":0\r\n",
             Route::PerPartition(Gathering::Scan) => b"*3\r\n$1\r\n0\r\n:0\r\n*0\r\n",
@@ -574,49 +574,4 @@ pub(super) fn number_of(reply: &[u8], kind: u8) -> Option<(i64, &[u8])> {
     let end = rest.iter().position(|&byte| byte == b'\r')?;
     let number = std::str::from_utf8(&rest[..end]).ok()?.parse().ok()?;
     Some((number, rest.get(end + 2..)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::session::testing::{TestNode, script_on, sent};
-
-    #[test]
-    fn commands_without_keys_ask_only_the_partition_of_a_database_that_is_kept_together() {
-        let mut node = TestNode::new(16);
-        let mut connection = node.connect();
-        script_on(
-            &mut node,
-            &mut connection,
-            "
-            SET k 0 => +OK
-            SELECT 3 => +OK
-            SET k 1 => +OK
-            RANDOMKEY => $1 k
-            DBSIZE => :1
-            ",
-        );
-        for (command, asked) in [("DBSIZE", 1), ("KEYS *", 1), ("SCAN 0 COUNT 100", 1), ("FLUSHDB", 1)] {
-            node.deferring = true;
-            connection.receive(format!("{command}\r\n").as_bytes(), &mut node);
-            assert_eq!(node.waiting.len(), asked, "{command}");
-            node.deferring = false;
-            (0..asked).for_each(|_| node.release(0, &mut connection));
-            assert!(!sent(&mut connection).starts_with('-'));
-        }
-        script_on(
-            &mut node,
-            &mut connection,
-            "
-            DBSIZE => :0
-            SELECT 0 => +OK
-            DBSIZE => :1
-            SELECT 3 => +OK
-            SET k 1 => +OK
-            FLUSHALL => +OK
-            DBSIZE => :0
-            SELECT 0 => +OK
-            DBSIZE => :0
-            ",
-        );
-    }
 }

@@ -6,6 +6,7 @@ use crate::command::collections::collection_at;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::sorted_set::basic::{AddOptions, add_members, parse_score};
 use crate::command::spec::{CommandSpec, Flags, Group};
 use ringdove_core::notifications::Classes;
@@ -20,6 +21,7 @@ const READ: Flags = Flags::READONLY;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geoadd", -5, Flags::WRITE.and(Flags::DENYOOM), geoadd, "3.2.0", "Add one or more geospatial items in the geospatial index represented using a sorted set")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("zadd")),
     CommandSpec::key(G, "geopos", -2, READ, geopos, "3.2.0", "Returns longitude and latitude of members of a geospatial index"),
     CommandSpec::key(G, "geodist", -4, READ, geodist, "3.2.0", "Returns the distance between two members of a geospatial index"),

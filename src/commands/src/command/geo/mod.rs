@@ -4,5 +4,3 @@
 pub(super) mod basic;
 mod geohash;
 pub(super) mod search;
-#[cfg(test)]
-mod tests;

@@ -8,6 +8,7 @@ use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
+use crate::command::permissions::KeyUse;
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Exec, Flags};
 use crate::command::work::{Estimation, WRITE_STEPS, Work};
@@ -27,15 +28,18 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.")
         .with_work(Work::Custom(|e| steps(e, Form::Search))),
     CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(Work::Custom(|e| steps(e, Form::SearchStore)))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_events(Events::Stored("geosearchstore")),
     radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_work(Work::Custom(|e| steps(e, Form::Radius { stores: true })))
         .with_events(Events::Stored("georadiusstore")),
     radius("georadiusbymember", -5, |e| search(e, Form::RadiusByMember { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_work(Work::Custom(|e| steps(e, Form::RadiusByMember { stores: true })))
         .with_events(Events::Stored("georadiusstore")),
     CommandSpec::key(G, "georadius_ro", -6, READ, |e| search(e, Form::Radius { stores: false }), "3.2.10", "A read-only variant for GEORADIUS")

@@ -7,6 +7,7 @@ use crate::command::collections::{
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_repeats};
+use crate::command::permissions::KeyUse;
 use crate::command::random::random_with_values;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::string::long_double::Extended;
@@ -25,10 +26,13 @@ const H: Group = Group::HASH;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("hset")),
     CommandSpec::key(H, "hmset", -4, WRITE, hmset, "2.0.0", "Set multiple hash fields to multiple values")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("hset")),
     CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("hset")),
     CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
         .with_read(&CollectionRead { kind: Hash, reply: hget }),
@@ -39,11 +43,15 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::READ_ALL),
     CommandSpec::key(H, "hvals", 2, READ, hvals, "2.0.0", "Get all the values in a hash")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash"),
+    CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Determine if a hash field exists")
+        .with_key_use(KeyUse::LOOK)
         .with_read(&CollectionRead { kind: Hash, reply: contains }),
-    CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field"),
+    CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Changed("hdel")),
     CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number")
         .with_events(Events::Changed("hincrby")),

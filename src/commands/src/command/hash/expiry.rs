@@ -7,6 +7,7 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_repeats};
 use crate::command::keys::expiry::{Conditions, shown};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::string::options::{ExpiryUnit, expiry, unit_of};
 use ringdove_core::number::parse_integer;
@@ -22,18 +23,23 @@ const H: Group = Group::HASH;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hexpire", -6, WRITE, |e| expire(e, ExpiryUnit::Seconds), "7.4.0", "Set the time to live of hash fields in seconds")
+        .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
     CommandSpec::key(H, "hpexpire", -6, WRITE, |e| expire(e, ExpiryUnit::Millis), "7.4.0", "Set the time to live of hash fields in milliseconds")
+        .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
     CommandSpec::key(H, "hexpireat", -6, WRITE, |e| expire(e, ExpiryUnit::UnixSeconds), "7.4.0", "Set the expiration of hash fields as a UNIX timestamp")
+        .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
     CommandSpec::key(H, "hpexpireat", -6, WRITE, |e| expire(e, ExpiryUnit::UnixMillis), "7.4.0", "Set the expiration of hash fields as a UNIX timestamp in milliseconds")
+        .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
     CommandSpec::key(H, "hpersist", -5, WRITE, persist, "7.4.0", "Remove the expiration of hash fields")
+        .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Changed("hpersist")),
     CommandSpec::key(H, "httl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Get the time to live of hash fields in seconds"),
@@ -41,10 +47,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| seconds(at_ms)), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp"),
     CommandSpec::key(H, "hpexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| at_ms), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp in milliseconds"),
     CommandSpec::key(H, "hgetdel", -5, WRITE.and(Flags::RETURNS_VALUES), hgetdel, "8.0.0", "Get the values of hash fields and delete them")
+        .with_key_use(KeyUse::TAKE)
         .with_events(Events::Changed("hdel")),
     CommandSpec::key(H, "hgetex", -5, WRITE.and(Flags::RETURNS_VALUES), hgetex, "8.0.0", "Get the values of hash fields, and optionally set their expiration")
         .with_events(Events::Custom(events::hgetex)),
     CommandSpec::key(H, "hsetex", -6, WRITE.and(Flags::DENYOOM), hsetex, "8.0.0", "Set the values of hash fields, and optionally their expiration")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::hsetex)),
 ];
 

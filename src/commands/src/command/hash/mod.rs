@@ -3,7 +3,3 @@
 pub(super) mod basic;
 mod events;
 pub(super) mod expiry;
-#[cfg(test)]
-mod expiry_tests;
-#[cfg(test)]
-mod tests;

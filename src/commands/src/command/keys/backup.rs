@@ -4,6 +4,7 @@
 use super::scan::{ScanArgs, per_partition, reply_page};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group};
 use crate::command::work::estimates;
 use ringdove_core::ids::MapId;
@@ -22,6 +23,8 @@ const LARGE_BYTES: usize = 256 << 10;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does")
+        .with_categories(&["keyspace", "admin", "dangerous"])
+        .with_key_use(KeyUse::READ_ALL)
         .with_work(estimates::SCAN_MAPS),
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does")
         .with_work(estimates::UP_TO_BYTES),

@@ -7,6 +7,7 @@ use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::number::database;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
 use crate::command::work::estimates;
 use ringdove_core::database::Spread;
@@ -24,31 +25,39 @@ const ENTRY_OVERHEAD_BYTES: usize = 36;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::CHEAP), del, "1.0.0", "Delete a key")
+        .with_key_use(KeyUse::DELETE)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
         .with_events(Events::Deleted),
     CommandSpec::key(G, "unlink", -2, Flags::WRITE.and(Flags::FAST), del, "4.0.0", "Delete a key, as DEL does")
+        .with_key_use(KeyUse::DELETE)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
         .with_events(Events::Deleted),
     CommandSpec::key(G, "exists", -2, READ, exists, "1.0.0", "Determine if a key exists")
+        .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
     CommandSpec::key(G, "touch", -2, READ, touch, "3.2.1", "Alters the last access time of a key(s)")
+        .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
-    CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key"),
+    CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key")
+        .with_key_use(KeyUse::RENAME)
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
+        .with_key_use(KeyUse::RENAME_IF_ABSENT)
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Copy a key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_target_database(database_option)
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
@@ -61,24 +70,31 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::COPY_ALL)
         .with_events(Events::Custom(events::move_key)),
     CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")
+        .with_categories(&["keyspace"])
         .with_subcommands(&[
             CommandSpec::key(G, "object|encoding", 3, Flags::READONLY, encoding, "2.2.3", "Inspect the internal encoding of a Redis object")
+                .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
             CommandSpec::key(G, "object|freq", 3, Flags::READONLY, freq, "4.0.0", "Get the logarithmic access frequency counter of a Redis object")
+                .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
             CommandSpec::key(G, "object|idletime", 3, Flags::READONLY, idletime, "2.2.3", "Get the time since a Redis object was last accessed")
+                .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
             CommandSpec::key(G, "object|refcount", 3, Flags::READONLY, refcount, "2.2.3", "Get the number of references to the value of the key")
+                .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
             CommandSpec::session(G, "object|help", 2, Flags::NONE, SessionOp::Help, "6.2.0", "Show helpful text about the different subcommands"),
         ]),
     CommandSpec::session(Group::SERVER, "memory", -2, Flags::NONE, SessionOp::Help, "4.0.0", "A container for memory diagnostics commands")
+        .with_categories(&[])
         .with_subcommands(&[
             CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY, memory_usage, "4.0.0", "Estimate the memory usage of a key")
+                .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
             CommandSpec::session(Group::SERVER, "memory|help", 2, Flags::NONE, SessionOp::Help, "4.0.0", "Show helpful text about the different subcommands"),

@@ -7,6 +7,7 @@ use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::stream::add::entry_fits;
 use crate::command::stream::check_level;
@@ -27,9 +28,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES), dump, "2.6.0", "Return a serialized version of the value stored at the specified key.")
         .with_work(estimates::READ_ALL),
     CommandSpec::key(G, "restore", -4, WRITE.and(Flags::METERED), restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
+        .with_categories(&["keyspace", "dangerous"])
+        .with_key_use(KeyUse::OVERWRITE)
         .with_work(estimates::DECODE)
         .with_events(Events::Custom(events::restore)),
     CommandSpec::key(Group::RINGDOVE, "rd.xrestore", -3, WRITE, restore_stream_parts, "0.2.0", "Add serialized parts to a stream, as `ringdove restore` does")
+        .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::DECODE)
         .with_events(Events::Changed("restore")),
 ];

@@ -4,6 +4,7 @@ use super::events;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::string::options::{ExpiryUnit, expiry};
 use ringdove_core::number::parse_integer;
@@ -18,18 +19,23 @@ const OPTION_BYTES_SHOWN: usize = 64;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "expire", -3, WRITE, expire, "1.0.0", "Set a key's time to live in seconds")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
     CommandSpec::key(G, "pexpire", -3, WRITE, pexpire, "2.6.0", "Set a key's time to live in milliseconds")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
     CommandSpec::key(G, "expireat", -3, WRITE, expireat, "1.2.0", "Set the expiration for a key as a UNIX timestamp")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
     CommandSpec::key(G, "pexpireat", -3, WRITE, pexpireat, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
     CommandSpec::key(G, "ttl", 2, READ, ttl, "1.0.0", "Get the time to live for a key in seconds"),
     CommandSpec::key(G, "pttl", 2, READ, pttl, "2.6.0", "Get the time to live for a key in milliseconds"),
     CommandSpec::key(G, "expiretime", 2, READ, expiretime, "7.0.0", "Get the expiration Unix timestamp for a key"),
     CommandSpec::key(G, "pexpiretime", 2, READ, pexpiretime, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
     CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Remove the expiration from a key")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("persist")),
 ];
 

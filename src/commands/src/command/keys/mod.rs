@@ -6,13 +6,7 @@
 pub(super) mod backup;
 pub(super) mod basic;
 pub(super) mod dump;
-#[cfg(test)]
-mod dump_tests;
 pub(super) mod events;
 pub(super) mod expiry;
 pub(super) mod scan;
 pub(super) mod sort;
-#[cfg(test)]
-mod sort_tests;
-#[cfg(test)]
-mod tests;

@@ -7,6 +7,7 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
+use crate::command::permissions::KeyUse;
 use crate::command::set::order::{ascending, is_small_integer_set};
 use crate::command::sorted_set::basic::parse_score;
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -31,12 +32,16 @@ const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::METERED
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
+        .with_categories(&["dangerous", "set", "sortedset", "list"])
+        .with_key_use(KeyUse::SORT)
         .with_excerpts(excerpt::replaces_others)
         .with_work(WORK)
         .with_keys(KeySpec::FIRST.and(Movable::Stored(2)))
         .with_changes(Changes::Others)
         .with_events(Events::Stored("sortstore")),
     CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT.")
+        .with_categories(&["dangerous", "set", "sortedset", "list"])
+        .with_key_use(KeyUse::SORT)
         .with_work(WORK),
 ];
 

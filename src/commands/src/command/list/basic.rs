@@ -11,6 +11,7 @@ use crate::command::distributed::excerpt;
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::work::{READ_STEPS, SKIP_STEPS, Work, estimates};
 use ringdove_core::key::KeyRef;
@@ -35,20 +36,27 @@ const L: Group = Group::LIST;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("lpush")),
     CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("rpush")),
     CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "Prepend an element to a list, only if the list exists")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("lpush")),
     CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("rpush")),
     CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
+        .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("lpop")),
     CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
+        .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("rpop")),
-    CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
+    CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
         .with_work(Work::Selected(READ_STEPS, range_len))
@@ -56,51 +64,63 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Return the index of matching elements on a list")
         .with_work(work::POSITION),
     CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("lset")),
     CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::METERED), linsert, "2.2.0", "Insert an element before or after another element in a list")
+        .with_key_use(KeyUse::INSERT)
         .with_work(work::INSERT)
         .with_events(Events::Changed("linsert")),
     CommandSpec::key(L, "lrem", 4, Flags::WRITE.and(Flags::METERED), lrem, "1.0.0", "Remove elements from a list")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::REMOVE)
         .with_events(Events::Changed("lrem")),
     CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(SKIP_STEPS, |list, args| list.len() - range_len(list, args)))
         .with_events(Events::Custom(events::ltrim)),
     CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it")
+        .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::lmove)),
     CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "Remove the last element in a list, prepend it to another list and return it")
+        .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rpoplpush)),
     CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::lmpop)),
     CommandSpec::key(L, "blpop", -3, MULTI_POP, |e| bpop(e, End::Left), "2.0.0", "Remove and get the first element in a list, or block until one is available")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("lpop"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
     CommandSpec::key(L, "brpop", -3, MULTI_POP, |e| bpop(e, End::Right), "2.0.0", "Remove and get the last element in a list, or block until one is available")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("rpop"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
     CommandSpec::key(L, "blmove", 6, MOVE, |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+        .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::lmove))
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "brpoplpush", 4, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+        .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rpoplpush))
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
     CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))

@@ -2,6 +2,4 @@
 
 pub(super) mod basic;
 mod events;
-#[cfg(test)]
-mod tests;
 mod work;

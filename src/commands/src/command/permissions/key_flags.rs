@@ -7,7 +7,7 @@ use ringdove_core::key_spec::Access;
 
 /// The flags of a key specification, as COMMAND GETKEYSANDFLAGS shows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeyFlags(pub &'static [&'static str]);
+pub struct KeyFlags(pub &'static [&'static str]);
 
 const LOOK: KeyFlags = KeyFlags(&["RO"]);
 const READ: KeyFlags = KeyFlags(&["RO", "access"]);
@@ -32,7 +32,7 @@ impl KeyFlags {
 }
 
 /// The keys among `args`, each with its flags. Shard channels are not keys.
-pub(crate) fn keys_with_flags<'a>(
+pub fn keys_with_flags<'a>(
     spec: &'a CommandSpec,
     args: &'a [&'a [u8]],
 ) -> impl Iterator<Item = (&'a [u8], KeyFlags)> {
@@ -41,86 +41,75 @@ pub(crate) fn keys_with_flags<'a>(
 }
 
 /// The flags of the command's key number `index`. Without `args`, returns the most that any arguments may need.
-pub(crate) fn flags_of_key(
-    spec: &CommandSpec,
-    args: Option<&[&[u8]]>,
-    index: usize,
-    access: Access,
-) -> KeyFlags {
-    let has_option = |from: usize, options: &[&str]| {
-        let is_option =
-            |arg: &&[u8]| options.iter().any(|option| option.as_bytes().eq_ignore_ascii_case(arg));
-        args.is_none_or(|args| args.iter().skip(from).any(is_option))
-    };
-    match (spec.name, index) {
-        (
-            "exists" | "hexists" | "hlen" | "hstrlen" | "llen" | "scard" | "sismember" | "strlen" | "touch",
-            _,
-        )
-        | ("type" | "watch" | "xlen" | "zcard" | "memory|usage" | "rd.version", _)
-        | ("object|encoding" | "object|freq" | "object|idletime" | "object|refcount", _) => LOOK,
-        ("xcfgset" | "xidmprecord", _) => UPDATE,
-        ("pfcount", _) => READ_AND_CACHE,
-        ("pfmerge", 0) => READ_AND_INSERT,
-        ("xreadgroup" | "pfmerge", _) => READ,
-        ("bitfield", _) if !has_option(2, &["SET", "INCRBY"]) => READ,
-        _ if access == Access::Read => READ,
+pub fn flags_of_key(spec: &CommandSpec, args: Option<&[&[u8]]>, index: usize, access: Access) -> KeyFlags {
+    let KeyUse { read, written, .. } = spec.key_use;
+    if access == Access::Read { *read } else { written(args, index) }
+}
 
-        // A condition on the value reveals the value.
-        ("set", _) if has_option(3, &["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => READ_AND_UPDATE,
-        ("delex", _) if !has_option(2, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => DELETE,
-        ("delex" | "delifeq", _) => TAKE,
+/// Whether the arguments from `from` on may include one of these options.
+fn has_option(args: Option<&[&[u8]]>, from: usize, options: &[&str]) -> bool {
+    let is_option = |arg: &&[u8]| options.iter().any(|option| option.as_bytes().eq_ignore_ascii_case(arg));
+    args.is_none_or(|args| args.iter().skip(from).any(is_option))
+}
 
-        ("lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove" | "rename" | "renamenx", 0) => TAKE,
-        ("lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove", _) => INSERT,
-        ("blmpop" | "blpop" | "brpop" | "bzmpop" | "bzpopmax" | "bzpopmin" | "getdel" | "hgetdel", _)
-        | ("lmpop" | "lpop" | "rpop" | "spop" | "zmpop" | "zpopmax" | "zpopmin", _) => TAKE,
-        ("append" | "hsetnx" | "linsert" | "lpush" | "lpushx" | "pfadd" | "rpush" | "rpushx" | "sadd", _)
-        | ("xgroup|create" | "xgroup|createconsumer", _) => INSERT,
-        (
-            "expire" | "expireat" | "pexpire" | "pexpireat" | "persist" | "geoadd" | "lset" | "setrange"
-            | "zadd",
-            _,
-        )
-        | (
-            "hexpire" | "hexpireat" | "hpexpire" | "hpexpireat" | "hpersist" | "hmset" | "hset" | "hsetex",
-            _,
-        )
-        | (
-            "xack" | "xadd" | "xclaim" | "xgroup|setid" | "xnack" | "xsetid" | "dm.expire" | "dm.pexpire",
-            _,
-        ) => UPDATE,
-        ("xackdel", _) => UPDATE_AND_DELETE,
-        ("hdel" | "lrem" | "ltrim" | "srem" | "zrem" | "zremrangebylex" | "zremrangebyrank", _)
-        | ("zremrangebyscore" | "xautoclaim" | "xdel" | "xdelex" | "xtrim", _)
-        | ("xgroup|delconsumer" | "xgroup|destroy", _) => DELETE_PART,
-        ("del" | "unlink" | "dm.del", _) => DELETE,
-        (
-            "set" | "mset" | "msetex" | "psetex" | "setex" | "restore" | "rename" | "copy" | "bitop" | "sort",
-            _,
-        )
-        | ("sdiffstore" | "sinterstore" | "sunionstore" | "zdiffstore" | "zinterstore" | "zunionstore", _)
-        | ("zrangestore" | "geosearchstore" | "georadius" | "georadiusbymember" | "dm.put" | "rd.setv", _) => {
-            OVERWRITE
-        }
-        ("msetnx" | "setnx" | "renamenx", _) => CREATE,
-        _ => READ_AND_UPDATE,
+type Written = fn(args: Option<&[&[u8]]>, index: usize) -> KeyFlags;
+type Unnamed = fn(args: &[&[u8]]) -> Option<(Lack, KeyAccess)>;
+
+/// The column of the command table that says what a command does with its keys.
+#[derive(Debug)]
+pub(in crate::command) struct KeyUse {
+    /// The flags of a key that the command does not change.
+    read: KeyFlags,
+    /// The flags of any other key.
+    written: Written,
+    /// Replaces the default of [`unnamed_keys`].
+    unnamed: Option<Unnamed>,
+}
+
+#[rustfmt::skip] // One row per line.
+impl KeyUse {
+    pub const DEFAULT: &KeyUse = &KeyUse::of(|_, _| READ_AND_UPDATE);
+    pub const LOOK: &KeyUse = &KeyUse { read: LOOK, ..KeyUse::of(|_, _| LOOK) };
+    pub const CACHE: &KeyUse = &KeyUse { read: READ_AND_CACHE, ..KeyUse::of(|_, _| READ_AND_CACHE) };
+    pub const READ: &KeyUse = &KeyUse::of(|_, _| READ);
+    pub const UPDATE: &KeyUse = &KeyUse { read: UPDATE, ..KeyUse::of(|_, _| UPDATE) };
+    pub const INSERT: &KeyUse = &KeyUse::of(|_, _| INSERT);
+    pub const TAKE: &KeyUse = &KeyUse::of(|_, _| TAKE);
+    pub const CREATE: &KeyUse = &KeyUse::of(|_, _| CREATE);
+    pub const OVERWRITE: &KeyUse = &KeyUse::of(|_, _| OVERWRITE);
+    pub const DELETE: &KeyUse = &KeyUse::of(|_, _| DELETE);
+    pub const DELETE_PART: &KeyUse = &KeyUse::of(|_, _| DELETE_PART);
+    pub const UPDATE_AND_DELETE: &KeyUse = &KeyUse::of(|_, _| UPDATE_AND_DELETE);
+    pub const MOVE: &KeyUse = &KeyUse::of(|_, index| if index == 0 { TAKE } else { INSERT });
+    pub const RENAME: &KeyUse = &KeyUse::of(|_, index| if index == 0 { TAKE } else { OVERWRITE });
+    pub const RENAME_IF_ABSENT: &KeyUse = &KeyUse::of(|_, index| if index == 0 { TAKE } else { CREATE });
+    pub const MERGE: &KeyUse = &KeyUse::of(|_, index| if index == 0 { READ_AND_INSERT } else { READ });
+    pub const BITFIELD: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 2, &["SET", "INCRBY"]) { READ_AND_UPDATE } else { READ });
+    // A condition on the value reveals the value.
+    pub const SET: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 3, &["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]) { READ_AND_UPDATE } else { OVERWRITE });
+    pub const DELETE_IF: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 2, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) { TAKE } else { DELETE });
+    pub const SORT: &KeyUse = &KeyUse { unnamed: Some(keys_of_sort), ..*KeyUse::OVERWRITE };
+    pub const READ_ALL: &KeyUse = &KeyUse { unnamed: Some(|_| Some((Lack::Key, KeyAccess::READ))), ..*KeyUse::DEFAULT };
+    pub const WRITE_ALL: &KeyUse = &KeyUse { unnamed: Some(|_| Some((Lack::Key, KeyAccess::WRITE))), ..*KeyUse::DEFAULT };
+
+    const fn of(written: Written) -> KeyUse {
+        KeyUse { read: READ, written, unnamed: None }
     }
+}
+
+fn keys_of_sort(args: &[&[u8]]) -> Option<(Lack, KeyAccess)> {
+    let patterns = args.windows(2).skip(2).filter(|pair| pair[1].contains(&b'*'));
+    let mut options = patterns.filter_map(|pair| {
+        ["BY", "GET"].into_iter().find(|option| option.as_bytes().eq_ignore_ascii_case(pair[0]))
+    });
+    options.next().map(|option| (Lack::KeysOfSort(option), KeyAccess::READ))
 }
 
 /// The access to all keys that a command needs, if it reaches keys that its arguments don't name. As in Redis, KEYS,
 /// SCAN and FLUSHALL need none.
 pub(super) fn unnamed_keys(spec: &CommandSpec, args: &[&[u8]]) -> Option<(Lack, KeyAccess)> {
-    match spec.name {
-        "sort" | "sort_ro" => {
-            let patterns = args.windows(2).skip(2).filter(|pair| pair[1].contains(&b'*'));
-            let mut options = patterns.filter_map(|pair| {
-                ["BY", "GET"].into_iter().find(|option| option.as_bytes().eq_ignore_ascii_case(pair[0]))
-            });
-            options.next().map(|option| (Lack::KeysOfSort(option), KeyAccess::READ))
-        }
-        "rd.backup" | "dm.scan" => Some((Lack::Key, KeyAccess::READ)),
-        "dm.destroy" => Some((Lack::Key, KeyAccess::WRITE)),
-        _ => spec.flags.has(Flags::ANY_KEY).then_some((Lack::Key, KeyAccess::BOTH)),
+    match spec.key_use.unnamed {
+        Some(unnamed) => unnamed(args),
+        None => spec.flags.has(Flags::ANY_KEY).then_some((Lack::Key, KeyAccess::BOTH)),
     }
 }

@@ -13,10 +13,12 @@ mod foreign;
 mod key_flags;
 mod rules;
 
-pub(crate) use categories::categories_of;
+pub(super) use key_flags::KeyUse;
+
+pub use categories::categories_of;
 pub use file::{AclFileError, format_acl_file, parse_acl_file};
-pub(crate) use key_flags::{KeyFlags, flags_of_key, keys_with_flags};
-pub(crate) use rules::{hash_password, parse_rules, parse_user_name};
+pub use key_flags::{KeyFlags, flags_of_key, keys_with_flags};
+pub use rules::{hash_password, parse_rules, parse_user_name};
 
 use super::error::CommandError;
 use super::spec::{CommandSpec, Flags, Route, SessionOp};
@@ -30,7 +32,7 @@ const OBJECT_BYTES_MAX: usize = 1_024;
 
 /// What a user lacks. If several selectors deny a command, the greatest reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lack {
+pub enum Lack {
     /// The permission to run the command.
     Command,
     /// Access to a key.
@@ -43,7 +45,8 @@ pub(crate) enum Lack {
 
 /// Why a user may not run a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Denial {
+pub struct Denial {
+    /// The kind of permission that is missing.
     pub lack: Lack,
     /// The name of the command, key or channel.
     pub object: Vec<u8>,
@@ -86,7 +89,7 @@ impl Denial {
 }
 
 /// Checks a command with its keys and channels. For `RD.EXEC`, also checks the watched keys and the commands inside.
-pub(crate) fn check_permission(user: &User, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Denial> {
+pub fn check_permission(user: &User, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Denial> {
     check_outer(user, spec, args)?;
     if !spec.flags.has(Flags::TRANSACTION) {
         return Ok(());
@@ -107,7 +110,7 @@ pub(crate) fn check_permission(user: &User, spec: &CommandSpec, args: &[&[u8]]) 
 }
 
 /// Checks a command without the commands that it may contain.
-pub(crate) fn check_outer(user: &User, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Denial> {
+pub fn check_outer(user: &User, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Denial> {
     if spec.flags.has(Flags::NO_AUTH) {
         return Ok(());
     }

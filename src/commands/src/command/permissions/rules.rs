@@ -18,7 +18,7 @@ const QUOTED_BYTES_MAX: usize = 128;
 
 /// Why rules are invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ParseError {
+pub enum ParseError {
     /// The rule at this index is invalid. A selector counts as one rule.
     Rule { index: usize, text: String, reason: String },
     /// The selector that begins with this text has no closing parenthesis.
@@ -63,7 +63,7 @@ impl ParseError {
 }
 
 /// The hash under which a password is stored.
-pub(crate) fn hash_password(password: &[u8]) -> PasswordHash {
+pub fn hash_password(password: &[u8]) -> PasswordHash {
     let mut hash = [0; 32];
     hash.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, password).as_ref());
     PasswordHash(hash)
@@ -74,7 +74,7 @@ fn has_blank(text: &[u8]) -> bool {
 }
 
 /// Validates the name of a new user.
-pub(crate) fn parse_user_name(name: &[u8]) -> Result<&str, String> {
+pub fn parse_user_name(name: &[u8]) -> Result<&str, String> {
     if has_blank(name) {
         return Err("Usernames can't contain spaces or null characters".to_owned());
     }
@@ -83,7 +83,7 @@ pub(crate) fn parse_user_name(name: &[u8]) -> Result<&str, String> {
 }
 
 /// Parses rules. A selector may be one word, or several.
-pub(crate) fn parse_rules(mut words: &[&[u8]]) -> Result<Vec<Rule>, ParseError> {
+pub fn parse_rules(mut words: &[&[u8]]) -> Result<Vec<Rule>, ParseError> {
     let count: usize =
         words.iter().map(|word| if word.starts_with(b"(") { parts(word).count() } else { 1 }).sum();
     if count > RULES_MAX || words.iter().map(|word| word.len()).sum::<usize>() > USER_BYTES_MAX {

@@ -2,7 +2,9 @@
 
 use super::operation::redirection;
 use super::read_keys::ReadKeys;
+use crate::command::ServerMode;
 use crate::command::error::CommandError;
+use crate::command::info::write_static_info;
 use crate::command::number::database;
 use crate::command::permissions::check_permission;
 use crate::command::server::basic::is_answered_anywhere;
@@ -11,7 +13,6 @@ use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
-use crate::session::{ServerMode, write_static_info};
 use ringdove_core::acl::User;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};

@@ -46,23 +46,27 @@ impl ScriptingOp {
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(GROUP, "function", -2, Flags::NONE, SessionOp::Help, "7.0.0", "A container for function commands").with_subcommands(&[
+    CommandSpec::session(GROUP, "function", -2, Flags::NONE, SessionOp::Help, "7.0.0", "A container for function commands").with_categories(&["scripting"]).with_subcommands(&[
         catalog("function|delete", 3, Flags::NONE, CatalogOp::FunctionDelete, "7.0.0", "Remove a library and its functions from the cluster")
+            .with_categories(&["scripting", "write"])
             .with_usage("<LIBRARY NAME>"),
         catalog("function|dump", 2, Flags::NONE, CatalogOp::FunctionDump, "7.0.0", "Return all libraries as a payload for FUNCTION RESTORE"),
         catalog("function|flush", -2, Flags::NONE, CatalogOp::FunctionFlush, "7.0.0", "Remove all libraries from the cluster")
+            .with_categories(&["scripting", "write"])
             .with_usage("[ASYNC|SYNC]"),
         help("function|help", "7.0.0"),
         row("function|kill", 2, Flags::STALE, ScriptingOp::Kill, "7.0.0", KILL),
         catalog("function|list", -2, Flags::STALE, CatalogOp::FunctionList, "7.0.0", "Describe the libraries and their functions")
             .with_usage("[LIBRARYNAME PATTERN] [WITHCODE]"),
         catalog("function|load", -3, Flags::NONE, CatalogOp::FunctionLoad, "7.0.0", "Add a library to the cluster, or replace one")
+            .with_categories(&["scripting", "write"])
             .with_usage("[REPLACE] <FUNCTION CODE>"),
         catalog("function|restore", -3, Flags::NONE, CatalogOp::FunctionRestore, "7.0.0", "Add the libraries from a payload of FUNCTION DUMP")
+            .with_categories(&["scripting", "write"])
             .with_usage("<PAYLOAD> [FLUSH|APPEND|REPLACE]"),
         catalog("function|stats", 2, Flags::STALE, CatalogOp::FunctionStats, "7.0.0", "Count the libraries, and show the function that runs on this node"),
     ]),
-    CommandSpec::session(GROUP, "script", -2, Flags::NONE, SessionOp::Help, "2.6.0", "A container for commands that manage Lua scripts").with_subcommands(&[
+    CommandSpec::session(GROUP, "script", -2, Flags::NONE, SessionOp::Help, "2.6.0", "A container for commands that manage Lua scripts").with_categories(&["scripting"]).with_subcommands(&[
         row("script|debug", 3, Flags::STALE, ScriptingOp::Debug, "3.2.0", "Accept the mode NO; there is no Lua debugger")
             .with_usage("NO"),
         catalog("script|exists", -3, Flags::STALE, CatalogOp::ScriptExists, "2.6.0", "Report for each hash whether EVALSHA would find its script")

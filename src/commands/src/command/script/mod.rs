@@ -11,15 +11,14 @@ pub(super) mod management;
 mod operation;
 mod read_keys;
 mod run;
-#[cfg(test)]
-mod tests;
 
-pub(crate) use operation::{ScriptCall, ScriptHeader, redirected_slot};
+pub use operation::{ScriptCall, ScriptHeader, redirected_slot};
 pub use operation::{required_version, wrapped_command};
 pub use run::{CrossSlotScript, Environment, ScriptRun, Slice};
 
 use super::events::Events;
 use super::spec::{CommandSpec, Flags, Group, Route, SessionOp};
+use ringdove_core::ids::Level;
 use ringdove_core::key_spec::{Changes, KeySpec, Movable};
 
 /// The group of all commands for scripts and functions.
@@ -38,12 +37,18 @@ pub enum ScriptSource {
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    caller("eval", ScriptSource::Body, Flags::NONE, "2.6.0", "Run a Lua script atomically"),
-    caller("eval_ro", ScriptSource::Body, Flags::READONLY, "7.0.0", "Run a Lua script that only reads"),
-    caller("evalsha", ScriptSource::Hash, Flags::NONE, "2.6.0", "Run a cached Lua script atomically"),
-    caller("evalsha_ro", ScriptSource::Hash, Flags::READONLY, "7.0.0", "Run a cached Lua script that only reads"),
-    caller("fcall", ScriptSource::Function, Flags::NONE, "7.0.0", "Call a function of a loaded library atomically"),
-    caller("fcall_ro", ScriptSource::Function, Flags::READONLY, "7.0.0", "Call a function that only reads"),
+    caller("eval", ScriptSource::Body, Flags::NONE, "2.6.0", "Run a Lua script atomically")
+        .with_level(Level::SCRIPTS, "Scripts and functions"),
+    caller("eval_ro", ScriptSource::Body, Flags::READONLY, "7.0.0", "Run a Lua script that only reads")
+        .with_level(Level::SCRIPTS, "Scripts and functions"),
+    caller("evalsha", ScriptSource::Hash, Flags::NONE, "2.6.0", "Run a cached Lua script atomically")
+        .with_level(Level::SCRIPTS, "Scripts and functions"),
+    caller("evalsha_ro", ScriptSource::Hash, Flags::READONLY, "7.0.0", "Run a cached Lua script that only reads")
+        .with_level(Level::SCRIPTS, "Scripts and functions"),
+    caller("fcall", ScriptSource::Function, Flags::NONE, "7.0.0", "Call a function of a loaded library atomically")
+        .with_level(Level::SCRIPTS, "Scripts and functions"),
+    caller("fcall_ro", ScriptSource::Function, Flags::READONLY, "7.0.0", "Call a function that only reads")
+        .with_level(Level::SCRIPTS, "Scripts and functions"),
     CommandSpec::session(Group::RINGDOVE, "rd.eval", -2, Flags::NONE, SessionOp::Help, "0.2.0", "A container for the operations in which nodes send scripts to a partition")
         .with_subcommands(&[
             READ,

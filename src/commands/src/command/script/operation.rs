@@ -29,8 +29,10 @@ const ANY_SLOT: &[u8] = b"ANY";
 const REDIRECT: &str = "SCRIPTSLOT ";
 
 /// The arguments of EVAL, EVALSHA or FCALL.
-pub(crate) struct ScriptCall<'a> {
+pub struct ScriptCall<'a> {
+    /// The declared keys.
     pub keys: &'a [&'a [u8]],
+    /// The other arguments.
     pub args: &'a [&'a [u8]],
 }
 
@@ -68,9 +70,12 @@ impl<'a> ScriptCall<'a> {
 
 /// The arguments of `RD.EVAL` that precede the command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ScriptHeader {
+pub struct ScriptHeader {
+    /// Whether the operation may write.
     pub writes: bool,
+    /// The slot of the keys; `None` if it is only known once a script uses a key.
     pub slot: Option<Slot>,
+    /// The partition table that the primary needs for the scripts and the user.
     pub version: TableVersion,
 }
 
@@ -134,7 +139,7 @@ pub(super) fn redirection(slot: Slot) -> CommandError {
 }
 
 /// The slot that a reply names, if the reply is a redirection.
-pub(crate) fn redirected_slot(reply: &[u8]) -> Option<Slot> {
+pub fn redirected_slot(reply: &[u8]) -> Option<Slot> {
     let number = reply.strip_prefix(b"-")?.strip_prefix(REDIRECT.as_bytes())?.trim_ascii_end();
     u16::try_from(parse_integer(number)?).ok().filter(|&slot| slot < SLOT_COUNT).map(Slot)
 }

@@ -4,13 +4,13 @@ use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
 use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, user_named, wrapped_command};
 use super::read_keys::ReadKeys;
+use crate::command::ServerMode;
 use crate::command::error::CommandError;
 use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
 use crate::command::table::{lookup, resolve};
 use crate::command::transaction::{self, next_command, run_part};
 use crate::op::Op;
-use crate::session::ServerMode;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, Slot};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
@@ -260,7 +260,7 @@ impl ScriptRun {
     ) -> Result<usize, CommandError> {
         let context = keys.context();
         if context.level < Level::SCRIPTS {
-            return Err(CommandError::ScriptsNeedUpgrade);
+            return Err(CommandError::NeedsUpgrade("Scripts and functions", Level::SCRIPTS));
         }
         let spread = Spread { map: op.map, partitions: context.partition_count };
         // SWAPDB may have changed the slot of a database since the operation was sent.

@@ -5,8 +5,10 @@ use super::secrets;
 use crate::command::error::CommandError;
 use crate::command::keys::scan::{count_keys_in_slot, get_keys_in_slot};
 use crate::command::number::database;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp as Op};
 use crate::command::work::estimates;
+use ringdove_core::ids::Level;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::Now;
@@ -31,14 +33,22 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(C, "auth", -2, BEFORE_AUTH, Op::Auth, "1.0.0", "Authenticate to the server")
         .with_secrets(secrets::auth),
     CommandSpec::session(C, "select", 2, STALE.and(FAST), Op::Select, "1.0.0", "Change the selected database for the current connection"),
-    CommandSpec::session(C, "multi", 1, NO_SCRIPT.and(FAST), Op::Multi, "1.2.0", "Start a transaction: commands wait until EXEC"),
-    CommandSpec::session(C, "exec", 1, NO_SCRIPT, Op::Exec, "1.2.0", "Execute all commands issued after MULTI, atomically if their keys are of one slot"),
-    CommandSpec::session(C, "discard", 1, NO_SCRIPT.and(FAST), Op::Discard, "2.0.0", "Discard all commands issued after MULTI"),
-    CommandSpec::session(C, "watch", -2, NO_SCRIPT.and(FAST), Op::Watch, "2.2.0", "Have the next transaction do nothing if one of the given keys, of one slot, changes before").with_keys(KeySpec::ALL),
-    CommandSpec::session(C, "unwatch", 1, NO_SCRIPT.and(FAST), Op::Unwatch, "2.2.0", "Forget about all watched keys"),
+    CommandSpec::session(C, "multi", 1, NO_SCRIPT.and(FAST), Op::Multi, "1.2.0", "Start a transaction: commands wait until EXEC")
+        .with_categories(&["transaction"]),
+    CommandSpec::session(C, "exec", 1, NO_SCRIPT, Op::Exec, "1.2.0", "Execute all commands issued after MULTI, atomically if their keys are of one slot")
+        .with_categories(&["transaction"]),
+    CommandSpec::session(C, "discard", 1, NO_SCRIPT.and(FAST), Op::Discard, "2.0.0", "Discard all commands issued after MULTI")
+        .with_categories(&["transaction"]),
+    CommandSpec::session(C, "watch", -2, NO_SCRIPT.and(FAST), Op::Watch, "2.2.0", "Have the next transaction do nothing if one of the given keys, of one slot, changes before").with_keys(KeySpec::ALL)
+        .with_categories(&["transaction"])
+        .with_key_use(KeyUse::LOOK),
+    CommandSpec::session(C, "unwatch", 1, NO_SCRIPT.and(FAST), Op::Unwatch, "2.2.0", "Forget about all watched keys")
+        .with_categories(&["transaction"]),
     CommandSpec::session(C, "client", -2, Flags::NONE, Op::Help, "2.4.0", "A container for client connection commands")
+        .with_categories(&["connection"])
         .with_subcommands(CLIENT),
-    CommandSpec::session(S, "command", -1, STALE, Op::Command, "2.8.13", "Get array of Redis command details").with_subcommands(COMMAND),
+    CommandSpec::session(S, "command", -1, STALE, Op::Command, "2.8.13", "Get array of Redis command details").with_subcommands(COMMAND)
+        .with_categories(&["connection"]),
     CommandSpec::session(S, "config", -2, Flags::NONE, Op::Help, "2.0.0", "A container for server configuration commands")
         .with_subcommands(CONFIG),
     CommandSpec::session(S, "debug", -2, ADMIN, Op::Help, "1.0.0", "A container for debugging commands").with_subcommands(&[
@@ -49,14 +59,19 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),
     CommandSpec::session(S, "rd.forget", 2, ADMIN, Op::Forget, "0.3.0", "Remove a member that is down for good, by name or node id; returns its node id, and OK when repeated with that id after the removal"),
     CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently; returns the number of partitions that the node still holds"),
-    CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Get information and statistics about the server"),
+    CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Get information and statistics about the server")
+        .with_categories(&["dangerous"]),
     CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send"),
     CommandSpec::session(S, "time", 1, STALE.and(FAST), Op::Time, "2.6.0", "Return the current server time"),
-    CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "Return the number of replicas, excluding the primary, that hold every acknowledged write"),
+    CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "Return the number of replicas, excluding the primary, that hold every acknowledged write")
+        .with_categories(&["connection", "blocking"]),
     CommandSpec::session(K, "cluster", -2, Flags::NONE, Op::Help, "3.0.0", "A container for cluster commands").with_subcommands(CLUSTER),
-    CommandSpec::session(K, "asking", 1, FAST, Op::Asking, "3.0.0", "Sent by cluster clients after an -ASK redirect"),
-    CommandSpec::session(K, "readonly", 1, STALE.and(FAST), Op::ReadOnly, "3.0.0", "Enables read queries for a connection to a cluster replica node"),
-    CommandSpec::session(K, "readwrite", 1, STALE.and(FAST), Op::ReadWrite, "3.0.0", "Disables read queries for a connection to a cluster replica node"),
+    CommandSpec::session(K, "asking", 1, FAST, Op::Asking, "3.0.0", "Sent by cluster clients after an -ASK redirect")
+        .with_categories(&["connection"]),
+    CommandSpec::session(K, "readonly", 1, STALE.and(FAST), Op::ReadOnly, "3.0.0", "Enables read queries for a connection to a cluster replica node")
+        .with_categories(&["connection"]),
+    CommandSpec::session(K, "readwrite", 1, STALE.and(FAST), Op::ReadWrite, "3.0.0", "Disables read queries for a connection to a cluster replica node")
+        .with_categories(&["connection"]),
 ];
 
 #[rustfmt::skip] // One row per line.
@@ -74,6 +89,7 @@ const CLIENT: &[CommandSpec] = &[
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Set client eviction mode for the current connection"),
     CommandSpec::session(C, "client|no-touch", 3, NO_SCRIPT, Op::ClientNoTouch, "7.2.0", "Set whether the reads of the current connection count as uses of their keys"),
     CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes")
+        .with_level(Level::FEEDS, "Pauses of clients")
         .with_usage("<timeout-ms> [WRITE|ALL]"),
     CommandSpec::session(C, "client|reply", 3, NO_SCRIPT, Op::ClientReply, "3.2.0", "Instruct the server whether to reply to commands"),
     CommandSpec::session(C, "client|setinfo", 4, NO_SCRIPT, Op::ClientSetInfo, "7.2.0", "Set client or connection specific info"),
@@ -111,7 +127,8 @@ const CONFIG: &[CommandSpec] = &[
 
 #[rustfmt::skip] // One row per line.
 const CLUSTER: &[CommandSpec] = &[
-    CommandSpec::session(K, "cluster|count-failure-reports", 3, STALE, Op::ClusterFailureReports, "3.0.0", "Return the number of failure reports active for a given node: none, because a node is declared dead by all at once"),
+    CommandSpec::session(K, "cluster|count-failure-reports", 3, STALE, Op::ClusterFailureReports, "3.0.0", "Return the number of failure reports active for a given node: none, because a node is declared dead by all at once")
+        .with_categories(&["admin", "dangerous"]),
     CommandSpec::key(K, "cluster|countkeysinslot", 3, Flags::READONLY, count_keys_in_slot, "3.0.0", "Return the number of keys in the specified hash slot")
         .with_work(estimates::ALL_KEYS)
         .with_keys(KeySpec::NONE)
@@ -120,16 +137,18 @@ const CLUSTER: &[CommandSpec] = &[
         .with_work(estimates::ALL_KEYS)
         .with_keys(KeySpec::NONE)
         .with_route(Route::Slot),
-    help("cluster|help", "5.0.0"),
+    CommandSpec { group: K, ..help("cluster|help", "5.0.0") },
     CommandSpec::session(K, "cluster|info", 2, STALE, Op::ClusterInfo, "3.0.0", "Provides info about Redis Cluster node state"),
     CommandSpec::session(K, "cluster|keyslot", 3, STALE, Op::ClusterKeySlot, "3.0.0", "Returns the hash slot of the specified key"),
     CommandSpec::session(K, "cluster|links", 2, STALE, Op::ClusterLinks, "7.0.0", "Returns a list of all links to and from peer nodes in cluster"),
     CommandSpec::session(K, "cluster|myid", 2, STALE, Op::ClusterMyId, "3.0.0", "Return the node id"),
     CommandSpec::session(K, "cluster|myshardid", 2, STALE, Op::ClusterMyId, "7.2.0", "Return the shard id, which is the node id, because every node is a shard of its own"),
     CommandSpec::session(K, "cluster|nodes", 2, STALE, Op::ClusterNodes, "3.0.0", "Get Cluster config for the node"),
-    CommandSpec::session(K, "cluster|replicas", 3, STALE, Op::ClusterReplicas, "5.0.0", "List replica nodes of the specified master node: none, because every node is a master"),
+    CommandSpec::session(K, "cluster|replicas", 3, STALE, Op::ClusterReplicas, "5.0.0", "List replica nodes of the specified master node: none, because every node is a master")
+        .with_categories(&["admin", "dangerous"]),
     CommandSpec::session(K, "cluster|shards", 2, STALE, Op::ClusterShards, "7.0.0", "Get array of cluster slots to node mappings"),
-    CommandSpec::session(K, "cluster|slaves", 3, STALE, Op::ClusterReplicas, "3.0.0", "As CLUSTER REPLICAS"),
+    CommandSpec::session(K, "cluster|slaves", 3, STALE, Op::ClusterReplicas, "3.0.0", "As CLUSTER REPLICAS")
+        .with_categories(&["admin", "dangerous"]),
     CommandSpec::session(K, "cluster|slots", 2, STALE, Op::ClusterSlots, "3.0.0", "Get array of Cluster slot to node mappings"),
 ];
 
@@ -146,7 +165,7 @@ pub(super) const fn help(name: &'static str, since: &'static str) -> CommandSpec
 }
 
 /// Whether the reply is the same on every node. Transactions may contain such commands.
-pub(crate) fn is_answered_anywhere(op: Op) -> bool {
+pub fn is_answered_anywhere(op: Op) -> bool {
     use Op::{Asking, Echo, Ping, ReadOnly, ReadWrite, Select, Time, Unwatch};
     matches!(op, Asking | Echo | Ping | ReadOnly | ReadWrite | Select | Time | Unwatch)
 }
@@ -155,7 +174,7 @@ pub(crate) fn is_answered_anywhere(op: Op) -> bool {
 ///
 /// # Errors
 /// If the arguments are invalid, or `is_answered_anywhere` is false for the command.
-pub(crate) fn answer_anywhere(
+pub fn answer_anywhere(
     op: Op,
     args: &[&[u8]],
     now: Now,

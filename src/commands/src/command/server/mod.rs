@@ -1,12 +1,14 @@
 //! The rows of the commands that a connection handles itself: commands about the connection, the server or the cluster,
-//! publish/subscribe, and Olric's commands. Most of them are implemented in [`crate::session`].
+//! publish/subscribe, and Olric's commands. Most of them are implemented in the crate `ringdove-session`.
 //!
 //! `introspection.rs` describes the command table to clients.
 
 pub(super) mod acl;
 pub(super) mod administration;
 pub(super) mod basic;
+pub mod info;
 pub(super) mod introspection;
+pub(super) mod mode;
 pub(super) mod monitor;
 pub(super) mod monitoring;
 pub(super) mod olric;

@@ -10,7 +10,7 @@ use std::io::Write;
 const SHOWN_BYTES_MAX: usize = 256 << 10;
 
 /// The line for a command of `client`, with its passwords redacted. As in Redis, administrative commands have no line.
-pub(crate) fn monitor_line(
+pub fn monitor_line(
     spec: &CommandSpec,
     args: &[&[u8]],
     database: u16,

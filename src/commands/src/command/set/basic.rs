@@ -11,6 +11,7 @@ use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
+use crate::command::permissions::KeyUse;
 use crate::command::random::{parse_count, positions, random};
 use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Route};
 use crate::command::work::estimates;
@@ -33,21 +34,27 @@ const S: Group = Group::SET;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("sadd")),
     CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Changed("srem")),
     CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
+        .with_key_use(KeyUse::LOOK)
         .with_read(&CollectionRead { kind: Set, reply: contains }),
     CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
     CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),
+    CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Remove and return one or multiple random members from a set")
+        .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("spop")),
     CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set")
         .with_work(estimates::PICK),
     CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
+        .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::last_member)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::smove)),
@@ -64,14 +71,17 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
     store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("sinterstore")),
     store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::UNION)
         .with_events(Events::Stored("sunionstore")),
     store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("sdiffstore")),

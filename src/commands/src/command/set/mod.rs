@@ -5,5 +5,3 @@ pub(super) mod algebra;
 pub(super) mod basic;
 mod events;
 pub(super) mod order;
-#[cfg(test)]
-mod tests;

@@ -9,6 +9,7 @@ use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::list::basic::pop_arguments;
+use crate::command::permissions::KeyUse;
 use crate::command::random::random_with_values;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::work::estimates;
@@ -31,39 +32,48 @@ pub(super) const Z: Group = Group::SORTED_SET;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zadd", -4, WRITE, zadd, "1.2.0", "Add one or more members to a sorted set, or update its score if it already exists")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::zadd)),
     CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Increment the score of a member in a sorted set")
         .with_events(Events::Changed("zincr")),
     CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Remove one or more members from a sorted set")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Changed("zrem")),
-    CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Get the number of members in a sorted set"),
+    CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Get the number of members in a sorted set")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(Z, "zscore", 3, READ_FAST, read, "1.2.0", "Get the score associated with the given member in a sorted set")
         .with_read(&CollectionRead { kind: SortedSet, reply: zscore }),
     CommandSpec::key(Z, "zmscore", -3, READ_FAST, zmscore, "6.2.0", "Get the score associated with the given members in a sorted set"),
     CommandSpec::key(Z, "zrank", -3, READ_FAST, |e| rank(e, false), "2.0.0", "Determine the index of a member in a sorted set"),
     CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "Determine the index of a member in a sorted set, with scores ordered from high to low"),
     CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Remove and return members with the lowest scores in a sorted set")
+        .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("zpopmin")),
     CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "Remove and return members with the highest scores in a sorted set")
+        .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("zpopmax")),
     CommandSpec::key(Z, "bzpopmin", -3, POP, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmin"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "bzpopmax", -3, POP, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmax"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::zmpop)),
     CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
+        .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))

@@ -7,6 +7,7 @@ use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
+use crate::command::permissions::KeyUse;
 use crate::command::set::algebra::{Combination, Source, count_common, len_of, members};
 use crate::command::spec::{CommandSpec, Exec, Flags, Route};
 use crate::command::work::estimates;
@@ -30,14 +31,17 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result")
         .with_work(estimates::COUNTED_INTERSECTION),
     write("zunionstore", |e| store_combined(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::UNION)
         .with_events(Events::Stored("zunionstore")),
     write("zinterstore", |e| store_combined(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("zinterstore")),
     write("zdiffstore", |e| store_combined(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::DIFFERENCE)
         .with_events(Events::Stored("zdiffstore")),

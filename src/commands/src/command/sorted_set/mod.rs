@@ -5,5 +5,3 @@ pub(super) mod basic;
 pub(super) mod combinations;
 mod events;
 pub(super) mod ranges;
-#[cfg(test)]
-mod tests;

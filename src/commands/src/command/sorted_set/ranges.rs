@@ -9,6 +9,7 @@ use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::range_of;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags};
 use crate::command::work::{READ_STEPS, WRITE_STEPS, Work};
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
@@ -31,6 +32,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::default(), true)))
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| RangeQuery::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(Work::Custom(|e| e.selected(e.args[2], WRITE_STEPS, |set| range_len(set, &e.args[3..], Options::default(), true))))
         .with_keys(KeySpec::TWO)
@@ -49,14 +51,17 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
     CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
     CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, false), false)))
         .with_events(Events::Changed("zremrangebyrank")),
     CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, false), false)))
         .with_events(Events::Changed("zremrangebyscore")),
     CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, false), false)))
         .with_events(Events::Changed("zremrangebylex")),

@@ -3,11 +3,11 @@
 use super::args::{self, is};
 use super::reply::{self, DELIVERY_BYTES_MAX};
 use super::trim::{Trim, block_len_max};
-use super::work;
-use super::{G, WRITE, apply, check_level, notify, stream_at};
+use super::{G, WRITE, apply, check_level, notify, stream_at, work};
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Classes;
@@ -18,16 +18,23 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Append an entry to a stream")
+        .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| true)
         .with_work(work::TRIM)
         .with_events(Events::Direct),
     CommandSpec::key(G, "xtrim", -4, WRITE.and(Flags::METERED), xtrim, "5.0.0", "Remove the oldest entries of a stream")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::TRIM)
         .with_events(Events::Direct),
     CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Set the last ID and the counters of a stream")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("xsetid")),
-    CommandSpec::key(G, "xcfgset", -2, Flags::FAST, refuse_producers, "8.6.0", "Not supported: configure idempotent producers"),
-    CommandSpec::key(G, "xidmprecord", 5, Flags::FAST, refuse_producers, "8.6.2", "Not supported: record an entry of an idempotent producer"),
+    CommandSpec::key(G, "xcfgset", -2, Flags::FAST, refuse_producers, "8.6.0", "Not supported: configure idempotent producers")
+        .with_categories(&["stream", "write"])
+        .with_key_use(KeyUse::UPDATE),
+    CommandSpec::key(G, "xidmprecord", 5, Flags::FAST, refuse_producers, "8.6.2", "Not supported: record an entry of an idempotent producer")
+        .with_categories(&["stream", "write"])
+        .with_key_use(KeyUse::UPDATE),
 ];
 
 /// The maximum size of an entry in a reply. The margin lets every entry fit into a delivery, and into a record

@@ -4,12 +4,12 @@ use super::args::{self, Ids, is};
 use super::delivery::{Delivery, Names, redelivered};
 use super::pending::is_idle;
 use super::reply::{self, DELIVERY_BYTES_MAX, List};
-use super::work;
-use super::{G, WRITE, check_name, group_at, quoted};
+use super::{G, WRITE, check_name, group_at, quoted, work};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
@@ -19,8 +19,10 @@ use std::collections::BTreeMap;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Direct),
     CommandSpec::key(G, "xautoclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::AUTO_CLAIM)
         .with_events(Events::Direct),
 ];

@@ -1,12 +1,12 @@
 //! XDEL, XDELEX and XACKDEL, which delete entries by their IDs.
 
 use super::args::{self, RefPolicy, is};
-use super::work;
-use super::{G, WRITE, apply, find_group, notify, stream_at};
+use super::{G, WRITE, apply, find_group, notify, stream_at, work};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::key::KeyRef;
 use ringdove_store::value::stream::{Group, Header, Stream, StreamId, Update};
@@ -15,11 +15,14 @@ use std::collections::BTreeSet;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xdel", -3, WRITE.and(Flags::FAST), xdel, "5.0.0", "Delete entries of a stream")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Direct),
     CommandSpec::key(G, "xdelex", -5, WRITE.and(Flags::FAST).and(Flags::METERED), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
+        .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::DELETE)
         .with_events(Events::Direct),
     CommandSpec::key(G, "xackdel", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
+        .with_key_use(KeyUse::UPDATE_AND_DELETE)
         .with_work(work::DELETE)
         .with_events(Events::Direct).with_misses(Misses::AllKeys),
 ];

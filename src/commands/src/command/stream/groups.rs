@@ -1,12 +1,12 @@
 //! XGROUP, which manages consumer groups and their consumers.
 
 use super::args::{self, is};
-use super::work;
-use super::{G, WRITE, apply, check_level, check_name, no_group, stream_at};
+use super::{G, WRITE, apply, check_level, check_name, no_group, stream_at, work};
 use crate::command::collections::remove_range;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, SessionOp};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
@@ -18,17 +18,23 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(G, "xgroup", -2, Flags::NONE, SessionOp::Help, "5.0.0", "A container for commands that manage consumer groups")
+        .with_categories(&["stream"])
         .with_subcommands(&[
             CommandSpec::key(G, "xgroup|create", -5, GROW, create, "5.0.0", "Create a consumer group")
+                .with_key_use(KeyUse::INSERT)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-create")),
             CommandSpec::key(G, "xgroup|setid", -5, WRITE, set_id, "5.0.0", "Set the ID after which a group continues")
+                .with_key_use(KeyUse::UPDATE)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-setid")),
             CommandSpec::key(G, "xgroup|destroy", 4, WRITE, destroy, "5.0.0", "Delete a group with its consumers and pending entries")
+                .with_key_use(KeyUse::DELETE_PART)
                 .with_work(work::DESTROY_GROUP)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-destroy")),
             CommandSpec::key(G, "xgroup|createconsumer", 5, GROW, create_consumer, "6.2.0", "Add a consumer to a group")
+                .with_key_use(KeyUse::INSERT)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-createconsumer")),
             CommandSpec::key(G, "xgroup|delconsumer", 5, WRITE, delete_consumer, "5.0.0", "Delete a consumer with its pending entries")
+                .with_key_use(KeyUse::DELETE_PART)
                 .with_work(work::DELETE_CONSUMER)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-delconsumer")),
             CommandSpec::session(G, "xgroup|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands"),

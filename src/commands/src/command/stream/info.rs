@@ -17,6 +17,7 @@ use ringdove_store::value::stream::{Consumer, Group, Stream, StreamId};
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(G, "xinfo", -2, Flags::NONE, SessionOp::Help, "5.0.0", "A container for commands that describe streams")
+        .with_categories(&["stream"])
         .with_subcommands(&[
             CommandSpec::key(G, "xinfo|stream", -3, READ, stream, "5.0.0", "Describe a stream").with_keys(KeySpec::SECOND)
                 .with_work(work::INFO),

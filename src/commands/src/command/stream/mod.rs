@@ -18,8 +18,6 @@ pub(super) mod pending;
 pub(super) mod ranges;
 pub(super) mod read;
 mod reply;
-#[cfg(test)]
-mod tests;
 mod trim;
 pub(super) mod waiting;
 mod work;

@@ -2,12 +2,12 @@
 
 use super::args::{self, is};
 use super::delivery::DELIVERIES_MAX;
-use super::work;
-use super::{G, READ, WRITE, apply, find_group, group_at, quoted, reply};
+use super::{G, READ, WRITE, apply, find_group, group_at, quoted, reply, work};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::value::stream::{GroupId, Pending, Stream, StreamId, Update};
@@ -16,8 +16,10 @@ use std::ops::RangeInclusive;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xack", -4, WRITE.and(Flags::FAST), xack, "5.0.0", "Acknowledge entries, so that they are no longer pending in a group")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Silent).with_misses(Misses::AllKeys),
     CommandSpec::key(G, "xnack", -7, WRITE.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
+        .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Silent),
     CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED), xpending, "5.0.0", "Summarize or list the pending entries of a group")
         .with_work(work::PENDING),

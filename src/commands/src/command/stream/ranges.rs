@@ -1,15 +1,16 @@
 //! XLEN, XRANGE and XREVRANGE.
 
 use super::args::{self, is};
-use super::work;
-use super::{G, READ, reply, stream_at};
+use super::{G, READ, reply, stream_at, work};
 use crate::command::error::CommandError;
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags};
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xlen", 2, Flags::READONLY.and(Flags::FAST), xlen, "5.0.0", "Count the entries of a stream"),
+    CommandSpec::key(G, "xlen", 2, Flags::READONLY.and(Flags::FAST), xlen, "5.0.0", "Count the entries of a stream")
+        .with_key_use(KeyUse::LOOK),
     CommandSpec::key(G, "xrange", -4, READ, |e| range(e, false), "5.0.0", "Get the entries of a stream between two IDs")
         .with_work(work::RANGE),
     CommandSpec::key(G, "xrevrange", -4, READ, |e| range(e, true), "5.0.0", "Get the entries of a stream between two IDs, newest first")

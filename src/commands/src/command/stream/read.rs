@@ -3,14 +3,13 @@
 use super::args::{self, is};
 use super::delivery::{Delivery, Names};
 use super::reply::{self, List};
-use super::waiting;
-use super::work;
-use super::{G, READ, WRITE, check_name, group_at, no_key_or_group, stream_at};
+use super::{G, READ, WRITE, check_name, group_at, no_key_or_group, stream_at, waiting, work};
 use crate::command::blocking::{AwaitedKeys, Blocking, Sources, Until};
 use crate::command::budget::LOOKUP_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::Execution;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Route};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
@@ -26,6 +25,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Entries),
     CommandSpec::key(G, "xreadgroup", -7, WRITE.and(Flags::METERED), read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
+        .with_key_use(KeyUse::READ)
         .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Deliverable)

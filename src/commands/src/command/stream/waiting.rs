@@ -85,7 +85,7 @@ pub(in crate::command) fn awaited(spec: &CommandSpec, args: &[&[u8]]) -> Vec<Awa
 }
 
 /// Checks the options of XREAD or XREADGROUP, and that each stream has an ID.
-pub(crate) fn check_stream_read(spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
+pub fn check_stream_read(spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
     Options::parse(spec, args).map(drop)
 }
 

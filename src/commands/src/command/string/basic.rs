@@ -10,6 +10,7 @@ use crate::command::execution::{
     Execution, StringEntry, check_unguarded, reply_range, reply_value, string_at,
 };
 use crate::command::keys::events::expiry_change;
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
 use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::number::parse_integer;
@@ -24,19 +25,24 @@ const S: Group = Group::STRING;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "get", 2, PLAIN_READ, get, "1.0.0", "Get the value of a key"),
     CommandSpec::key(S, "set", -3, WRITE.and(Flags::CHEAP), set, "1.0.0", "Set the string value of a key")
+        .with_key_use(KeyUse::SET)
         .with_bounded(|args| !args[3..].iter().any(|word| ["GET", "IFDEQ", "IFDNE"].iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))))
         .with_events(Events::Custom(events::set))
         .with_misses(Misses::If(events::has_get_option)),
     CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Set the value of a key, only if the key does not exist")
+        .with_key_use(KeyUse::CREATE)
         .with_events(Events::Changed("set")),
     CommandSpec::key(S, "setex", 4, WRITE.and(Flags::CHEAP), setex, "2.0.0", "Set the value and expiration of a key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_events(Events::Custom(events::setex)),
     CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::CHEAP), psetex, "2.6.0", "Set the value and expiration in milliseconds of a key")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_events(Events::Custom(events::setex)),
     CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::RETURNS_VALUES), getset, "1.0.0", "Set the string value of a key and return its old value")
         .with_events(Events::Changed("set"))
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getdel, "6.2.0", "Get the value of a key and delete the key")
+        .with_key_use(KeyUse::TAKE)
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getex, "6.2.0", "Get the value of a key and optionally set its expiration")
@@ -46,14 +52,17 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat)),
     CommandSpec::key(S, "mset", -3, WRITE, mset, "1.0.1", "Set multiple keys to multiple values")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_keys(KeySpec::PAIRS)
         .with_route(Route::PerKey(Gathering::AllOk))
         .with_events(Events::Custom(events::mset)),
     CommandSpec::key(S, "msetnx", -3, WRITE, msetnx, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
+        .with_key_use(KeyUse::CREATE)
         .with_excerpts(excerpt::replaces_all)
         .with_keys(KeySpec::PAIRS)
         .with_events(Events::Custom(events::mset)),
     CommandSpec::key(S, "msetex", -4, WRITE, msetex, "8.4.0", "Set multiple keys to multiple values with a common expiration")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_all)
         .with_keys(KeySpec::NONE.and(Movable::CountedPairs(1)))
         .with_events(Events::Custom(events::msetex)),

@@ -6,6 +6,7 @@ use super::events;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, string_or_empty};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags};
 use crate::command::work::{Estimation, Work, estimates};
 use ringdove_core::limits::VALUE_BYTES_MAX;
@@ -15,6 +16,7 @@ use ringdove_store::value::string::StringValue;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
+        .with_key_use(KeyUse::BITFIELD)
         .with_work(Work::Custom(steps))
         .with_events(Events::Custom(events::bitfield)),
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),

@@ -4,6 +4,7 @@ use crate::command::distributed::excerpt;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at, string_or_empty};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::work::{Estimation, Work, estimates};
 use ringdove_core::key::KeyRef;
@@ -27,6 +28,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string")
         .with_work(Work::Custom(bitpos_steps)),
     CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Perform bitwise operations between strings")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::READ_SOURCES)
         .with_keys(KeySpec::of_range(2, -1, 1))

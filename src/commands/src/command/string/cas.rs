@@ -9,6 +9,7 @@ use super::options::{Grammar, SetOptions};
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, check_unguarded, reply_range, string_at};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
@@ -23,11 +24,13 @@ const R: Group = Group::RINGDOVE;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Get the value of a key and its version"),
     CommandSpec::key(R, "rd.version", -2, READ, version, "0.1.0", "Get the versions of keys, whatever they hold; 0 where there is none")
+        .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat))
         .with_misses(Misses::Never),
     CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Get the value of a key without relying on clocks: all replicas confirm the primary first"),
     CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "Set the value of a key and return its version; options as SET, without GET and comparisons")
+        .with_key_use(KeyUse::OVERWRITE)
         .with_events(Events::Changed("set")),
     CommandSpec::key(R, "rd.cas", -4, WRITE, cas, "0.1.0", "Set the value of a key if its version is as expected (0: absent) and return the new version")
         .with_events(Events::Changed("set")),

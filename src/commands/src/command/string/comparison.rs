@@ -5,6 +5,7 @@ use crate::command::budget::Budget;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::work::{Work, estimates};
 use ringdove_store::value::string::StringValue;
@@ -16,10 +17,12 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "delex", -2, DELETE.and(Flags::METERED), delex, "8.4.0", "Delete a key, optionally only if its value or its digest meets a condition")
+        .with_key_use(KeyUse::DELETE_IF)
         .with_work(DIGEST_IF_ASKED)
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "delifeq", 3, DELETE, delifeq, "9.0.0", "Delete a key if it has the given value")
+        .with_key_use(KeyUse::TAKE)
         .with_events(Events::Deleted),
     CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Get the XXH3 hash of the value of a key")
         .with_work(estimates::READ_ALL),

@@ -8,6 +8,7 @@ use crate::command::budget::KEY_STEPS;
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
+use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use crate::command::work::estimates;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
@@ -20,10 +21,13 @@ const H: Group = Group::of_strings("hyperloglog", "@hyperloglog");
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
+        .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("pfadd")),
     CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies)
+        .with_key_use(KeyUse::CACHE)
         .with_work(estimates::SKETCHES),
     CommandSpec::key(H, "pfmerge", -2, WRITE.and(Flags::METERED), pfmerge, "2.8.9", "Merge N different HyperLogLogs into a single one.")
+        .with_key_use(KeyUse::MERGE)
         .with_work(estimates::SKETCHES)
         .with_keys(KeySpec::ALL)
         .with_changes(Changed::First)

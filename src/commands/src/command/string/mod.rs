@@ -18,5 +18,3 @@ pub(super) mod lcs;
 pub(super) mod long_double;
 pub(super) mod options;
 pub(super) mod ranges;
-#[cfg(test)]
-mod tests;

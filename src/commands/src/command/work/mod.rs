@@ -11,8 +11,6 @@
 //! because the size limits of operations and replies already bound the time for copying them.
 
 pub(super) mod estimates;
-#[cfg(test)]
-mod tests;
 
 use super::spec::{CommandSpec, Flags};
 use super::table::resolve;

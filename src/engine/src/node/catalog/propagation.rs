@@ -8,7 +8,7 @@
 //! The same wait applies to a node that a table has just marked as down, because that node may not know of the table.
 
 use super::waiters::Waiter;
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::table::Table;

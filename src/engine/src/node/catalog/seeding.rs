@@ -1,6 +1,6 @@
 //! Applies this node's ACL file to each cluster that the node enters, and tells whether that has happened.
 
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use ringdove_core::acl::{DEFAULT_USER, User};
 use ringdove_core::catalog::{CatalogChange, UserChange};
 use ringdove_core::ids::{Incarnation, Level};

@@ -1,13 +1,13 @@
 //! Accounts for the catalog updates that are in progress on this node, whichever stage they are in.
 
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use crate::node::queues::WorkQueues;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_commands::session::CatalogUpdate;
 use ringdove_core::catalog::{CatalogChange, Refusal, Script};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::ScriptHash;
+use ringdove_session::CatalogUpdate;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //!
 //! Messages are never sent again. Whenever a subscriber may have missed something, its next message skips a number.
 
-use crate::lane::{Activity, NodeView};
-use crate::message::Message;
+use crate::context::{Activity, NodeView};
+use crate::message::{FeedHeader, Interest, Message};
 use crate::peers::Peers;
 use crate::waiting::ReplyTo;
 use ringdove_core::clients::ConnectionId;
@@ -18,39 +18,6 @@ const SUBSCRIPTION_US: u64 = 5_000_000;
 const HEARTBEAT_US: u64 = 200_000;
 /// A message is sent once it holds this many bytes of items.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
-
-/// What a subscriber wants to hear of.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Interest {
-    /// The keys that are written, for CLIENT TRACKING.
-    pub writes: bool,
-    /// The commands that run, for MONITOR.
-    pub commands: bool,
-}
-
-impl Interest {
-    /// The union of both interests.
-    pub(super) fn and(self, other: Interest) -> Interest {
-        Interest { writes: self.writes || other.writes, commands: self.commands || other.commands }
-    }
-
-    pub(super) fn is_none(self) -> bool {
-        self == Interest::default()
-    }
-}
-
-/// The position of a message in a feed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FeedHeader {
-    /// The number of the message. It exceeds the previous number by 1, unless the subscriber has missed something.
-    pub number: u64,
-    /// Whether the feed includes writes.
-    pub has_writes: bool,
-    /// How many redirected invalidations the subscriber was due to receive before this message.
-    pub redirected: u64,
-    /// Whether this message carries one more redirected invalidation.
-    pub redirects: bool,
-}
 
 /// One element of a feed.
 #[derive(Serialize, Deserialize)]

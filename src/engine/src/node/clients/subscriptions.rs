@@ -1,8 +1,7 @@
 //! Subscribes to the feeds of other nodes, and notices when a feed has a gap or falls silent.
 
-use super::feeds::{FeedHeader, Interest};
-use crate::lane::NodeView;
-use crate::message::Message;
+use crate::context::NodeView;
+use crate::message::{FeedHeader, Interest, Message};
 use crate::peers::Peers;
 use ringdove_core::ids::{Level, NodeId};
 use std::collections::BTreeMap;

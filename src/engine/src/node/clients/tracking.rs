@@ -3,7 +3,7 @@
 use super::key_table::{KeyTable, Readers};
 use super::reads::{Reads, ScriptReads};
 use super::subscriptions::SILENCE_US;
-use crate::lane::NodeView;
+use crate::context::NodeView;
 use ringdove_core::clients::{ConnectionId, TrackingCounts, TrackingMode, TrackingOptions};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};

@@ -4,7 +4,8 @@
 
 use super::roll_call::RollCall;
 use super::{Phase, Restart};
-use crate::node::directories::{Entry, SUPERSEDED};
+use crate::message::Entry;
+use crate::node::directories::SUPERSEDED;
 use crate::node::{Node, Output};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};

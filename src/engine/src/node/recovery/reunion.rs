@@ -12,10 +12,10 @@
 //! to its journal, and only starts or accepts higher incarnations afterwards.
 
 use super::{ANSWER_WAIT_US, Context, MISSING_AFTER_US, Phase, Recovery, Restart};
-use crate::lane::NodeView;
-use crate::message::Message;
+use crate::context::NodeView;
+use crate::message::{Message, Returned};
 use crate::node::addresses::Addresses;
-use crate::node::directories::{Directories, Returned};
+use crate::node::directories::Directories;
 use crate::node::succession::{Decision, Situation};
 use crate::node::{Node, Output};
 use crate::peers::Peers;

@@ -3,7 +3,8 @@
 
 use super::{Context, MISSING_AFTER_US, Restart};
 use crate::journal::ancestry::Descent;
-use crate::node::directories::{Directories, Store};
+use crate::message::Store;
+use crate::node::directories::Directories;
 use crate::node::process::Process;
 use crate::node::succession::{Age, Candidate, Log, Other, Presence, Returning, Role, Rules, Situation};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};

@@ -1,8 +1,9 @@
 //! What a node finds in its data directory, and the identity that it starts with.
 
 use crate::journal::marks::Standing;
+use crate::message::{Entry, PROCESSES_MAX, Returned, Store};
 use crate::node::Node;
-use crate::node::directories::{Entry, PROCESSES_MAX, Returned, Store, displace};
+use crate::node::directories::displace;
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::quorum::Voters;
 use ringdove_core::table::Table;

@@ -2,8 +2,8 @@
 //! commit.
 
 use super::{Context, Follower, Primary};
+use crate::context::LaneState;
 use crate::controller::Report;
-use crate::lane::LaneState;
 use crate::message::AppendError;
 use crate::partition::{Partition, Role};
 use crate::peers::Mark;

@@ -12,9 +12,8 @@ mod wakeup;
 
 pub(super) use queue::Blocked;
 
-use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary};
-use crate::lane::LaneState;
+use crate::context::{LaneState, Refusal};
 use crate::message::ForwardOutcome;
 use crate::partition::{Partition, Role};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
@@ -196,7 +195,7 @@ impl Primary {
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
         let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
-        match self.obstacle_to(cx, &op).or_else(|| self.is_locked(cx, &op).then_some(WaitReason::Lock)) {
+        match self.obstacle_to(cx, &op).or_else(|| self.lock_in_the_way(cx, &op)) {
             None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
                 Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
@@ -204,7 +203,7 @@ impl Primary {
                 Err(retry) => return Some(again_us(cx.lane, deadline_us, retry)),
             },
             Some(reason) if now_us >= deadline_us => {
-                refuse_waiter(cx.lane, cx.id, reply_to, ReleaseCondition::Leases, reason);
+                cx.lane.refuse(reply_to, cx.id, Refusal::NotRun(reason));
             }
             Some(_) => return Some(now_us + RETRY_US),
         }
@@ -294,7 +293,7 @@ impl Partition {
             if let Some(ended) = blocked.remove(position) {
                 blocked.note_ended(&ended);
                 let reason = WaitReason::Cancelled;
-                refuse_waiter(lane, self.id, ended.reply_to, ReleaseCondition::Leases, reason);
+                lane.refuse(ended.reply_to, self.id, Refusal::NotRun(reason));
             }
         }
     }

@@ -2,7 +2,7 @@
 //! primary does this, and it replicates the deletes.
 
 use super::transactions::Locks;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::Partition;
 use ringdove_core::ids::MapId;
 use ringdove_core::mutants::Mutant;

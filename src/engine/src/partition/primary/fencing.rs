@@ -5,7 +5,7 @@
 //! out, and so do the leases of a majority of the voters.
 
 use super::Primary;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use ringdove_core::ids::{Level, NodeId};
 
 /// The voters' confirmations of the rounds for which fenced reads wait.

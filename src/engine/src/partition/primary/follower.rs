@@ -1,6 +1,6 @@
 //! A primary's view of another replica of its partition.
 
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::snapshot::SnapshotSender;
 use ringdove_core::ids::{NodeId, Sequence, TableVersion};
 
@@ -156,5 +156,14 @@ impl Follower {
             lane.outbox.send_heartbeat_now(self.node);
         }
         learned
+    }
+}
+
+impl Follower {
+    /// Releases the send window that the follower's snapshot occupies, if the follower has one.
+    pub(in crate::partition) fn abandon_snapshot(&self, lane: &mut LaneState) {
+        if let Some(sending) = self.sending() {
+            lane.snapshots.release_window(self.node, sending.in_flight_bytes());
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The reasons why a primary cannot run an operation or log a record now.
 
 use super::{Context, Primary};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::{Partition, Replica, Role};
 use crate::waiting::WaitReason;
 use ringdove_commands::command::{self, Flags};

@@ -4,7 +4,7 @@
 use super::replies::{next_waiter, retry_waiter};
 use super::sharing::Shared;
 use super::{Context, Follower, Primary, Stage};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::{Partition, Role};
 use crate::waiting::WaitReason;
 use ringdove_core::ids::{Level, NodeId, Sequence};
@@ -53,7 +53,7 @@ impl Partition {
         primary.handover = None;
         primary.sealed_us = None;
         for follower in std::mem::take(&mut primary.followers) {
-            cx.lane.abandon_snapshot(&follower);
+            follower.abandon_snapshot(cx.lane);
         }
         // Move the unsent records to `replica.tail`, from which they are sent to the followers in the new epoch.
         primary.send_log(&mut cx);
@@ -128,7 +128,7 @@ impl Partition {
             retry_waiter(lane, self.id, waiter, WaitReason::Rerouting);
         }
         for follower in &primary.followers {
-            lane.abandon_snapshot(follower);
+            follower.abandon_snapshot(lane);
         }
         // Effects that were executed but never sent exist only here, so this replica has diverged.
         if primary.log.count() > 0 && primary.has_subscribers() {
@@ -156,7 +156,7 @@ impl Primary {
         self.followers.retain(|follower| {
             let stays = stays(follower);
             if !stays {
-                lane.abandon_snapshot(follower);
+                follower.abandon_snapshot(lane);
             }
             stays
         });
@@ -171,7 +171,7 @@ impl Primary {
             return self.probe(cx, self.followers.len() - 1);
         };
         let follower = &mut self.followers[index];
-        cx.lane.abandon_snapshot(follower);
+        follower.abandon_snapshot(cx.lane);
         if !follower.is_attached() {
             // This primary never reported the node as complete, so the node's last record is unknown.
             follower.attempt = cx.lane.next_attempt();

@@ -3,48 +3,14 @@
 
 use super::blocked::deliver;
 use super::{Context, Executed, Primary};
-use crate::lane::LaneState;
+use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
-use crate::partition::queues::Queue;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Route;
-use ringdove_commands::op::{IN_DOUBT, LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
-use ringdove_core::ids::{PartitionId, Sequence};
+use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-
-/// When a held-back reply may be released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Release {
-    /// The records up to this sequence must be committed.
-    pub sequence: Sequence,
-    /// This condition must hold as well.
-    pub condition: ReleaseCondition,
-}
-
-/// What a reply must wait for, in addition to the commit of all writes that it reflects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReleaseCondition {
-    /// Nothing else. Used for the reply to a write.
-    Commit,
-    /// For a read: the leases must be valid when the reply is released.
-    Leases,
-    /// For a fenced read, which relies on no clock: every replica that acknowledges writes must have confirmed the
-    /// epoch in this round or a later one. Lease renewals cannot serve this purpose, because the partition learns too
-    /// late whether a renewal answers a message that was sent after the read.
-    Fence(u64),
-}
-
-/// A reply that is held back.
-pub struct Waiter {
-    pub(super) release: Release,
-    /// When the reply began to wait, on the clock of [`LaneState::undelayed_us`].
-    since_us: u64,
-    pub(super) reply_to: ReplyTo,
-    reply: ReplyBytes,
-    /// For a local client's read: the operation, to be retried at the next primary if this node's term ends first.
-    pub(super) again: Option<OwnedOp>,
-}
 
 /// Takes the next reply that was held back.
 pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Waiter> {
@@ -55,33 +21,9 @@ pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Wai
     Some(waiter)
 }
 
-/// Answers an operation whose reply cannot be released. A read is reported as not executed, and a write as having an
-/// unknown outcome.
-pub(super) fn refuse_waiter(
-    lane: &mut LaneState,
-    partition: PartitionId,
-    reply_to: ReplyTo,
-    condition: ReleaseCondition,
-    reason: WaitReason,
-) {
-    let reads = condition != ReleaseCondition::Commit;
-    lane.stats.in_doubt += u64::from(!reads && reply_to != ReplyTo::Nobody);
-    match reply_to {
-        ReplyTo::Nobody => {}
-        ReplyTo::Local(request_id) if reads => {
-            lane.outbox.complete_error(request_id, lane.view.refusal(partition, reason))
-        }
-        ReplyTo::Local(request_id) => lane.outbox.complete_error(request_id, IN_DOUBT),
-        ReplyTo::Node(node, id) if reads => {
-            let outcome = ForwardOutcome::Expired(reason.unavailable());
-            lane.outbox.reply(node, id, outcome, &reason.encode(lane.view.table.level));
-        }
-        ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::InDoubt, &[]),
-    }
-}
-
 /// Lets a read whose reply cannot be released run again, here or at the next primary. The outcome of a write is unknown.
 pub(super) fn retry_waiter(lane: &mut LaneState, partition: PartitionId, waiter: Waiter, reason: WaitReason) {
+    let refusal: Refusal = waiter.refusal(reason);
     match (waiter.reply_to, waiter.again) {
         (reply_to @ ReplyTo::Local(_), Some(op)) => {
             // A blocking read may have to wait again, because the entry that woke it was not committed.
@@ -92,7 +34,7 @@ pub(super) fn retry_waiter(lane: &mut LaneState, partition: PartitionId, waiter:
         (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
             lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
         }
-        (reply_to, _) => refuse_waiter(lane, partition, reply_to, waiter.release.condition, reason),
+        (reply_to, _) => lane.refuse(reply_to, partition, refusal),
     }
 }
 
@@ -115,7 +57,7 @@ impl Partition {
         };
         while lane.waiters.front(&primary.waiters).is_some_and(|waiter| waiter.since_us < before_us) {
             let Some(waiter) = next_waiter(lane, &mut primary.waiters) else { break };
-            refuse_waiter(lane, id, waiter.reply_to, waiter.release.condition, reason);
+            lane.refuse(waiter.reply_to, id, waiter.refusal(reason));
         }
     }
 }
@@ -250,7 +192,7 @@ impl Primary {
             let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
             match is_committed {
                 true => deliver(lane, waiter.reply_to, waiter.reply),
-                false => refuse_waiter(lane, *id, waiter.reply_to, condition, WaitReason::NoReplicas),
+                false => lane.refuse(waiter.reply_to, *id, waiter.refusal(WaitReason::NoReplicas)),
             }
         }
     }

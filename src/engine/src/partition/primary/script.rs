@@ -1,9 +1,9 @@
 //! Runs scripts at the primary, in time slices.
 //!
 //! A script runs inside a transaction of the keyspace, and its effects reach the log only when it ends. A script that
-//! has not ended after one slice is *paused*. The rest of the engine then treats its operation as not executed: the
-//! operation is parked, later operations queue behind it, and each turn retries it (`interface/scripts.rs`). Only that
-//! retry can commit the script. A paused script can therefore be undone at any time, without notifying anyone.
+//! has not ended after one slice is *paused*. It then owns its operation, and continues in
+//! [turns](Partition::continue_script) that `interface/scripts.rs` gives it. Later operations of the partition are parked.
+//! A paused script can be undone at any time, which gives its operation back to the node for a new start.
 //!
 //! Only a job may do long work: a long command, or code that cannot pause for a while. Such work cannot be foreseen, so a
 //! script moves to jobs once it has run for [`BEGINNING_US`], and keeps what it has done. A script that meets long work
@@ -14,12 +14,13 @@
 //! Changes of the epoch, the role or the replicas never wait: they call [`Partition::undo_script`] first. The shard
 //! asserts the invariant in debug builds.
 
+use super::blocked::deliver;
 use super::{Context, Executed, Primary};
-use crate::lane::{Activity, LaneState, ScriptInProgress};
+use crate::context::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
-use crate::waiting::{ReplyTo, WaitReason};
+use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
-use ringdove_commands::op::Op;
+use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::ids::Sequence;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::ReplyWriter;
@@ -41,19 +42,17 @@ const SWEPT_MAX: usize = 256;
 const WAIT: Executed = Executed::NotNow(WaitReason::Script);
 
 /// An operation that runs scripts.
-pub(super) struct Script {
+struct Script {
     run: ScriptRun,
     /// The transaction of the keyspace, between two slices.
     undo_log: Option<Box<UndoLog>>,
-    /// Identifies the operation.
     reply_to: ReplyTo,
+    deadline_us: u64,
     /// When the operation started. Its commands see this time throughout, so no key expires in the middle of a script.
     started: Now,
     /// The partition table at the start, in which the operation finds its scripts and functions.
     table: Arc<Table>,
     is_killed: bool,
-    /// `None` until the script pauses.
-    in_progress: Option<ScriptInProgress>,
     /// Whether the slices run in jobs.
     is_long: bool,
     /// The duration of all slices so far.
@@ -63,6 +62,33 @@ pub(super) struct Script {
     /// The duration of the longest slice that has run in a job, without the code that could not pause. It does not count
     /// toward the time limit, because a command that has started always runs to its end.
     longest_slice_us: u64,
+}
+
+/// A script between two slices.
+pub(super) struct PausedScript {
+    script: Script,
+    op: OwnedOp,
+    description: ScriptInProgress,
+}
+
+/// How a slice has ended.
+enum Sliced {
+    Paused(Script),
+    Ended(Executed),
+}
+
+/// The job that a paused script needs.
+pub(crate) enum ScriptJob {
+    /// The next slice has to run in a job.
+    Continue,
+    /// The script has met long work and was undone. Its operation has to start again in a job.
+    Restart(Parked),
+}
+
+impl PausedScript {
+    fn into_parked(self, reason: WaitReason) -> Parked {
+        Parked { reply_to: self.script.reply_to, op: self.op, deadline_us: self.script.deadline_us, reason }
+    }
 }
 
 impl Script {
@@ -116,71 +142,93 @@ impl Partition {
         &mut self,
         lane: &mut LaneState,
         op: &Op<'_>,
-        (reply_to, deadline_us): (ReplyTo, u64),
+        request: (ReplyTo, u64),
         out: &mut Vec<u8>,
     ) -> Executed {
         let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else {
             return Executed::NotNow(WaitReason::NoPrimary);
         };
-        let Some(paused) = &primary.script else {
-            return if is_sealed {
-                Executed::NotNow(WaitReason::Failover)
-            } else {
-                primary.start_script(&mut cx, op, (reply_to, deadline_us), out)
-            };
-        };
-        // The turn of a long script starts a job. If no job can start yet, the script waits for its next turn.
-        if paused.reply_to != reply_to || !(cx.lane.is_in_job || cx.lane.scripts.take_turn(cx.id)) {
+        if primary.has_paused_script() {
             let reads = cx.lane.view.config.mutation.is(Mutant::ReadDuringScript)
                 && op.spec.flags.has(Flags::PLAIN_READ)
                 && primary.read_at_once(&mut cx, op, out);
             return if reads { Executed::Done } else { WAIT };
         }
+        if is_sealed {
+            Executed::NotNow(WaitReason::Failover)
+        } else {
+            primary.start_script(&mut cx, op, request, out)
+        }
+    }
+
+    /// Gives the paused script a turn: runs its next slice, and answers its operation if the script ends.
+    pub(crate) fn continue_script(&mut self, lane: &mut LaneState) -> Option<ScriptJob> {
+        let (primary, mut cx) = self.as_primary(lane)?;
+        let (script, view) = (&primary.script.as_ref()?.script, &cx.lane.view);
         // Undoing the script may be long work too, but does not wait for long if no job can start.
-        let view = &cx.lane.view;
-        let is_overdue = view.now.mono_us >= paused.ends_at_us() + view.config.op_timeout_us / 16;
-        if paused.is_long && !cx.lane.is_in_job && !is_overdue {
-            return Executed::Long;
+        let is_overdue = view.now.mono_us >= script.ends_at_us() + view.config.op_timeout_us / 16;
+        if script.is_long && !cx.lane.is_in_job && !is_overdue {
+            return Some(ScriptJob::Continue);
         }
-        let started_us = paused.started.mono_us;
-        let executed = primary.resume_script(&mut cx, op, out);
-        if primary.script.is_none() {
-            // Do the work that has waited, because the next script may pause the partition again.
-            primary.resume_snapshots(&mut cx, started_us);
-            self.sweep(lane, SWEPT_MAX);
-            self.tick_blocked(lane);
+        let PausedScript { script, op, description } = *primary.script.take()?;
+        let (Script { reply_to, deadline_us, started, .. }, mut out) = (&script, Vec::new());
+        let (reply_to, deadline_us, started_us) = (*reply_to, *deadline_us, started.mono_us);
+        let opened = op.encoded().open(&script.table.places).expect("the operation has run before");
+        let sliced: Sliced = primary.resume_script(&mut cx, &opened.as_op(), script, &mut out);
+        drop(opened);
+        let mut job: Option<ScriptJob> = None;
+        match sliced {
+            Sliced::Paused(script) => {
+                primary.script = Some(Box::new(PausedScript { script, op, description }));
+                return None;
+            }
+            Sliced::Ended(Executed::Done | Executed::Failed(_)) => deliver(cx.lane, reply_to, out.into()),
+            Sliced::Ended(Executed::Waiting(_)) => {}
+            Sliced::Ended(Executed::NotNow(reason)) => {
+                cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason })
+            }
+            Sliced::Ended(Executed::Full | Executed::Long) => {
+                job = Some(ScriptJob::Restart(Parked { reply_to, op, deadline_us, reason: WaitReason::Job }));
+            }
         }
-        executed
+        // Do the work that has waited, because the next script may pause the partition again. The parked operations
+        // run in the next turn, so compaction can use the gap.
+        cx.lane.scripts.request_turn(cx.id);
+        primary.resume_snapshots(&mut cx, started_us);
+        self.sweep(lane, SWEPT_MAX);
+        self.tick_blocked(lane);
+        job
     }
 
     /// The operation whose script is paused, and the time at which that script started.
     pub fn paused_script(&self) -> Option<(ReplyTo, Now)> {
         let Role::Primary(primary) = &self.role else { return None };
-        primary.script.as_ref().map(|script| (script.reply_to, script.started))
+        primary.script.as_ref().map(|paused| (paused.script.reply_to, paused.script.started))
     }
 
     /// Describes the paused script.
     pub(crate) fn script_in_progress(&self) -> Option<&ScriptInProgress> {
         let Role::Primary(primary) = &self.role else { return None };
-        primary.script.as_ref()?.in_progress.as_ref()
+        Some(&primary.script.as_ref()?.description)
     }
 
     /// Makes the next turn of the paused script end it with an error.
     pub(crate) fn mark_script_killed(&mut self) {
         if let Role::Primary(primary) = &mut self.role
-            && let Some(script) = &mut primary.script
+            && let Some(paused) = &mut primary.script
         {
-            script.is_killed = true;
+            paused.script.is_killed = true;
         }
     }
 
-    /// Undoes the paused script, if there is one. Its operation stays parked, and starts again when it is retried.
+    /// Undoes the paused script, if there is one. The node then routes its operation again.
     pub(crate) fn undo_script(&mut self, lane: &mut LaneState) {
         if let Some((primary, mut cx)) = self.as_primary(lane)
-            && let Some(script) = primary.script.take()
+            && let Some(mut paused) = primary.script.take()
         {
-            primary.roll_back(&mut cx, script.undo_log);
+            primary.roll_back(&mut cx, paused.script.undo_log.take());
+            cx.lane.outbox.to_retry(paused.into_parked(WaitReason::Script));
         }
     }
 }
@@ -244,29 +292,45 @@ impl Primary {
             run,
             undo_log: None,
             reply_to,
+            deadline_us,
             started,
             table,
             is_killed: false,
-            in_progress: None,
             is_long: cx.lane.is_in_job,
             used_us: 0,
             limit_at_us: limit_at_us(cx.lane, deadline_us),
             longest_slice_us: 0,
         };
-        self.run_slice(cx, op, script, out)
+        match self.run_slice(cx, op, script, out) {
+            Sliced::Ended(executed) => executed,
+            Sliced::Paused(script) => {
+                let description = ScriptInProgress::new(op, reply_to, started.mono_us);
+                let op = OwnedOp::new(op, &script.table.places);
+                self.script = Some(Box::new(PausedScript { script, op, description }));
+                Executed::Waiting(0)
+            }
+        }
     }
 
-    fn resume_script(&mut self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> Executed {
-        let Some(script) = self.script.take() else { return WAIT };
+    fn resume_script(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        script: Script,
+        out: &mut Vec<u8>,
+    ) -> Sliced {
         let executed = if script.is_killed || cx.lane.view.now.mono_us >= script.ends_at_us() {
             refuse_ended(cx, op, script.is_killed, out)
         } else if let Some(reason) = self.obstacle_to(cx, op) {
             Executed::NotNow(reason)
+        } else if script.table.places != cx.lane.view.table.places {
+            // SWAPDB may have moved the operation's database.
+            Executed::NotNow(WaitReason::Rerouting)
         } else {
-            return self.run_slice(cx, op, *script, out);
+            return self.run_slice(cx, op, script, out);
         };
         self.roll_back(cx, script.undo_log);
-        executed
+        Sliced::Ended(executed)
     }
 
     /// Runs one time slice, and then pauses, commits or undoes the operation.
@@ -276,7 +340,7 @@ impl Primary {
         op: &Op<'_>,
         mut script: Script,
         out: &mut Vec<u8>,
-    ) -> Executed {
+    ) -> Sliced {
         let (start, stopwatch) = (out.len(), cx.lane.view.stopwatch.clone());
         let is_in_job = cx.lane.is_in_job;
         let left_us = script.ends_at_us().saturating_sub(cx.lane.view.now.mono_us);
@@ -327,16 +391,12 @@ impl Primary {
                 (cx.id, cx.epoch, script.run.take_read_keys(), script.reply_to);
             cx.lane.outbox.report_activity(Activity::Read { partition, epoch, keys, by });
         }
-        match slice {
+        Sliced::Ended(match slice {
             Slice::Paused => {
                 script.is_long |=
                     script.used_us >= BEGINNING_US && cx.lane.view.config.short_steps_max != u64::MAX;
-                script.in_progress.get_or_insert_with(|| {
-                    ScriptInProgress::new(op, script.reply_to, script.started.mono_us)
-                });
-                self.script = Some(Box::new(script));
                 cx.lane.scripts.request_turn(cx.id);
-                WAIT
+                return Sliced::Paused(script);
             }
             Slice::Aborted => {
                 script.run.take_cross_slot().into_iter().for_each(|failed| cx.lane.note_cross_slot(failed));
@@ -356,7 +416,7 @@ impl Primary {
                 Executed::Long
             }
             Slice::Done => self.commit_script(cx, op, script, written_bytes, out, start),
-        }
+        })
     }
 
     /// Logs the effects of a finished operation, whose reply is `out[start..]`. Some conditions can only be checked now

@@ -1,7 +1,7 @@
 //! Sends a primary's records, probes (`Records` messages without records), digests and snapshots to the other replicas.
 
 use super::{Context, Primary};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::{Message, Records};
 use crate::partition::log::{GroupLimits, take_groups};
 use crate::partition::{Partition, Replica, Role};

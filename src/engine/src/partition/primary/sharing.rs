@@ -9,7 +9,7 @@
 //! of it is committed before the learner has it.
 
 use super::{Context, Follower, Primary};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::Replica;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::key::KeyRef;

@@ -9,7 +9,7 @@
 
 use super::replies::{next_waiter, retry_waiter};
 use super::{Context, Primary, WHOLE_PARTITION};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::Replica;
 use crate::waiting::WaitReason;
 use ringdove_core::ids::{MapId, Sequence};

@@ -7,7 +7,7 @@
 
 use super::source::Reader;
 use super::staging::Staging;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::Message;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Sequence, Version};

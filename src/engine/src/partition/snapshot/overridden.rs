@@ -129,7 +129,7 @@ impl Overridden {
 mod tests {
     use super::*;
     use crate::config::EngineConfig;
-    use crate::lane::LaneState;
+    use crate::context::LaneState;
     use crate::message::Records;
     use crate::partition::Replica;
     use crate::partition::snapshot::source::Reader;

@@ -3,8 +3,8 @@
 
 use super::base::{Fingerprint, Manifest};
 use super::source::{Chunk, Source};
+use crate::context::LaneState;
 use crate::controller::Report;
-use crate::lane::LaneState;
 use crate::message::{Message, SnapshotVerdict};
 use crate::partition::primary::{Context, Follower, Primary, Stage};
 use crate::partition::{Partition, Replica};
@@ -79,7 +79,7 @@ impl Primary {
         let Context { lane, replica, id, .. } = cx;
         let follower = &mut self.followers[index];
         debug_assert!(!follower.is_bound(), "a reported learner stays in the ack set");
-        lane.abandon_snapshot(follower);
+        follower.abandon_snapshot(lane);
         follower.attempt = lane.next_attempt();
         follower.acked = Sequence(0);
         follower.lagging_since_us = None;
@@ -375,7 +375,7 @@ impl Partition {
 mod tests {
     use super::*;
     use crate::config::EngineConfig;
-    use crate::lane::PeerView;
+    use crate::peers::PeerView;
     use ringdove_core::ids::{Epoch, PartitionId};
     use ringdove_core::table::Assignment;
 

@@ -4,7 +4,7 @@
 use super::base::{Fingerprint, Manifest};
 use super::overridden::Overridden;
 use super::source::Reader;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::{AppendError, Message, Records, SnapshotVerdict};
 use crate::partition::{Kept, Partition, Replica, Role, apply_effect, check_records};
 use ringdove_core::dedup::{DedupLimits, DedupTable};

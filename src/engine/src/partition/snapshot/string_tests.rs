@@ -3,7 +3,7 @@
 use super::source::Reader;
 use super::staging::Staging;
 use crate::config::EngineConfig;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::Records;
 use crate::partition::Replica;
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};

@@ -1,13 +1,13 @@
 //! Shows where the load of this node is: in which threads, in which long commands, and in which partitions.
 
-use crate::admin_http::{HotPartitionView, LocksView, LongCommandView, ThreadView};
+use crate::admin_http::{HotPartitionView, LocksView, LongCommandView, ThreadView, WaitingView};
 use crate::node::NodeCore;
 use crate::node::cpu::Account;
 use ringdove_commands::command::{Flags, distributed, lookup};
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::EngineView;
 use ringdove_engine::partition::{Partition, Role};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Load {
     }
 
     /// The partitions of a busy lane are left out. Their operations count in the first sample after the job.
-    fn sample_partitions(&mut self, engine: &Engine, elapsed_s: f64) {
+    fn sample_partitions(&mut self, engine: EngineView<'_>, elapsed_s: f64) {
         self.operations.resize(engine.partitions().len(), 0);
         let mut counts = Vec::new();
         for partition in engine.partitions().iter() {
@@ -101,7 +101,7 @@ fn hot_partition(table: &Table, partition: &Partition, ops_per_s: f64) -> HotPar
 }
 
 /// The jobs that are running, oldest first.
-pub(super) fn long_commands(engine: &Engine, now: Now) -> Vec<LongCommandView> {
+pub(super) fn long_commands(engine: EngineView<'_>, now: Now) -> Vec<LongCommandView> {
     let mut lanes = engine.busy_lanes();
     lanes.sort_by_key(|lane| lane.since_us);
     let views = lanes.into_iter().map(|lane| LongCommandView {
@@ -113,7 +113,7 @@ pub(super) fn long_commands(engine: &Engine, now: Now) -> Vec<LongCommandView> {
 }
 
 /// The locks of distributed transactions. The partitions of a busy lane are left out.
-pub(super) fn locks(engine: &Engine, now: Now) -> Option<LocksView> {
+pub(super) fn locks(engine: EngineView<'_>, now: Now) -> Option<LocksView> {
     let view = |partition: &Partition| {
         partition.lock_figures().map(|figures| LocksView {
             count: figures.transactions,
@@ -125,6 +125,18 @@ pub(super) fn locks(engine: &Engine, now: Now) -> Option<LocksView> {
         count: one.count + other.count,
         ..std::cmp::max_by_key(one, other, |locks| locks.oldest_ms)
     })
+}
+
+/// The reasons for which operations wait at this node.
+pub(super) fn waiting(engine: EngineView<'_>) -> Vec<WaitingView> {
+    let counts = engine.waiting_by_reason().into_iter().filter(|&(_, count)| count > 0);
+    counts
+        .map(|(reason, count)| WaitingView {
+            reason: reason.name().to_owned(),
+            cause: reason.cause().to_owned(),
+            count: count as u64,
+        })
+        .collect()
 }
 
 /// The name under which clients know an operation. Scripts and transactions travel inside commands of their own.

@@ -9,11 +9,7 @@ use crate::node::access::Access;
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
 use crate::process;
 use ringdove_client::error::Error;
-use ringdove_commands::session::sentinel::Condition;
-use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica, NodeInfo,
-    NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
-};
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::acl::User;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
@@ -22,7 +18,11 @@ use ringdove_core::pubsub::{Kind, Publication, Registry};
 use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_session::sentinel::Condition;
+use ringdove_session::{
+    Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica, NodeInfo,
+    NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
+};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -61,7 +61,7 @@ impl RespHost<'_> {
     fn cluster_settings(&self) -> ClusterSettings {
         match self.access.table().incarnation.0 {
             0 => self.front.config.lock().cluster,
-            _ => self.access.engine().settings(),
+            _ => self.access.engine().view().settings(),
         }
     }
 }
@@ -79,7 +79,7 @@ impl RespHost<'_> {
         };
         let others = [&parameters[..at], &parameters[at + 1..]].concat();
         self.config_set(&others).map_err(|(index, refusal)| (index + usize::from(index >= at), refusal))?;
-        match self.access.with(|engine, _| engine.set_notifications(classes)) {
+        match self.access.with(|engine, now| engine.admin(now).set_notifications(classes)) {
             true => Ok(()),
             false => Err((at, self.cannot_decide())),
         }
@@ -126,17 +126,17 @@ impl NodeInfo for RespHost<'_> {
         let (system, system_memory_bytes) = (process::system(), process::memory_max().unwrap_or(0));
         let (engine, counters, threads) = (self.access.engine(), &self.front.counters, &self.front.stats);
         let at_reset = *counters.at_reset.lock();
-        let stats = engine.stats();
-        let used = engine.bytes_used();
+        let stats = engine.view().stats();
+        let used = engine.view().bytes_used();
         let config = engine.config();
-        let databases = engine.keys_of_databases();
-        let (cache, catalog) = (engine.script_cache(), &engine.table().catalog);
+        let databases = engine.view().keys_of_databases();
+        let (cache, catalog) = (engine.view().script_cache(), &engine.table().catalog);
         Stats {
-            lua_bytes: engine.script_memory(),
+            lua_bytes: engine.view().script_memory(),
             unshared_scripts: cache.unshared(catalog).count() as u64,
             unshared_script_bytes: cache.unshared(catalog).sum::<usize>() as u64,
             scripts_evicted: cache.evicted() - at_reset.scripts_evicted,
-            is_loading: engine.is_loading(),
+            is_loading: engine.view().is_loading(),
             journal,
             process_id: std::process::id(),
             tcp_port: self.front.local.port(),
@@ -162,17 +162,17 @@ impl NodeInfo for RespHost<'_> {
             keys_evicted: stats.evicted - at_reset.evicted,
             hits: stats.hits - at_reset.hits,
             misses: stats.misses - at_reset.misses,
-            channels: engine.registry().names(Kind::Channel).len() as u64,
-            patterns: engine.registry().names(Kind::Pattern).len() as u64,
-            shard_channels: engine.registry().names(Kind::Shard).len() as u64,
+            channels: engine.view().registry().names(Kind::Channel).len() as u64,
+            patterns: engine.view().registry().names(Kind::Pattern).len() as u64,
+            shard_channels: engine.view().registry().names(Kind::Shard).len() as u64,
             published: stats.published,
-            tracking: engine.tracking_counts(),
+            tracking: engine.view().tracking_counts(),
             cpu_user_us: process.cpu_user_us,
             cpu_system_us: process.cpu_system_us,
             keys: databases.iter().sum(),
             databases,
-            expiring: engine.expiring_of_databases(),
-            subexpiring: engine.subexpiring_of_databases(),
+            expiring: engine.view().expiring_of_databases(),
+            subexpiring: engine.view().subexpiring_of_databases(),
             saves: *self.front.saves.lock(),
             system,
             system_memory_bytes,
@@ -219,7 +219,7 @@ impl NodeInfo for RespHost<'_> {
         visit("min-copies", &settings.min_copies.to_string());
         visit("hold-level", yes_or_no(config.holds_level));
         visit(STREAM_BLOCK_LEN, &config.stream_block_len_max.to_string());
-        visit(EVENTS, &self.access.engine().notifications().to_string());
+        visit(EVENTS, &self.access.engine().view().notifications().to_string());
     }
 
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
@@ -227,7 +227,7 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn links(&self, visit: &mut dyn FnMut(&LinkInfo)) {
-        for (node, peer) in self.access.engine().peers().iter().filter(|(_, peer)| peer.linked) {
+        for (node, peer) in self.access.engine().view().peers().iter().filter(|(_, peer)| peer.linked) {
             visit(&LinkInfo { node, since_us: peer.linked_us, queued_bytes: peer.queued_bytes() });
         }
     }
@@ -235,22 +235,22 @@ impl NodeInfo for RespHost<'_> {
     fn began_ms(&self, node: NodeId) -> Option<u64> {
         let began_us = match node == self.me() {
             true => Some(self.front.started.mono_us),
-            false => self.access.engine().peers().get(node)?.began_by_us,
+            false => self.access.engine().view().peers().get(node)?.began_by_us,
         };
         let Now { mono_us, wall_ms } = self.access.now();
         Some(wall_ms.saturating_sub(mono_us.saturating_sub(began_us?) / 1_000))
     }
 
     fn answers_olric(&self, node: NodeId) -> bool {
-        node == self.me() || self.access.engine().peers().builds.level(node) >= Level::OLRIC
+        node == self.me() || self.access.engine().view().peers().builds.level(node) >= Level::OLRIC
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.access.engine().peers().leader
+        self.access.engine().view().peers().leader
     }
 
     fn local_replicas(&self, visit: &mut dyn FnMut(&LocalReplica<'_>)) {
-        for partition in self.access.engine().partitions().iter() {
+        for partition in self.access.engine().view().partitions().iter() {
             let Some(replica) = &partition.replica else { continue };
             let maps: Vec<_> =
                 replica.shard.named_maps().map(|map| (map, replica.shard.len_of(map))).collect();
@@ -272,7 +272,7 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn condition(&self) -> Condition {
-        self.front.condition(&self.access.engine())
+        self.front.condition(self.access.engine().view())
     }
 
     fn master_names(&self) -> Vec<String> {
@@ -343,7 +343,7 @@ impl Host for RespHost<'_> {
     }
 
     fn count_subscribers(&mut self, publication: &Publication<'_>) -> u64 {
-        self.access.with(|engine, now| engine.count_subscribers(now, publication))
+        self.access.with(|engine, now| engine.view().count_subscribers(now, publication))
     }
 
     fn redirect(&self, partition: PartitionId) -> Option<SocketAddr> {
@@ -373,7 +373,7 @@ impl Host for RespHost<'_> {
             tracing::warn!("{warning}");
         }
         if config.cluster != before
-            && !self.access.with(|engine, _| engine.set_replicas(config.cluster.copies()))
+            && !self.access.with(|engine, now| engine.admin(now).set_replicas(config.cluster.copies()))
         {
             let of_copies = |(name, _): &(&str, &str)| matches!(*name, "replicas" | "min-copies");
             let index = parameters.iter().position(of_copies).unwrap_or_default();
@@ -387,9 +387,9 @@ impl Host for RespHost<'_> {
                 engine.stream_block_len_max = len;
             }
         };
-        self.access.with(|engine, _| engine.configure(change));
+        self.access.with(|engine, now| engine.admin(now).configure(change));
         if config.hold_level != self.access.summary().config().holds_level {
-            self.access.with(|engine, _| engine.hold_level(config.hold_level));
+            self.access.with(|engine, now| engine.admin(now).hold_level(config.hold_level));
         }
         self.front.redirect.store(config.resp_redirect, Relaxed);
         self.front.has_local_keyspace.store(config.local_keyspace, Relaxed);
@@ -416,14 +416,14 @@ impl Host for RespHost<'_> {
         }
         self.front.handshakes.reset();
         let engine = self.access.engine();
-        let stats = engine.stats();
+        let stats = engine.view().stats();
         *counters.at_reset.lock() = EngineCounts {
             hits: stats.hits,
             misses: stats.misses,
             expired: stats.expired,
             fields_expired: stats.fields_expired,
             evicted: stats.evicted,
-            scripts_evicted: engine.script_cache().evicted(),
+            scripts_evicted: engine.view().script_cache().evicted(),
         };
     }
 

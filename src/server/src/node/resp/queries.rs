@@ -1,9 +1,9 @@
-//! Answers the queries that concern this node's connections, such as a CLIENT KILL that was sent to another node.
+//! Answers the queries that concern this node's connections or its disk, such as a CLIENT KILL that was sent to another node.
 
 use super::sink::Client;
 use super::{RespServer, RespThread};
 use ringdove_core::clients::{KillFilter, Query, Question};
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -11,7 +11,14 @@ impl RespServer {
     /// Applies each query to the connections that it selects, and gives the engine their number.
     pub async fn answer_queries(self: Arc<Self>, mut queries: mpsc::UnboundedReceiver<Arc<Query>>) {
         while let Some(query) = queries.recv().await {
-            let asked = query.clone();
+            let (asked, core) = (query.clone(), self.core.clone());
+            if query.question == Question::SyncJournal {
+                tokio::task::spawn_local(async move {
+                    let is_synced: bool = core.sync_journal().await;
+                    core.with(|engine, now| engine.answer_query(now, &query, is_synced.into()));
+                });
+                continue;
+            }
             let counts = self.ask_threads(move |thread| thread.apply(&asked)).await;
             if let Some(count) = counts.into_iter().sum() {
                 self.core.with(|engine, now| engine.answer_query(now, &query, count));

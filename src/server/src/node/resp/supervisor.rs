@@ -5,11 +5,11 @@ use super::sink::Client;
 use super::{RespServer, RespThread};
 use crate::config::ServerMode;
 use crate::node::{ReplySink, parameters};
-use ringdove_commands::session::StoredParameters;
-use ringdove_commands::session::sentinel::{self, Condition};
 use ringdove_core::pubsub::Publication;
 use ringdove_core::table::Member;
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::EngineView;
+use ringdove_session::StoredParameters;
+use ringdove_session::sentinel::{self, Condition};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl RespServer {
     }
 
     /// Whether the node can serve clients.
-    pub(super) fn condition(&self, engine: &Engine) -> Condition {
+    pub(super) fn condition(&self, engine: EngineView<'_>) -> Condition {
         let table = engine.table();
         if engine.is_loading() || table.incarnation.0 == 0 || engine.waits_for().is_some() {
             Condition::Starting
@@ -54,12 +54,12 @@ impl RespServer {
     }
 
     /// The member that the node names as the master.
-    pub(super) fn master<'e>(&self, engine: &'e Engine) -> Option<&'e Member> {
+    pub(super) fn master<'e>(&self, engine: EngineView<'e>) -> Option<&'e Member> {
         sentinel::master(engine.table(), engine.me(), self.condition(engine))
     }
 
     /// Tells this node's subscribers to move from one master to another.
-    pub(super) fn announce_switch(&self, engine: &Engine, old: &Member, new: &Member) {
+    pub(super) fn announce_switch(&self, engine: EngineView<'_>, old: &Member, new: &Member) {
         let names = self.config.lock().sentinel.names.clone();
         let events = names.iter().flat_map(|name| sentinel::switch_events(name, old, new, engine.table()));
         let sinks = self.sinks.lock();

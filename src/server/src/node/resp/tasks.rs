@@ -3,13 +3,12 @@
 
 use super::RespServer;
 use super::sink::{Client, RespSink};
-use crate::node::surveys::{Durability, Surveys};
 use crate::node::threads::ThreadId;
 use crate::node::{NodeCore, ReplySink};
-use crate::quic::Mesh;
-use ringdove_commands::session::{NodeTask, OpId, SaveStats};
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::NodeId;
-use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::node::{Durability, Inquiry};
+use ringdove_session::{NodeTask, OpId, SaveStats};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -35,33 +34,34 @@ pub(super) async fn submit(server: Arc<RespServer>, client: Rc<Client>, op_id: O
     });
 }
 
-/// The state that the tasks of all connections share. It belongs to the links thread, because surveys need the mesh.
+/// The state that the tasks of all connections share. It belongs to the links thread.
 pub(super) struct Tasks {
     server: Arc<RespServer>,
-    surveys: Surveys,
     /// The master in whose place this node has named itself, until that master answers again or is replaced.
     stands_in_for: Cell<Option<NodeId>>,
 }
 
 impl Tasks {
-    pub(super) fn new(server: Arc<RespServer>, mesh: Mesh) -> Rc<Tasks> {
-        Rc::new(Tasks { server, surveys: Surveys::new(mesh), stands_in_for: Cell::new(None) })
+    pub(super) fn new(server: Arc<RespServer>) -> Rc<Tasks> {
+        Rc::new(Tasks { server, stands_in_for: Cell::new(None) })
     }
 
     /// Performs `task`, and completes the operation.
     async fn perform(self: Rc<Self>, sink: Arc<RespSink>, op_id: OpId, task: NodeTask) {
         let core = self.server.core.clone();
         let reply = match task {
-            NodeTask::FinishInfo(info) => info.finish(&self.surveys.count_keys(&core).await),
-            NodeTask::Probe { node, if_alive, otherwise } => match self.surveys.probe(&core, node).await {
-                true => if_alive,
-                false => {
-                    if self.stands_in_for.replace(Some(node)) != Some(node) {
-                        tokio::task::spawn_local(self.hand_clients_back(node));
+            NodeTask::FinishInfo(info) => info.finish(&core.inquire(Inquiry::CountKeys).await.keys),
+            NodeTask::Probe { node, if_alive, otherwise } => {
+                match core.inquire(Inquiry::Probe(node)).await.is_alive {
+                    true => if_alive,
+                    false => {
+                        if self.stands_in_for.replace(Some(node)) != Some(node) {
+                            tokio::task::spawn_local(self.hand_clients_back(node));
+                        }
+                        otherwise
                     }
-                    otherwise
                 }
-            },
+            }
             NodeTask::Save => match self.save(&core).await {
                 Ok(()) => b"+OK\r\n".into(),
                 Err(reason) => format!("-ERR {reason}\r\n").into(),
@@ -72,11 +72,9 @@ impl Tasks {
                 false => b"-LOADING this node is reading its data directory\r\n".into(),
             },
             NodeTask::WaitForDisks { timeout_ms, .. } => {
-                // The survey is a task of its own, because it must go on for other clients after the timeout.
-                let survey = tokio::task::spawn_local(async move { self.surveys.sync_journals(&core).await });
                 let timeout = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms) };
-                let result = tokio::time::timeout(timeout, survey).await.ok().and_then(Result::ok);
-                let Durability { on_primaries, replicas, .. } = result.unwrap_or_default();
+                let result = tokio::time::timeout(timeout, core.inquire(Inquiry::SyncJournals)).await;
+                let Durability { on_primaries, replicas, .. } = result.unwrap_or_default().durability;
                 format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(on_primaries)).into()
             }
         };
@@ -89,7 +87,7 @@ impl Tasks {
         let (server, core) = (&self.server, &self.server.core);
         while self.stands_in_for.get() == Some(master) {
             tokio::time::sleep(PROBE_PERIOD).await;
-            let answers = self.surveys.probe(core, master).await;
+            let answers = core.inquire(Inquiry::Probe(master)).await.is_alive;
             let is_over = core.inspect(|engine, _| {
                 // A node that names no master closes its connections, and a new master has its own announcement.
                 let Some(named) = server.master(engine).filter(|named| named.node == master) else {
@@ -109,7 +107,8 @@ impl Tasks {
     /// Syncs the journals of all replicas, and records the result for INFO and LASTSAVE.
     async fn save(&self, core: &NodeCore) -> Result<(), String> {
         let began_s = core.inspect(|_, now| now.wall_ms / 1_000);
-        let Durability { on_primaries, unconfirmed, .. } = self.surveys.sync_journals(core).await;
+        let Durability { on_primaries, unconfirmed, .. } =
+            core.inquire(Inquiry::SyncJournals).await.durability;
         let is_saved = on_primaries && unconfirmed.is_empty();
         let mut saves = self.server.saves.lock();
         *saves = SaveStats {

@@ -3,7 +3,7 @@
 use crate::handoff::Padded;
 use crate::node::threads::ThreadId;
 use parking_lot::Mutex;
-use ringdove_commands::session::telemetry::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
+use ringdove_session::telemetry::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};

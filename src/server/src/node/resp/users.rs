@@ -3,10 +3,10 @@
 use super::RespServer;
 use super::host::RespHost;
 use crate::config::AclFile;
-use ringdove_commands::session::{NO_ACL_FILE, UsersState};
 use ringdove_core::acl::User;
 use ringdove_core::ids::Level;
-use ringdove_engine::node::Engine;
+use ringdove_engine::interface::EngineView;
+use ringdove_session::{NO_ACL_FILE, UsersState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ impl RespServer {
                     Level::USERS
                 ));
             }
-            let users = |engine: &Engine, _| {
+            let users = |engine: EngineView<'_>, _| {
                 (engine.table().incarnation, engine.table().catalog.users_version(), engine.users_state())
             };
             let current = self.core.inspect(users);
@@ -49,13 +49,14 @@ impl RespHost<'_> {
     pub(super) fn read_users(&mut self) -> Result<Vec<Arc<User>>, String> {
         let users =
             self.acl_file()?.read_again().map_err(|error| format!("{error}. No user was changed"))?.users();
-        self.access.with(|engine, _| engine.set_acl_file(users.clone()));
+        self.access.with(|engine, now| engine.admin(now).set_acl_file(users.clone()));
         Ok(users)
     }
 
     pub(super) fn write_users(&mut self, users: &[Arc<User>]) -> Result<(), String> {
         let file = self.acl_file()?;
         // The node lock keeps two threads from writing the file at once.
-        self.access.with(|engine, _| file.write(users).map(|()| engine.set_acl_file(users.to_vec())))
+        self.access
+            .with(|engine, now| file.write(users).map(|()| engine.admin(now).set_acl_file(users.to_vec())))
     }
 }

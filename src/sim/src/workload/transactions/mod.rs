@@ -17,11 +17,11 @@ use crate::random::Random;
 use crate::serializability::{Element, TransactionId};
 use ledger::{Awaited, Command, Ledger, Watch};
 use ringdove_commands::command::distributed::{Form, RequestWriter};
-use ringdove_commands::session::{Call, Calls};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Level, MapId, NodeId};
-use ringdove_engine::sink::EngineSink;
+use ringdove_engine::interface::EngineSink;
+use ringdove_session::{Call, Calls};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The token of these clients' timer, and the sink of their calls.

@@ -98,8 +98,8 @@ fn a_locked_key_is_not_evicted() {
     assert_eq!((stage.ask("RPUSH $b x"), stage.ask("SET {$b}other x")), (":1".into(), "+OK".into()));
     stage.hold("MULTI; SET $a x; RPUSH $b y; EXEC");
     let limit = |stage: &mut Stage, bytes_max: u64| {
-        stage.cluster.input(stage.b.primary, |engine, _| {
-            engine.configure(|config| {
+        stage.cluster.input(stage.b.primary, |engine, now| {
+            engine.admin(now).configure(|config| {
                 (config.bytes_max, config.eviction) = (bytes_max, EvictionPolicy::AllKeysRandom)
             });
         });

@@ -7,7 +7,7 @@
 
 use super::Recheck;
 use super::queue::{Blocked, BlockedOp, Position, WaitQueue};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::message::Message;
 use crate::partition::primary::Context;
 use crate::waiting::ReplyTo;

@@ -7,10 +7,9 @@
 
 use super::entries::Participants;
 use super::step::{self, TransactionId, Vote};
-use super::{Awaited, refuse, refuse_unrun};
-use crate::lane::LaneState;
+use super::{Awaited, refuse};
+use crate::context::{LaneState, Refusal};
 use crate::partition::primary::blocked::deliver;
-use crate::partition::primary::replies::{ReleaseCondition, refuse_waiter};
 use crate::partition::primary::{Context, Executed, Primary};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::CommandError;
@@ -161,7 +160,7 @@ impl Primary {
         if let Some(running) = self.attempt_of(op.exactly_once) {
             // The client has given up on its earlier request, whose attempt now answers the retry.
             let earlier: Parked = std::mem::replace(&mut running.client, client);
-            refuse_waiter(cx.lane, cx.id, earlier.reply_to, ReleaseCondition::Commit, WaitReason::Cancelled);
+            cx.lane.refuse(earlier.reply_to, cx.id, Refusal::InDoubt);
             return Executed::Waiting(0);
         }
         let plan: Plan = match Plan::of(&request, &table.places) {
@@ -305,7 +304,7 @@ impl Primary {
             return self.ask_participants(cx, id, attempt);
         }
         if let OpOutcome::NotRun(kind) = outcome {
-            attempt.client.reason = WaitReason::of_error(kind, reply);
+            attempt.client.reason = WaitReason::decode(kind, reply);
         }
         let call =
             step::send_probe(cx, attempt.plan.fragments[index].partition, attempt.time_left_us(cx.lane));
@@ -317,7 +316,7 @@ impl Primary {
     pub(super) fn probe_answered(&mut self, cx: &mut Context<'_>, id: TransactionId, reply: &ReplyBytes) {
         let Some(mut attempt) = self.coordinator().attempts.remove(&id) else { return };
         if let OpOutcome::NotRun(kind) = reply.outcome() {
-            attempt.client.reason = WaitReason::of_error(kind, reply);
+            attempt.client.reason = WaitReason::decode(kind, reply);
         }
         match matches!(reply.outcome(), OpOutcome::NotRun(_)) || attempt.time_left_us(cx.lane) == 0 {
             true => give_up(cx, id, attempt),
@@ -356,5 +355,5 @@ fn give_up(cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
     attempt.abort(cx.lane, id, None);
     cx.lane.stats.transactions_aborted += 1;
     let Parked { reply_to, op, reason, .. } = attempt.client;
-    refuse_unrun(cx, reply_to, op.encoded().may_have_run(), reason);
+    cx.lane.refuse(reply_to, cx.id, Refusal::of(op.encoded().may_have_run(), reason));
 }

@@ -4,10 +4,10 @@
 //! Only a decision to commit is stored. A transaction that the coordinator does not know has aborted (*presumed abort*).
 
 use super::entries::{self, Kind, Participants};
-use super::step::{self, CallId, TransactionId};
+use super::step::{self, TransactionId};
 use super::{AGAIN_US, Awaited};
+use crate::context::{Release, ReleaseCondition};
 use crate::partition::primary::blocked::deliver;
-use crate::partition::primary::replies::{Release, ReleaseCondition};
 use crate::partition::primary::{Context, Executed, Primary};
 use crate::waiting::ReplyTo;
 use ringdove_commands::op::{Op, ReplyBytes};
@@ -58,7 +58,7 @@ impl Primary {
 
     /// Arranges for an answer when the records that have been logged so far are acknowledged.
     fn await_confirmation(&mut self, cx: &mut Context<'_>, id: TransactionId) {
-        let (call, mut out) = (CallId::new(cx), step::DONE.to_vec());
+        let (call, mut out) = (cx.new_call(), step::DONE.to_vec());
         self.coordinator().calls.insert(call, (id, Awaited::Confirmation));
         self.coordinator().decisions.entry(id).and_modify(|decision| decision.unanswered = 1);
         let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };

@@ -4,9 +4,10 @@
 //! A lock is exclusive, and covers the keys of one name in all maps of the partition. A command such as MOVE therefore
 //! cannot reach a locked key in another database.
 
-use super::step::{CallId, TransactionId};
+use super::step::TransactionId;
 use crate::partition::primary::Context;
 use crate::partition::{Partition, Role};
+use crate::waiting::CallId;
 use ringdove_commands::command::distributed::LockSet;
 use ringdove_commands::command::{self, Flags};
 use ringdove_commands::op::Op;

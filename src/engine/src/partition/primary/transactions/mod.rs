@@ -33,13 +33,12 @@ mod step;
 
 pub use locks::LockFigures;
 pub(super) use locks::Locks;
-pub use step::{CallId, TransactionId};
+pub use step::TransactionId;
 
-use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary};
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::Partition;
-use crate::waiting::{ReplyTo, WaitReason};
+use crate::waiting::{CallId, ReplyTo, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
 use ringdove_commands::command::CommandError;
@@ -81,18 +80,6 @@ enum Awaited {
 fn refuse(op: &Op<'_>, error: &CommandError, out: &mut Vec<u8>) -> Executed {
     ReplyWriter::new(out, op.proto).error(&error.to_string());
     Executed::Done
-}
-
-/// Tells a client that its operation has not run. The outcome is unknown instead if an earlier primary may have run it.
-fn refuse_unrun(cx: &mut Context<'_>, reply_to: ReplyTo, may_have_run: bool, reason: WaitReason) {
-    let condition = if may_have_run { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
-    refuse_waiter(cx.lane, cx.id, reply_to, condition, reason);
-}
-
-/// Refuses an operation that needs a [stuck](Locks::stuck) lock.
-fn refuse_stuck(cx: &mut Context<'_>, op: &Op<'_>, reply_to: ReplyTo) -> Executed {
-    refuse_unrun(cx, reply_to, op.may_have_run, WaitReason::Lock);
-    Executed::Waiting(0)
 }
 
 impl Partition {
@@ -189,21 +176,13 @@ impl Primary {
         self.coordinator.get_or_insert_default()
     }
 
-    /// Whether an operation has to wait for the locks of a distributed transaction.
-    pub(super) fn is_locked(&self, cx: &mut Context<'_>, op: &Op<'_>) -> bool {
-        let is_locked: bool = self.locks.as_ref().is_some_and(|locks| locks.all.hold_up(op))
-            && (op.spec.is_write() || !cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys));
-        cx.lane.stats.lock_waits += u64::from(is_locked);
-        is_locked
-    }
-
-    /// The result of an operation whose keys are locked.
-    #[cold]
-    pub(super) fn meet_lock(&self, cx: &mut Context<'_>, op: &Op<'_>, reply_to: ReplyTo) -> Executed {
-        match self.locks.as_ref().is_some_and(|locks| locks.stuck.hold_up(op)) {
-            true => refuse_stuck(cx, op, reply_to),
-            false => LOCKED,
-        }
+    /// The reason why an operation has to wait for the locks of a distributed transaction, if it has to.
+    pub(super) fn lock_in_the_way(&self, cx: &mut Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
+        let ignores_locks: bool =
+            !op.spec.is_write() && cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys);
+        let locks: &Locks = self.locks.as_deref().filter(|locks| locks.all.hold_up(op) && !ignores_locks)?;
+        cx.lane.stats.lock_waits += 1;
+        Some(if locks.stuck.hold_up(op) { WaitReason::StuckLock } else { WaitReason::Lock })
     }
 
     /// Whether a write may run now, apart from locks.

@@ -2,11 +2,12 @@
 
 use super::entries::{self, Kind};
 use super::locks::{Held, Locks};
-use super::step::{self, CallId, Prepare, TransactionId, Vote};
-use super::{AGAIN_US, LOCKED, refuse, refuse_stuck};
-use crate::lane::{Activity, RecordWork};
+use super::step::{self, Prepare, TransactionId, Vote};
+use super::{AGAIN_US, LOCKED, refuse};
+use crate::context::Activity;
+use crate::partition::RecordWork;
 use crate::partition::primary::{Context, Executed, Primary};
-use crate::waiting::{ReplyTo, WaitReason};
+use crate::waiting::{CallId, ReplyTo, WaitReason};
 use ringdove_commands::command::distributed::{Form, LockSet, Request, Trial, TrialError, TrialLimits};
 use ringdove_commands::command::{CommandError, Environment};
 use ringdove_commands::op::{Op, ReplyBytes};
@@ -165,7 +166,7 @@ impl Primary {
         let mut trial = Trial::default();
         match self.try_commands(cx, op, (request, &request.lock_set(cx.id)), &[], reply_to) {
             Err(NoTrial::NotRun(executed)) => return executed,
-            Err(NoTrial::Stuck) => return refuse_stuck(cx, op, reply_to),
+            Err(NoTrial::Stuck) => return Executed::NotNow(WaitReason::StuckLock),
             Err(NoTrial::Changed) => reply.null_array(),
             Err(NoTrial::Refused(error)) => reply.error(&error.to_string()),
             Ok((ran, _)) if form == Form::One => trial = ran,

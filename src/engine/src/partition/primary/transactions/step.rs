@@ -1,15 +1,14 @@
 //! The steps of the commit protocol, which are encoded as the arguments of `RD.TX`, and their answers.
 
 use super::entries::encode_changes;
-use crate::lane::LaneState;
+use crate::context::LaneState;
 use crate::partition::primary::Context;
-use crate::waiting::{Parked, ReplyTo, WaitReason};
+use crate::waiting::{CallId, Parked, ReplyTo, WaitReason};
 pub(super) use ringdove_commands::command::distributed::SPEC;
 use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
-use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,36 +33,6 @@ pub struct TransactionId {
 impl TransactionId {
     pub(super) fn new(cx: &mut Context<'_>) -> TransactionId {
         TransactionId { home: cx.id, node: cx.lane.view.me, number: cx.lane.random() }
-    }
-}
-
-/// Identifies a step that a partition has sent. The number is unique within the lane, and includes the partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CallId(u64);
-
-impl CallId {
-    /// The sink of all steps, which no connection has.
-    const SINK: u64 = u64::MAX;
-    const PARTITION_SHIFT: u32 = 48;
-
-    pub(super) fn new(cx: &mut Context<'_>) -> CallId {
-        let number: u64 = cx.lane.next_attempt() % (1 << CallId::PARTITION_SHIFT);
-        CallId(u64::from(cx.id.0) << CallId::PARTITION_SHIFT | number)
-    }
-
-    /// The step that a reply answers; `None` if the reply is for a client.
-    #[inline(always)]
-    pub fn of(request_id: RequestId) -> Option<CallId> {
-        (request_id.sink == CallId::SINK).then_some(CallId(request_id.number))
-    }
-
-    /// The partition that has sent the step.
-    pub fn partition(self) -> PartitionId {
-        PartitionId((self.0 >> CallId::PARTITION_SHIFT) as u16)
-    }
-
-    pub(super) fn reply_to(self) -> ReplyTo {
-        ReplyTo::Local(RequestId { sink: CallId::SINK, number: self.0 })
     }
 }
 
@@ -124,7 +93,7 @@ pub(super) fn send_prepare(
     (borrowed, proto): (&[u8], Proto),
     patience_us: u64,
 ) -> CallId {
-    let call = CallId::new(cx);
+    let call = cx.new_call();
     request.with_words(&[b"RD.TX", b"PREPARE", &encode(&(id, places)), borrowed], |args| {
         send(cx.lane, call.reply_to(), &Op::new(SPEC, to, MapId(0), proto, args), patience_us);
     });
@@ -133,7 +102,7 @@ pub(super) fn send_prepare(
 
 /// Sends `PROBE`, which gives up after waiting for `patience_us`.
 pub(super) fn send_probe(cx: &mut Context<'_>, to: PartitionId, patience_us: u64) -> CallId {
-    let call = CallId::new(cx);
+    let call = cx.new_call();
     send(
         cx.lane,
         call.reply_to(),
@@ -150,21 +119,21 @@ pub(super) fn send_commit(
     id: TransactionId,
     changes: &[u8],
 ) -> CallId {
-    let call = CallId::new(cx);
+    let call = cx.new_call();
     send_ahead(cx.lane, call, to, &[b"RD.TX", b"COMMIT", &encode(&id), changes]);
     call
 }
 
 /// Sends `OUTCOME` to the transaction's coordinator.
 pub(super) fn send_outcome(cx: &mut Context<'_>, id: TransactionId) -> CallId {
-    let call = CallId::new(cx);
+    let call = cx.new_call();
     send_ahead(cx.lane, call, id.home, &[b"RD.TX", b"OUTCOME", &encode(&id)]);
     call
 }
 
 /// Sends `ABORT`, and ignores the answer. If the step is lost, the participant asks for the outcome.
 pub(super) fn send_abort(lane: &mut LaneState, to: PartitionId, id: TransactionId) {
-    send_ahead(lane, CallId(0), to, &[b"RD.TX", b"ABORT", &encode(&id)]);
+    send_ahead(lane, CallId::IGNORED, to, &[b"RD.TX", b"ABORT", &encode(&id)]);
 }
 
 /// Sends a step that helps to release locks. Its map lets it overtake the operations that wait for those locks.
@@ -229,5 +198,12 @@ impl Vote {
     /// Decodes a vote, and returns it with the bytes that follow it. Returns `None` for an error.
     pub fn parse(reply: &[u8]) -> Option<(Vote, &[u8])> {
         postcard::take_from_bytes(reply.strip_prefix(&[Vote::MARK])?).ok()
+    }
+}
+
+impl Context<'_> {
+    /// Returns the id for the next step that this partition sends.
+    pub(super) fn new_call(&mut self) -> CallId {
+        CallId::new(self.id, self.lane.next_attempt())
     }
 }

@@ -1,0 +1,35 @@
+//! The context in which the partitions of one [lane](crate::lane) run. It is all that a partition knows of its node.
+//!
+//! - `state.rs`: [`LaneState`], which holds the other parts.
+//! - `node_view.rs`: the lane's copy of the time, the configuration and the partition table.
+//! - `outbox.rs`, `activity.rs`, `refusal.rs`: the messages, reports and replies that leave the lane.
+//! - `memory.rs`: the memory of the entries.
+//! - `waiter.rs`, `queues.rs`: the replies that are held back.
+//! - `scripts.rs`: the Lua interpreter, and the turns of scripts.
+//! - `snapshot_pace.rs`: rate limits and scheduling for outgoing snapshots.
+
+mod activity;
+mod memory;
+mod node_view;
+mod outbox;
+mod partition_set;
+mod queues;
+mod refusal;
+mod scripts;
+mod snapshot_pace;
+mod state;
+mod waiter;
+
+pub use activity::Activity;
+pub use memory::Memory;
+pub use node_view::NodeView;
+pub(crate) use outbox::HELD_BACK_BYTES_MIN;
+pub use outbox::{ForNode, Outbox};
+pub(crate) use partition_set::PartitionSet;
+pub(crate) use queues::{Queue, Queues};
+pub(crate) use refusal::Refusal;
+pub(crate) use scripts::ScriptInProgress;
+pub use scripts::Scripts;
+pub use snapshot_pace::SnapshotPace;
+pub use state::{LaneState, SharedKey};
+pub(crate) use waiter::{Release, ReleaseCondition, Waiter};

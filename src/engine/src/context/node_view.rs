@@ -1,0 +1,338 @@
+//! The node-wide state that each lane (group of partitions) needs: time, configuration, the partition table, and memory
+//! and disk pressure.
+
+use crate::config::EngineConfig;
+use crate::message::Interest;
+use crate::waiting::WaitReason;
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::{Failure, Op};
+use ringdove_core::clients::Pause;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::OpOutcome;
+use ringdove_core::pubsub::{Census, Subscribers};
+use ringdove_core::script::{CountingStopwatch, Stopwatch};
+use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
+use ringdove_core::time::Now;
+use ringdove_store::EvictionPolicy;
+use smallvec::SmallVec;
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+/// Node-wide state of which each lane has a copy. The node passes changes on to the lanes.
+#[derive(Clone)]
+pub struct NodeView {
+    /// This node.
+    pub me: NodeId,
+    /// The time of the current call into the engine.
+    pub now: Now,
+    /// Measures how long scripts run.
+    pub stopwatch: Arc<dyn Stopwatch>,
+    /// Limits and timeouts.
+    pub config: EngineConfig,
+    /// The current partition table.
+    pub table: Arc<Table>,
+    /// The time until which this node may assume that it is in contact with a quorum of the members.
+    pub majority_until_us: u64,
+    /// The latest table version that members had announced when this node last regained its majority.
+    pub missed_version: TableVersion,
+    /// When the set of live members last changed.
+    pub live_since_us: u64,
+    /// The other nodes whose memory is full.
+    pub full: SmallVec<[NodeId; 4]>,
+    /// The databases on this node that would not fit on any other node.
+    pub outgrown: SmallVec<[MapId; 2]>,
+    /// The node ids of the processes that used this node's data directory before the current one. All of them have
+    /// ended.
+    pub processes: Arc<[NodeId]>,
+    /// Whether the disk that holds the data directory is full.
+    pub is_disk_full: bool,
+    /// Whether that disk has no room for the Raft log to grow.
+    pub is_raft_log_full: bool,
+    /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
+    pub disk_free_bytes: Option<u64>,
+    /// The other nodes whose disks are full, each with the time at which its report expires unless it is repeated.
+    pub full_disks: SmallVec<[(NodeId, u64); 2]>,
+    /// True if a write may be refused because a peer's memory is full, a database is too large, or a disk is short of
+    /// space.
+    pub is_tight: bool,
+    /// What tracking and monitoring clients anywhere in the cluster need to hear of.
+    pub reported: Interest,
+    /// The latest CLIENT PAUSE in the table.
+    pub pause: Pause,
+    /// The subscribers of all nodes.
+    pub subscribers: Arc<Subscribers>,
+    replicas_min: usize,
+    /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
+    reserved_part: u64,
+}
+
+impl NodeView {
+    /// Creates the view of a node that doesn't know any other node yet.
+    pub fn new(me: NodeId, config: EngineConfig) -> NodeView {
+        let settings =
+            ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        NodeView {
+            me,
+            now: Now::default(),
+            stopwatch: CountingStopwatch::shared(1),
+            config,
+            table: Arc::new(Table::new(Incarnation(0), settings)),
+            majority_until_us: u64::MAX,
+            missed_version: TableVersion(0),
+            live_since_us: 0,
+            full: SmallVec::new(),
+            outgrown: SmallVec::new(),
+            processes: Arc::new([]),
+            is_disk_full: false,
+            is_raft_log_full: false,
+            disk_free_bytes: None,
+            full_disks: SmallVec::new(),
+            is_tight: false,
+            reported: Interest::default(),
+            pause: Pause::default(),
+            subscribers: Arc::default(),
+            replicas_min: 1,
+            reserved_part: u64::MAX,
+        }
+    }
+
+    /// Sets the time, unless another thread has already set a later one.
+    #[inline(always)]
+    pub fn advance_to(&mut self, now: Now) {
+        if now.mono_us >= self.now.mono_us {
+            self.now = now;
+        }
+    }
+
+    /// Replaces the current table, and returns the previous one.
+    pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
+        let before = std::mem::replace(&mut self.table, table);
+        self.pause = Pause::of(&self.table.catalog);
+        self.replicas_min = self.table.replicas_needed_by(self.me);
+        let owners = self.table.owners().count();
+        let takes_over = owners > usize::from(self.table.settings.replicas);
+        self.reserved_part = if takes_over { owners as u64 } else { u64::MAX };
+        before
+    }
+
+    /// Updates this copy from `others`, the original that the node maintains, except for the time and the table, which
+    /// are set separately.
+    pub fn learn(&mut self, others: &NodeView) {
+        self.config = others.config;
+        self.reported = others.reported;
+        self.subscribers.clone_from(&others.subscribers);
+        self.stopwatch.clone_from(&others.stopwatch);
+        self.majority_until_us = others.majority_until_us;
+        self.missed_version = others.missed_version;
+        self.live_since_us = others.live_since_us;
+        self.full.clone_from(&others.full);
+        self.outgrown.clone_from(&others.outgrown);
+        self.processes.clone_from(&others.processes);
+        self.is_disk_full = others.is_disk_full;
+        self.is_raft_log_full = others.is_raft_log_full;
+        self.disk_free_bytes = others.disk_free_bytes;
+        self.full_disks.clone_from(&others.full_disks);
+        let is_disk_tight =
+            self.is_disk_full || self.disk_free_bytes.is_some() || !self.full_disks.is_empty();
+        self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;
+    }
+
+    /// The subscribers that a script counts if it publishes now.
+    pub fn census(&self) -> Census {
+        Census { subscribers: Some(self.subscribers.clone()), now_us: self.now.mono_us }
+    }
+
+    /// The number of replicas that a write needs under the current table.
+    #[inline]
+    pub fn replicas_min(&self) -> usize {
+        self.replicas_min
+    }
+
+    /// Whether an operation may store a result of any size, and must be refused if that result exceeds the memory limit.
+    /// Such an operation has to know the current usage of all lanes.
+    #[inline(always)]
+    pub fn needs_exact_memory(&self, op: &Op<'_>) -> bool {
+        self.config.bytes_max != 0
+            && op.spec.flags.has(Flags::METERED | Flags::WRITE)
+            && self.config.eviction == EvictionPolicy::NoEviction
+    }
+
+    /// The error for a client whose operation on a partition did not run.
+    pub fn refusal(&self, partition: PartitionId, reason: WaitReason) -> Failure {
+        let error = match reason {
+            WaitReason::NoPrimary if !self.sees_majority() => {
+                "CLUSTERDOWN No majority of the cluster's members answers this node"
+            }
+            WaitReason::NoPrimary if self.table.is_dead(partition) => {
+                "CLUSTERDOWN This key's partition is offline: no live node has all of its data. If the nodes that had it \
+                 are gone for good, see `ringdove accept-loss --help`"
+            }
+            WaitReason::NoPrimary if self.is_led_here(partition) => {
+                "CLUSTERDOWN The other nodes with a replica of this key don't answer, and have not been replaced yet"
+            }
+            _ => reason.resp_error(),
+        };
+        Failure { outcome: OpOutcome::NotRun(reason.unavailable()), error }
+    }
+
+    /// Whether `node` is this process, or an earlier process of its data directory.
+    pub(crate) fn is_own(&self, node: NodeId) -> bool {
+        node == self.me || self.processes.contains(&node)
+    }
+
+    /// Whether the current table names this node as the partition's primary.
+    pub(crate) fn is_led_here(&self, partition: PartitionId) -> bool {
+        self.table.assignment(partition).is_some_and(|assignment| assignment.primary == self.me)
+    }
+
+    /// Whether this node has a quorum: a majority of the members answered within the duration of a lease, or the
+    /// cluster needs no majority. A node without a quorum acknowledges no writes and serves no reads, whatever
+    /// replicas it has.
+    #[inline]
+    pub fn sees_majority(&self) -> bool {
+        self.now.mono_us < self.majority_until_us
+    }
+
+    /// Whether this node has regained its majority, but still lacks a table that was made in the meantime.
+    #[inline]
+    fn has_missed_tables(&self) -> bool {
+        self.table.version < self.missed_version
+    }
+
+    /// Whether another node may have taken over this node's partitions without this node's knowledge.
+    ///
+    /// **Invariant:** a primary logs no record while this is true, not even the delete of an expired entry. The record
+    /// would fork the primary's log from the successor's log, and make the primary's replica useless for a recovery.
+    #[inline]
+    pub fn may_be_deposed(&self) -> bool {
+        !self.sees_majority() || self.has_missed_tables()
+    }
+
+    /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0
+    /// for other code. A node that had lost its majority may have missed an acknowledged change when it made that choice.
+    pub fn lacks_catalog(&self, required: TableVersion) -> bool {
+        required > TableVersion(0) && self.table.version < required.max(self.missed_version)
+    }
+
+    /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change,
+    /// they first get the duration of one lease to answer.
+    pub fn in_minority(&self) -> bool {
+        let until_us = self.majority_until_us.max(self.live_since_us + self.config.peers.lease_us);
+        self.now.mono_us >= until_us.saturating_add(self.config.minority_timeout_us)
+    }
+
+    /// The current timeout for operations: `minority_timeout_us` in a minority, otherwise `op_timeout_us`.
+    pub fn current_timeout_us(&self) -> u64 {
+        if self.in_minority() { self.config.minority_timeout_us } else { self.config.op_timeout_us }
+    }
+
+    /// The deadline of an operation that arrives now.
+    #[inline]
+    pub fn next_deadline_us(&self) -> u64 {
+        self.now.mono_us + self.config.op_timeout_us
+    }
+
+    /// Until when an operation with this deadline may block on its key. The remaining time is reserved for answering
+    /// it.
+    #[inline]
+    pub fn waits_until_us(&self, deadline_us: u64) -> u64 {
+        deadline_us.saturating_sub(self.config.op_timeout_us)
+    }
+
+    /// Whether an operation has passed its deadline, or has waited longer than the current timeout.
+    pub fn is_overdue(&self, deadline_us: u64) -> bool {
+        let waited_us = (self.now.mono_us + self.config.op_timeout_us).saturating_sub(deadline_us);
+        self.now.mono_us >= deadline_us || waited_us >= self.current_timeout_us()
+    }
+
+    /// Whether the table lists the full number of in-sync replicas on live nodes, so that this node's replica is not
+    /// needed. This node counts itself as an available member even before the table lists it as up.
+    pub fn enough_replicas(&self, assignment: &Assignment) -> bool {
+        // A recovery may need a listed copy. If the table still lists an earlier process of this node as in sync, it may
+        // list other dead processes too.
+        if assignment.copies().any(|node| self.is_own(node)) {
+            return false;
+        }
+        let live = assignment.isr.iter().filter(|&&node| self.table.is_live(node)).count();
+        let members = self.table.members.values();
+        let up = members.filter(|member| member.weight > 0 && member.status == MemberStatus::Up).count();
+        let me_up = self.table.members.get(&self.me).is_some_and(|me| me.status == MemberStatus::Up);
+        live >= usize::from(self.table.settings.replicas).min(up + usize::from(!me_up))
+    }
+
+    /// How many bytes of the memory limit `bytes_max` writes may fill.
+    ///
+    /// With more members than replicas, each node reserves memory for its share of another node's data, because a
+    /// lost node's replicas are rebuilt on the others. If any key may be evicted, nothing is reserved, because
+    /// eviction can free memory when it is needed.
+    #[inline]
+    pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
+        if self.config.eviction.evicts_any_key() || self.config.mutation.is(Mutant::NoReserve) {
+            return bytes_max;
+        }
+        bytes_max - bytes_max / self.reserved_part
+    }
+
+    /// How far a node with the limit `bytes_max` may exceed [`NodeView::bytes_writable`] while other primaries evict
+    /// colder entries for it.
+    pub fn overdraft_bytes_max(&self, bytes_max: u64) -> u64 {
+        if self.config.eviction == EvictionPolicy::NoEviction { 0 } else { bytes_max / 16 }
+    }
+
+    /// Whether a node that uses `bytes` of `bytes_max` is full, which means that it has more than its own writes may ever
+    /// take. The margin is for replicated writes that were in flight when the node reached that amount.
+    pub fn is_full(&self, bytes: u64, bytes_max: u64) -> bool {
+        let margin = self.overdraft_bytes_max(bytes_max) + bytes_max / 32;
+        bytes_max > 0 && bytes > self.bytes_writable(bytes_max).saturating_add(margin)
+    }
+
+    /// Returns the error text, without the leading `-`, if a write of `bytes` does not fit on this node's disk or
+    /// on the disk of one of the `followers`.
+    pub fn out_of_disk(
+        &self,
+        bytes: usize,
+        mut followers: impl Iterator<Item = NodeId>,
+    ) -> Option<&'static str> {
+        if self.is_disk_full || self.disk_free_bytes.is_some_and(|room| bytes as u64 > room) {
+            return Some(
+                "MISCONF The disk with the data directory is full: only commands that need no disk space are executed. Free some \
+                 disk space; writes then resume automatically",
+            );
+        }
+        followers.any(|follower| self.full_disks.iter().any(|(node, _)| *node == follower)).then_some(
+            "MISCONF The disk with the data directory is full on a node with a replica of this key: only commands that need \
+             no disk space are executed. Free some disk space; writes then resume automatically",
+        )
+    }
+
+    /// The error for a write to this map when memory is full, without the leading `-`.
+    pub fn out_of_memory(&self, map: MapId) -> String {
+        if self.outgrown.contains(&map) {
+            return format!(
+                "OOM database {} has outgrown its node: it would not fit on another node if this node were lost. Delete keys, \
+                 raise maxmemory on all nodes, or use database 0 for some keys",
+                self.table.places.number_of(map).unwrap_or_default()
+            );
+        }
+        let mut error = "OOM command not allowed when used memory > 'maxmemory'.".to_owned();
+        let (bytes_max, part) = (self.config.bytes_max, self.reserved_part);
+        if self.bytes_writable(bytes_max) < bytes_max {
+            // Writing to a string doesn't fail.
+            let _ = write!(
+                error,
+                " Writes may fill {}/{part} of the limit; the rest is reserved for a lost node's replicas.",
+                part - 1
+            );
+        }
+        let spread = Spread { map, partitions: self.table.settings.partitions };
+        if let Some(number) = self.table.places.number_of(map)
+            && spread.together().is_some()
+        {
+            let _ =
+                write!(error, " All of database {number} is kept on this node: adding nodes will not help.");
+        }
+        error
+    }
+}

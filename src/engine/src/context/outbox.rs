@@ -1,0 +1,217 @@
+//! The messages that a lane (a group of partitions) has queued for peers, the controller and clients.
+
+use super::Activity;
+use crate::controller::Report;
+use crate::message::{self, ForwardOutcome, Message, Records, forward_reply};
+use crate::peers::{Mark, ToPeer};
+use crate::waiting::{CallId, Parked};
+use ringdove_commands::command::CrossSlotScript;
+use ringdove_commands::op::ReplyBytes;
+use ringdove_core::frame::empty;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::limits::BATCH_BYTES_MAX;
+use ringdove_core::notifications::Notice;
+use ringdove_core::outcome::RequestId;
+use std::collections::{BTreeSet, VecDeque};
+
+/// Replies that wait for a commit or a lease count towards the limit on a peer's bytes in flight only from this size
+/// on. Such long replies are rare.
+pub(crate) const HELD_BACK_BYTES_MIN: usize = 4 << 10;
+/// Outgoing messages of partitions. The node collects them before anything is sent.
+#[derive(Debug, Default)]
+pub struct Outbox {
+    /// The cluster's identity and generation, which is written at the start of bulk frames.
+    pub incarnation: Incarnation,
+    /// The messages for each peer, sorted by node id.
+    to_peers: Vec<(NodeId, ToPeer)>,
+    /// Records, encoded once for all receivers.
+    scratch: Vec<u8>,
+    /// Replies for local clients.
+    pub completions: VecDeque<(RequestId, ReplyBytes)>,
+    for_node: ForNode,
+    /// Writes and commands for tracking and monitoring clients. The node must take these before the other output, so
+    /// that they precede the replies.
+    pub activities: Vec<Activity>,
+    /// True if there is any output other than replies for local clients.
+    has_output: bool,
+}
+
+/// Work that the partitions pass to the node-wide part of the engine.
+#[derive(Debug, Default)]
+pub struct ForNode {
+    /// Operations to retry, because their primary's term ended before they were answered.
+    pub to_retry: VecDeque<Parked>,
+    /// The steps of distributed transactions that are to be sent.
+    pub steps: VecDeque<Parked>,
+    /// The answers to such steps.
+    pub answers: VecDeque<(CallId, ReplyBytes)>,
+    /// Partitions whose parked operations may run now.
+    pub runnable: BTreeSet<PartitionId>,
+    /// Reports to the controller.
+    pub reports: Vec<Report>,
+    /// The last script that has failed with `CROSSSLOT`.
+    pub cross_slot_script: Option<Box<CrossSlotScript>>,
+    /// Nodes to ask for their partition table.
+    pub pulls: BTreeSet<NodeId>,
+    /// Keyspace notifications and messages of scripts to publish.
+    pub events: Vec<Notice>,
+}
+
+/// The entry for `node` in `to_peers`, which is inserted if it is missing.
+#[inline]
+fn slot(to_peers: &mut Vec<(NodeId, ToPeer)>, node: NodeId) -> &mut ToPeer {
+    let place = match &to_peers[..] {
+        [(first, _), ..] if *first == node => Ok(0),
+        peers => peers.binary_search_by_key(&node, |(peer, _)| *peer),
+    };
+    let at = place.unwrap_or_else(|at| {
+        to_peers.insert(at, (node, ToPeer::default()));
+        at
+    });
+    &mut to_peers[at].1
+}
+
+impl Outbox {
+    fn to(&mut self, node: NodeId) -> &mut ToPeer {
+        self.has_output = true;
+        slot(&mut self.to_peers, node)
+    }
+
+    /// Queues a message for the next flush. If the link is down, the message is dropped, and the sender has to
+    /// retry.
+    pub fn send(&mut self, node: NodeId, message: &Message<'_>) {
+        let to = self.to(node);
+        message::append(message, &mut to.urgent);
+        if to.urgent.len() >= BATCH_BYTES_MAX {
+            to.full.push(std::mem::take(&mut to.urgent));
+        }
+    }
+
+    /// Answers an operation that `node` forwarded to this node.
+    pub fn reply(&mut self, node: NodeId, id: u64, outcome: ForwardOutcome, reply: &[u8]) {
+        self.send(node, &forward_reply(id, outcome, reply));
+    }
+
+    /// Notes that a reply of `bytes` to `node` is held back until a commit or a lease allows it.
+    #[inline]
+    pub fn reply_waits(&mut self, node: NodeId, bytes: usize) {
+        if bytes >= HELD_BACK_BYTES_MIN {
+            self.to(node).held_back += bytes as isize;
+        }
+    }
+
+    /// Notes that a reply of `bytes` to `node` is no longer held back.
+    #[inline]
+    pub fn reply_waited(&mut self, node: NodeId, bytes: usize) {
+        if bytes >= HELD_BACK_BYTES_MIN {
+            self.to(node).held_back -= bytes as isize;
+        }
+    }
+
+    /// Sends a message with `bytes` bytes of records as a bulk frame of its own.
+    pub fn send_bulk(&mut self, node: NodeId, bytes: usize, message: &Message<'_>) {
+        const NUMBERS_BYTES_MAX: usize = 128;
+        let mut frame = Vec::with_capacity(bytes + NUMBERS_BYTES_MAX);
+        message::begin(self.incarnation, &mut frame);
+        message::append(message, &mut frame);
+        self.to(node).bulk.push(frame.into());
+    }
+
+    /// Queues a message so that it arrives after all records that have been queued so far.
+    pub fn send_behind_records(&mut self, node: NodeId, message: &Message<'_>) {
+        message::append(message, &mut self.to(node).records);
+    }
+
+    /// Encodes records once, to be sent to each follower with [`Outbox::send_records`].
+    pub fn encode_records(&mut self, records: &Records<'_>) {
+        self.scratch.clear();
+        message::append(&Message::Records(*records), &mut self.scratch);
+    }
+
+    /// Sends the records last encoded; `mark` describes the records that their ack confirms.
+    pub fn send_records(&mut self, node: NodeId, mark: Mark) {
+        self.has_output = true;
+        let to = slot(&mut self.to_peers, node);
+        to.records.extend_from_slice(&self.scratch);
+        to.marks.push(mark);
+    }
+
+    /// Sends `node` a heartbeat with the next flush. The ack reports the version of that node's partition table.
+    pub fn send_heartbeat_now(&mut self, node: NodeId) {
+        self.to(node).sends_heartbeat_now = true;
+    }
+
+    /// Tells the node that the operations parked for this partition may run now.
+    pub fn wake(&mut self, partition: PartitionId) {
+        self.for_node().runnable.insert(partition);
+    }
+
+    /// Hands a reply to a local client.
+    pub fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
+        match CallId::of(request_id) {
+            None => self.completions.push_back((request_id, reply)),
+            Some(call) => self.for_node().answers.push_back((call, reply)),
+        }
+    }
+
+    /// Sends a step of a distributed transaction to its partition.
+    pub fn send_step(&mut self, step: Parked) {
+        self.for_node().steps.push_back(step);
+    }
+
+    /// Reports to the controller.
+    pub fn report(&mut self, report: Report) {
+        self.for_node().reports.push(report);
+    }
+
+    /// Reports a script that has failed with `CROSSSLOT`.
+    pub(crate) fn report_cross_slot(&mut self, failed: CrossSlotScript) {
+        self.for_node().cross_slot_script = Some(Box::new(failed));
+    }
+
+    /// Asks `node` for its table soon.
+    pub fn pull_table(&mut self, node: NodeId) {
+        self.for_node().pulls.insert(node);
+    }
+
+    /// Queues an operation for a retry, because its primary's term ended before it was answered.
+    pub fn to_retry(&mut self, parked: Parked) {
+        self.for_node().to_retry.push_back(parked);
+    }
+
+    /// Publishes a keyspace notification or a message of a script.
+    pub fn notify(&mut self, event: Notice) {
+        self.for_node().events.push(event);
+    }
+
+    /// Reports something to tracking or monitoring clients.
+    pub fn report_activity(&mut self, activity: Activity) {
+        self.has_output = true;
+        self.activities.push(activity);
+    }
+
+    fn for_node(&mut self) -> &mut ForNode {
+        self.has_output = true;
+        &mut self.for_node
+    }
+
+    /// Whether there is any output other than replies for local clients.
+    #[inline]
+    pub fn has_output(&self) -> bool {
+        self.has_output
+    }
+
+    /// Whether operations wait for a retry. The node must take them before it runs later operations.
+    pub fn has_retries(&self) -> bool {
+        !self.for_node.to_retry.is_empty()
+    }
+
+    /// Takes all output except the replies for local clients. Each peer's messages are passed to `take`, which returns
+    /// whether that peer is still known.
+    pub fn collect(&mut self, mut take: impl FnMut(NodeId, &mut ToPeer) -> bool) -> ForNode {
+        self.has_output = false;
+        empty(&mut self.scratch);
+        self.to_peers.retain_mut(|(node, to)| take(*node, to));
+        std::mem::take(&mut self.for_node)
+    }
+}

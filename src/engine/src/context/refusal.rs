@@ -1,0 +1,60 @@
+//! The answers to operations that get no reply from their partition.
+
+use super::{LaneState, NodeView};
+use crate::message::ForwardOutcome;
+use crate::waiting::{CallId, ReplyTo, WaitReason};
+use ringdove_commands::op::{IN_DOUBT, ReplyBytes};
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::outcome::{OpOutcome, RequestId};
+
+/// Why an operation ends without a reply from its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The operation has had no effect, and never will.
+    NotRun(WaitReason),
+    /// The operation may have had an effect.
+    InDoubt,
+}
+
+impl Refusal {
+    /// The refusal of an operation that cannot wait any longer, and of which an earlier attempt `may_have_run`.
+    pub(crate) fn of(may_have_run: bool, reason: WaitReason) -> Refusal {
+        if may_have_run { Refusal::InDoubt } else { Refusal::NotRun(reason) }
+    }
+
+    /// The reply for a local requester. The step of a transaction receives the reason in the form that nodes use.
+    pub(crate) fn reply(self, view: &NodeView, request_id: RequestId, partition: PartitionId) -> ReplyBytes {
+        match (self, CallId::of(request_id)) {
+            (Refusal::InDoubt, _) => IN_DOUBT.into(),
+            (Refusal::NotRun(reason), None) => view.refusal(partition, reason).into(),
+            (Refusal::NotRun(reason), Some(_)) => {
+                ReplyBytes::of(OpOutcome::NotRun(reason.unavailable()), reason.encode(Level::WAIT_REASONS))
+            }
+        }
+    }
+
+    /// The answer for the node that has forwarded the operation.
+    pub(crate) fn answer(self, level: Level) -> (ForwardOutcome, Vec<u8>) {
+        match self {
+            Refusal::NotRun(reason) => (ForwardOutcome::Expired(reason.unavailable()), reason.encode(level)),
+            Refusal::InDoubt => (ForwardOutcome::InDoubt, Vec::new()),
+        }
+    }
+}
+
+impl LaneState {
+    /// Refuses an operation that one of the lane's primaries has held.
+    pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
+        self.stats.in_doubt += u64::from(refusal == Refusal::InDoubt && reply_to != ReplyTo::Nobody);
+        match reply_to {
+            ReplyTo::Nobody => {}
+            ReplyTo::Local(request_id) => {
+                self.outbox.complete(request_id, refusal.reply(&self.view, request_id, partition))
+            }
+            ReplyTo::Node(node, id) => {
+                let (outcome, detail) = refusal.answer(self.view.table.level);
+                self.outbox.reply(node, id, outcome, &detail);
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! A reply that a primary holds back, and the conditions for its release.
+
+use crate::context::Refusal;
+use crate::waiting::{ReplyTo, WaitReason};
+use ringdove_commands::op::{OwnedOp, ReplyBytes};
+use ringdove_core::ids::Sequence;
+
+/// When a held-back reply may be released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Release {
+    /// The records up to this sequence must be committed.
+    pub sequence: Sequence,
+    /// This condition must hold as well.
+    pub condition: ReleaseCondition,
+}
+
+/// What a reply must wait for, in addition to the commit of all writes that it reflects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReleaseCondition {
+    /// Nothing else. Used for the reply to a write.
+    Commit,
+    /// For a read: the leases must be valid when the reply is released.
+    Leases,
+    /// For a fenced read, which relies on no clock: every replica that acknowledges writes must have confirmed the
+    /// epoch in this round or a later one. Lease renewals cannot serve this purpose, because the partition learns too
+    /// late whether a renewal answers a message that was sent after the read.
+    Fence(u64),
+}
+
+/// A reply that is held back.
+pub(crate) struct Waiter {
+    pub(crate) release: Release,
+    /// When the reply began to wait, on the clock of [`LaneState::undelayed_us`].
+    pub(crate) since_us: u64,
+    pub(crate) reply_to: ReplyTo,
+    pub(crate) reply: ReplyBytes,
+    /// For a local client's read: the operation, to be retried at the next primary if this node's term ends first.
+    pub(crate) again: Option<OwnedOp>,
+}
+
+impl Waiter {
+    /// The answer if the reply cannot be released. A read has not run, and the outcome of a write is unknown.
+    pub(crate) fn refusal(&self, reason: WaitReason) -> Refusal {
+        Refusal::of(self.release.condition == ReleaseCondition::Commit, reason)
+    }
+}

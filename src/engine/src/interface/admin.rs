@@ -1,0 +1,214 @@
+//! The requests of operators, and of the code that stops the node.
+
+use super::Engine;
+use crate::config::EngineConfig;
+use crate::message::Message;
+use crate::node::SwapError;
+use ringdove_core::acl::User;
+use ringdove_core::forget::{ForgetError, Forgetting};
+use ringdove_core::ids::NodeId;
+use ringdove_core::loss::{AcceptLossError, Loss};
+use ringdove_core::notifications::Classes;
+use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition, Member};
+use ringdove_core::time::Now;
+use std::sync::Arc;
+
+/// Changes the settings of a node or its cluster. [`Engine::admin`] returns it. The engine does the follow-up work of
+/// the requests when this value is dropped.
+pub struct Admin<'a> {
+    pub(super) engine: &'a mut Engine,
+}
+
+impl Drop for Admin<'_> {
+    fn drop(&mut self) {
+        self.engine.settle();
+    }
+}
+
+impl Admin<'_> {
+    /// Changes limits and timeouts at run time.
+    pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
+        change(&mut self.engine.node.view.edit().config);
+        // Update the lanes now, because the very next write must be checked against the new memory limit.
+        self.engine.lanes().divide_memory();
+    }
+
+    /// Sets whether this node prevents the cluster from moving to a higher protocol level.
+    pub fn hold_level(&mut self, holds: bool) {
+        self.engine.node.hold_level(holds);
+    }
+
+    /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::accepts_map)
+    /// it. The map appears in the table once it is defined.
+    pub fn define_map(&mut self, definition: MapDefinition) {
+        self.engine.node.requests.define_map(
+            &self.engine.node.view,
+            &mut self.engine.node.queues,
+            definition,
+        );
+    }
+
+    /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
+    /// member doesn't support this yet, or if there is currently no Raft leader.
+    pub fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
+        let can_commit = self.engine.node.can_commit();
+        self.engine.node.requests.set_replicas(
+            &self.engine.node.view,
+            &mut self.engine.node.queues,
+            replicas,
+            can_commit,
+        )
+    }
+
+    /// Requests a change to the classes of keyspace notifications. Returns false if some member doesn't support this
+    /// yet, or if there is currently no Raft leader.
+    pub fn set_notifications(&mut self, classes: Classes) -> bool {
+        let can_commit = self.engine.node.can_commit();
+        self.engine.node.requests.set_notifications(
+            &self.engine.node.view,
+            &mut self.engine.node.queues,
+            classes,
+            can_commit,
+        )
+    }
+
+    /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
+    /// heartbeat to each member that is not known to have the current table, to learn its version.
+    pub fn is_agreed_everywhere(&mut self) -> bool {
+        self.engine.node.requests.is_agreed_everywhere(&self.engine.node.view, &mut self.engine.node.peers)
+    }
+
+    /// Requests a swap of two databases, and returns the request's sequence number. The swap is complete when the
+    /// partition table records that number for this node.
+    ///
+    /// # Errors
+    /// See [`SwapError`].
+    pub fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapError> {
+        let can_commit = self.engine.node.can_commit();
+        self.engine.node.requests.swap(&mut self.engine.node.queues, databases, can_commit)
+    }
+
+    /// Withdraws the swap request with this number.
+    pub fn drop_swap(&mut self, number: u64) {
+        self.engine.node.requests.drop_swap(number);
+    }
+
+    /// Starts to leave the cluster. The node hands over its partitions, and then emits
+    /// [`Output::Left`](crate::node::Output::Left).
+    pub fn leave(&mut self) {
+        let now: Now = self.engine.node.view.now;
+        self.engine.node.departure.begin(now);
+        self.engine.node.requests.repeat_soon();
+        self.engine.tick_membership(now);
+    }
+
+    /// Prepares a stop from which the node will return with its data, by making other nodes the primaries of its
+    /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
+    /// Once it returns 0, the node can stop without affecting the clients of other nodes.
+    pub fn prepare_stop(&mut self) -> usize {
+        let left = self.engine.node.shutdown.advance(
+            &self.engine.node.view,
+            &mut self.engine.node.peers,
+            &mut self.engine.node.queues,
+            self.engine.node.voting.is_leader(),
+        );
+        self.engine.node.tick_voters(self.engine.node.view.now);
+        left
+    }
+
+    /// Announces through gossip that this node is stopping, so that the other nodes need not wait for a timeout.
+    pub fn announce_stop(&mut self) {
+        self.engine.node.membership.leave(self.engine.node.view.now);
+        self.engine.node.drain_membership();
+    }
+
+    /// Like [`Admin::leave`], but only if another member is up. Returns the number of partitions that are still
+    /// assigned to this node, or `None` if the node cannot leave.
+    pub fn leave_for_good(&mut self) -> Option<usize> {
+        let me = self.engine.me();
+        if !self.engine.node.departure.is_leaving() {
+            let is_other = |member: &Member| member.node != me && self.engine.node.peers.linked(member.node);
+            if !self.engine.table().owners().any(is_other) {
+                return None;
+            }
+            tracing::info!("asked to leave the cluster for good: handing partitions over");
+            self.leave();
+        }
+        Some(self.engine.view().held())
+    }
+
+    /// Handles an operator's decision to accept a loss. Returns the number of partitions or members that are lost.
+    ///
+    /// *Partitions:* each partition without a complete replica continues from its best outdated replica, or empty.
+    ///
+    /// *Members:* this node and the nodes that it reaches continue with all their data and a new Raft log (a new
+    /// incarnation), without a quorum of the old voters. If the other members are still running, there are two separate
+    /// clusters from then on.
+    ///
+    /// # Errors
+    /// [`AcceptLossError`]: nothing has changed.
+    pub fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
+        if self.engine.view().is_reading() {
+            return Err(AcceptLossError::TooEarly);
+        }
+        // The new incarnation starts from the node's current table, so no lane may have a later one.
+        self.engine.finish_installing();
+        self.engine.node.accept_loss(loss)
+    }
+
+    /// Asks the leader to remove a member that is down for good. `member` is its name or node id. The request may be
+    /// lost, so repeat it with the returned id until the result is [`Forgetting::Done`].
+    ///
+    /// # Errors
+    /// [`ForgetError`]: nothing was requested.
+    pub fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError> {
+        self.engine.node.forget(member)
+    }
+
+    /// Requests a permanent map of this name, unless the partition table has one. A map that exists keeps its defaults.
+    pub fn open_map(&mut self, name: &str, defaults: MapDefaults) {
+        let table = &self.engine.node.view.table;
+        if table.permanent_map_id(name).is_none() {
+            let defaults = table.map_id(name).map_or(defaults, |map| table.map_defaults(map));
+            self.define_map(MapDefinition { name: name.to_owned(), defaults });
+        }
+    }
+
+    /// Requests the creation or the destruction of a temporary map. The request is repeated until the partition table
+    /// shows its result.
+    pub fn change_map(&mut self, change: MapChange) {
+        self.engine.node.requests.change_map(&self.engine.node.view, &mut self.engine.node.queues, change);
+    }
+
+    /// Stops repeating a request of [`Admin::change_map`].
+    pub fn drop_map_change(&mut self, change: &MapChange) {
+        self.engine.node.requests.drop_map_change(change);
+    }
+
+    /// Asks all members at once for newer partition tables, so that [`Admin::has_newest_table`] soon holds.
+    pub fn ask_for_tables(&mut self) {
+        let table = &self.engine.node.view.table;
+        let pull = Message::TablePull { incarnation: table.incarnation, version: table.version };
+        table.live_members().for_each(|member| self.engine.node.peers.send_control(member.node, &pull));
+        self.engine.node.peers.send_heartbeats_now();
+    }
+
+    /// Whether this node's partition table is at least as new as the tables that the reachable members, who must be a
+    /// majority, had at the time `since_us`. Asks the members that have not answered since then.
+    pub fn has_newest_table(&mut self, since_us: u64) -> bool {
+        let (view, peers) = (&self.engine.node.view, &mut self.engine.node.peers);
+        let awaited = peers.iter().filter(|&(node, peer)| {
+            let is_known = peers.answered_us(node) > since_us && peer.table_version <= view.table.version;
+            peer.linked && view.table.is_live(node) && !is_known
+        });
+        let awaited: Vec<NodeId> = awaited.map(|(node, _)| node).collect();
+        awaited.iter().for_each(|&node| peers.send_heartbeat_now(node));
+        awaited.is_empty() && view.sees_majority() && view.table.is_live(view.me)
+    }
+
+    /// Sets the users of this node's ACL file, ordered by name. The node applies them to each cluster that it enters, and
+    /// does not [know its users](Engine::users_state) before that.
+    pub fn set_acl_file(&mut self, users: Vec<Arc<User>>) {
+        self.engine.node.catalog.set_acl_file(&self.engine.node.view.table, users);
+    }
+}

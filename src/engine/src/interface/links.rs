@@ -1,0 +1,124 @@
+//! The inputs about other nodes: links, gossip, seeds and clocks.
+
+use super::Engine;
+use crate::lane::{Gone, LaneInput};
+use crate::membership::GossipId;
+use crate::node::bootstrap::BootstrapStep;
+use crate::node::{Seeds, send_build};
+use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::table::ClusterSettings;
+use ringdove_core::time::Now;
+use std::net::SocketAddr;
+
+impl Engine {
+    /// Handles a new link to a peer.
+    pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
+        self.input(now, |engine| {
+            // Any output that is still queued in the lanes was meant for the previous link.
+            engine.collect_all();
+            let node = &mut engine.node;
+            if node.peers.get(peer).is_some() {
+                node.pubsub.notify_possible_gap(&mut node.queues);
+            }
+            // The peer is alive, even if another process was found at its address: two nodes may report the same address.
+            node.addresses.clear_replaced(peer);
+            node.peers.link_up(peer, now.mono_us);
+            node.peers.met(peer, quic);
+            node.directories.announce(&mut node.peers, peer);
+            send_build(&node.view, &mut node.peers, peer);
+            node.clock.request_time(&node.view, &mut node.peers, peer);
+            node.pubsub.sharing.link_up(&mut node.peers, now.mono_us, peer);
+            node.controller.link(now, peer, true);
+            if node.joining.settled_incarnation(&node.view).0 == 0
+                || incarnation > node.view.table.incarnation
+            {
+                node.queues.pull_table(peer);
+            }
+            node.membership.link_live(peer, now.mono_us);
+            if !node.membership.is_alive(peer) {
+                node.membership.join(now, GossipId { node: peer, generation: 0, quic });
+            }
+            engine.tell_lanes(&LaneInput::LinkUp(peer));
+            engine.node.joining.request_soon();
+            engine.node.queues.mark_all_runnable(engine.node.waiting.partitions());
+        });
+    }
+
+    /// Handles the loss of the link to a peer.
+    pub fn link_down(&mut self, now: Now, peer: NodeId) {
+        self.input(now, |engine| {
+            engine.collect_all();
+            engine.node.link_down(now, peer);
+            engine.tell_lanes(&LaneInput::LinkDown);
+            engine.node.waiting.drop_held(peer);
+            engine.unblock(Gone::Node(peer));
+            engine.node.abort_forwarded_to(peer);
+            engine.node.tick_surveys();
+        });
+    }
+
+    /// Handles a gossip datagram.
+    pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
+        self.input(now, |engine| {
+            engine.node.peers.heard(from, now.mono_us);
+            engine.node.membership.datagram(now, from, bytes);
+            engine.node.drain_membership();
+        });
+    }
+
+    /// Records that the node at `quic` has dialled this node, which does not [accept the link](super::EngineView::accepts_link).
+    pub fn link_refused(&mut self, now: Now, quic: SocketAddr) {
+        self.node.rivals.record_refusal(now.mono_us, quic);
+    }
+
+    /// Records the contents of `peer`'s hello: the newest level (set of protocol features) that it supports, and its
+    /// cluster's time (0 if it has none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent
+    /// messages of the first level.
+    pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
+        self.node.clock.handle_hello(&mut self.node.peers, now, peer, level, incarnation, wall_ms);
+    }
+
+    /// Ends the lease from `peer`, which has reported that it no longer knows the link. Either the peer was restarted,
+    /// or this node was silent for longer than any lease from the peer lasts.
+    pub fn lease_ended(&mut self, peer: NodeId) {
+        self.node.peers.end_lease(peer);
+    }
+
+    /// Tells the engine that another process was found at the address of a peer.
+    pub fn replaced(&mut self, now: Now, peer: NodeId) {
+        self.input(now, |Engine { node, .. }| {
+            node.addresses.mark_replaced(&node.view, &node.peers, &mut node.controller, now, peer);
+        });
+    }
+
+    /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the
+    /// cluster's time. Drivers must pass every reading through this method before they use it for an input.
+    ///
+    /// The boot-time clock of a virtual machine stops while the machine is frozen, so the node may afterwards rely on
+    /// read leases that have expired everywhere else. The freeze only becomes visible as a step of the wall clock, when
+    /// that clock is corrected.
+    pub fn clocks(&mut self, reading: Now) -> Now {
+        self.node.clock.observe(&mut self.node.view, &mut self.node.peers, reading)
+    }
+
+    /// Records that this node was given seeds. Call this before the first seed has answered.
+    pub fn has_seeds(&mut self) {
+        self.node.joining.expect_seeds();
+    }
+
+    /// Handles the result of dialling the seeds. Forms a cluster if this node has none and that is due, and returns the
+    /// next step. A member learns from the result whether a seed belongs to another cluster.
+    pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
+        self.node.seeds_answered(now, seeds, settings)
+    }
+
+    /// Forms a cluster that consists of this node. The cluster starts to serve once `needed` nodes, including this one,
+    /// have joined it and answered. Until then, this node abandons the cluster for any other cluster that it meets.
+    ///
+    /// A cluster that needs only one node serves at once. The node may still abandon it during the first minute, unless
+    /// another node joins. This lets a node that is restarted with the options of its first start return to its old
+    /// cluster.
+    pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
+        self.node.form(now, incarnation, settings, needed);
+    }
+}

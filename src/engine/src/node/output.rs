@@ -1,0 +1,64 @@
+//! The actions that the engine asks its driver to carry out.
+
+use super::{Finding, InquiryId};
+use bytes::Bytes;
+use ringdove_commands::op::ReplyBytes;
+use ringdove_core::clients::{ConnectionId, Query};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::pubsub::Delivery;
+use ringdove_core::table::{Table, TableEntry};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// An action for the driver.
+#[derive(Debug)]
+pub enum Output {
+    /// Put a frame on the link to a peer.
+    Send(NodeId, Class, Bytes),
+    /// Send a gossip datagram.
+    Datagram(NodeId, SocketAddr, Bytes),
+    /// Pass the reply of a pending operation to its client.
+    Complete(RequestId, ReplyBytes),
+    /// Deliver a published message to the subscribed connection with this id.
+    Deliver(u64, Arc<Delivery>),
+    /// A member was unreachable, so the subscribed connection with this id may have missed messages up to now.
+    MayHaveMissed(u64),
+    /// Call `Connection::wake` for this connection, and let it run: the engine has messages for it, or a pause has ended.
+    Wake(ConnectionId),
+    /// Apply a query to the connections or the journal of this node, and pass the count to [`Engine::answer_query`](crate::interface::Engine::answer_query).
+    Query(Arc<Query>),
+    /// Send a query to a node of level 4 in the form that this node knows, and pass the result to
+    /// [`Engine::query_answered`](crate::interface::Engine::query_answered).
+    AskEarlierBuild(NodeId, Arc<Query>),
+    /// The result of [`Engine::inquire`](crate::interface::Engine::inquire).
+    Found(InquiryId, Box<Finding>),
+    /// Propose an entry to the Raft log (only while leading).
+    Propose(TableEntry),
+    /// Keep a link to this peer.
+    Maintain(NodeId, SocketAddr),
+    /// No longer keep a link to this peer.
+    Forget(NodeId),
+    /// The nodes that should vote in the Raft log (only while leading).
+    Voters(Vec<VoterId>),
+    /// Start a Raft log with this node as the only voter, from this partition table; drop any earlier log.
+    Form(Box<Table>),
+    /// Take part in Raft under this voter id, and only in the Raft group of this incarnation of the cluster (0 means no
+    /// group yet). Leave any other group permanently. The Raft log in the data directory is resumed if it has this
+    /// voter id, and is emptied otherwise. A node with a data directory takes no part in Raft before the first
+    /// `JoinLog`.
+    JoinLog(VoterId, Incarnation),
+    /// The partition table changed.
+    TableChanged,
+    /// This node has left: the partition table no longer names it.
+    Left,
+    /// The given node uses a copy of this node's data directory. This process must exit.
+    Twin(NodeId),
+    /// This node continued the cluster alone, and a peer has now found that its data directory lacks earlier writes.
+    /// This process must exit, and the next process joins as a new node.
+    Stale,
+    /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
+    /// process can join.
+    Removed,
+}

@@ -1,0 +1,306 @@
+//! Asks other nodes, and adds up their answers. PUBLISH, SCRIPT KILL, CLIENT KILL, INFO and SAVE all work this way.
+//!
+//! A *survey* ends when every awaited node has answered. A node is not awaited once it is unreachable or silent, and no
+//! node is awaited beyond the survey's timeout. The survey's [`Purpose`] decides what becomes of the answers.
+
+mod findings;
+
+pub use findings::{Durability, Finding, Inquiry, InquiryId};
+
+use super::{Node, Output};
+use crate::message::{Interest, Message};
+use crate::peers::Peer;
+use ringdove_commands::op::Submitted;
+use ringdove_core::clients::{ConnectionId, Query, Question, Tally, TrackingOptions};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::limits::BATCH_BYTES_MAX;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::script::reply_to_kill;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A member that has been silent for this long is still asked, but its answer is not awaited. Healthy members send
+/// something three times a second.
+pub(super) const SILENCE_US: u64 = 1_000_000;
+/// The usual timeout. An answer may have been lost, and clients shouldn't have to wait for the full operation timeout.
+const TIMEOUT_US: u64 = 2_000_000;
+/// The maximum size of an answer that is sent to another node.
+const ANSWER_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
+const TOO_LONG: &str = "ERR A node has too many channels to list them all; ask with a narrower pattern";
+
+type Nodes = SmallVec<[NodeId; 8]>;
+
+/// Who waits for a survey.
+#[derive(Debug)]
+pub(crate) enum Purpose {
+    /// PUBLISH, whose reply is the number of receivers. Nobody waits for the message of a script.
+    Publish(Option<RequestId>),
+    /// SCRIPT KILL.
+    Kill(RequestId),
+    /// A connection that has asked a [`Question`].
+    Client { request_id: RequestId, proto: Proto, then: Then },
+    /// The driver, which receives [`Output::Found`].
+    Driver(InquiryId, Inquiry),
+}
+
+/// What happens to a connection when all nodes have answered its question, besides the reply.
+#[derive(Debug)]
+pub(crate) enum Then {
+    /// Nothing.
+    Reply,
+    /// Tracking starts, unless the connection to redirect to was not found.
+    Track(TrackingOptions),
+    /// MONITOR starts.
+    Monitor,
+}
+
+/// A node's answer.
+pub(crate) enum Answer {
+    /// The number of subscribers that have received a message, or of scripts that were killed.
+    Count(u64),
+    /// The answer to a question; `None` if the node could not send it.
+    Tally(Option<Tally>),
+}
+
+struct Survey {
+    purpose: Purpose,
+    /// `None` if the nodes answer with counts.
+    query: Option<Arc<Query>>,
+    awaited: Nodes,
+    deadline_us: u64,
+    count: u64,
+    tallies: Vec<(NodeId, Option<Tally>)>,
+    /// Whether a member that is not down has not answered, and is not awaited any more.
+    is_incomplete: bool,
+}
+
+/// The surveys in progress, by the numbers with which they were sent.
+#[derive(Default)]
+pub(crate) struct Surveys(BTreeMap<u64, Survey>);
+
+impl Surveys {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The feeds that the connections with a question are about to need.
+    pub(super) fn interest(&self) -> Interest {
+        let mut interest = Interest::default();
+        for survey in self.0.values() {
+            interest.writes |= matches!(survey.purpose, Purpose::Client { then: Then::Track(_), .. });
+            interest.commands |= matches!(survey.purpose, Purpose::Client { then: Then::Monitor, .. });
+        }
+        interest
+    }
+
+    /// Drops the questions of a connection that has been closed.
+    pub(super) fn forget(&mut self, connection: ConnectionId) {
+        self.0.retain(|_, it| !matches!(it.purpose, Purpose::Client { request_id, .. } if request_id.sink == connection.0));
+    }
+}
+
+impl Node {
+    /// Decides which nodes are asked, and which of them are awaited. `expected` is the count that a node is known to
+    /// answer with, and a node with the count 0 is left out.
+    fn plan_survey(
+        &self,
+        purpose: Purpose,
+        since: Level,
+        expected: impl Fn(NodeId) -> Option<u64>,
+    ) -> (Survey, Nodes) {
+        let Node { view, peers, .. } = self;
+        let (mut asked, mut awaited) = (Nodes::new(), Nodes::new());
+        let mut is_incomplete: bool = view.subscribers.members.iter().any(|&node| peers.get(node).is_none());
+        for (node, peer) in peers.iter() {
+            let expected: Option<u64> = expected(node);
+            if expected == Some(0) {
+                continue;
+            }
+            let has_room: bool =
+                peer.has_capacity() || matches!(purpose, Purpose::Kill(_) | Purpose::Driver(..));
+            let is_asked: bool = peer.linked && has_room && since <= peers.level(node);
+            asked.extend(is_asked.then_some(node));
+            // A joining node can have subscribers before the local partition table lists it. It gets the message, but
+            // is only awaited if it is known to have some.
+            if is_asked && (expected.is_some() || view.table.members.contains_key(&node)) && self.hears(peer)
+            {
+                awaited.push(node);
+            } else {
+                is_incomplete |= expected.is_some() || view.table.is_live(node);
+            }
+        }
+        let timeout_us: u64 = match &purpose {
+            Purpose::Driver(_, inquiry) => inquiry.timeout_us(),
+            _ => TIMEOUT_US.min(view.config.op_timeout_us),
+        };
+        let deadline_us: u64 = view.now.mono_us + timeout_us;
+        (
+            Survey {
+                purpose,
+                query: None,
+                awaited,
+                deadline_us,
+                count: 0,
+                tallies: Vec::new(),
+                is_incomplete,
+            },
+            asked,
+        )
+    }
+
+    fn hears(&self, peer: &Peer) -> bool {
+        peer.linked && self.view.now.mono_us < peer.heard_us + SILENCE_US
+    }
+
+    /// Sends a message that nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
+    /// is appended to `out` if no node is awaited.
+    pub(crate) fn count_at_nodes<'m>(
+        &mut self,
+        (purpose, own_count): (Purpose, u64),
+        expected: impl Fn(&Node, NodeId) -> Option<u64>,
+        message: impl FnOnce(u64) -> Message<'m>,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        let number: u64 = self.router.number();
+        let message: Message<'m> = message(number);
+        let (mut survey, asked) = self.plan_survey(purpose, message.since(), |node| expected(self, node));
+        survey.count = own_count;
+        asked.into_iter().for_each(|node| self.peers.send(node, &message));
+        if survey.awaited.is_empty() {
+            survey.write_count(out);
+            return Submitted::Done;
+        }
+        self.surveys.0.insert(number, survey);
+        Submitted::Pending(0)
+    }
+
+    /// Asks other nodes a question, and returns the query, which this node has to answer too.
+    ///
+    /// The feeds that `purpose` needs are requested first, on the same links. They therefore work when the reply arrives.
+    pub(crate) fn ask_nodes(&mut self, question: Question, purpose: Purpose) -> Arc<Query> {
+        let query = Arc::new(Query { from: self.view.me, number: self.router.number(), question });
+        let only: Option<BTreeSet<NodeId>> = match &purpose {
+            Purpose::Driver(_, inquiry) => Some(inquiry.nodes(&self.view.table)),
+            _ => None,
+        };
+        let is_left_out = |node: NodeId| only.as_ref().is_some_and(|only| !only.contains(&node));
+        let (mut survey, asked) =
+            self.plan_survey(purpose, Level::FEEDS, |node| is_left_out(node).then_some(0));
+        survey.query = Some(query.clone());
+        survey.awaited.push(self.view.me);
+        self.surveys.0.insert(query.number, survey);
+        self.update_interest();
+        let message = Message::Query { number: query.number, question: Box::new(query.question.clone()) };
+        for node in asked {
+            match message.since() <= self.peers.level(node) {
+                true => self.peers.send(node, &message),
+                false => self.queues.emit(Output::AskEarlierBuild(node, query.clone())),
+            }
+        }
+        query
+    }
+
+    /// Gives this node's answer to a query.
+    pub(crate) fn answer_query(&mut self, query: &Query, tally: Tally) {
+        let &Query { from, number, ref question } = query;
+        if from == self.view.me {
+            return self.take_answer(from, number, Answer::Tally(Some(tally)));
+        }
+        if let Question::Redirect(target) = *question
+            && tally.count(b"") > 0
+        {
+            self.expect_redirects(target, from);
+        }
+        let fits: bool = tally.bytes() <= BATCH_BYTES_MAX / 16
+            || (tally.bytes() <= ANSWER_BYTES_MAX && self.peers.has_capacity(from));
+        self.peers.send(from, &Message::Answer { number, tally: fits.then_some(tally) });
+    }
+
+    /// Adds a node's answer to its survey.
+    pub(crate) fn take_answer(&mut self, from: NodeId, number: u64, answer: Answer) {
+        let is_awaited = |survey: &&mut Survey| survey.awaited.contains(&from);
+        let Some(survey) = self.surveys.0.get_mut(&number).filter(is_awaited) else {
+            return self.stats.refused.unasked += u64::from(matches!(answer, Answer::Count(_)));
+        };
+        survey.awaited.retain(|node| *node != from);
+        match answer {
+            Answer::Count(count) => survey.count = survey.count.saturating_add(count),
+            Answer::Tally(tally) => survey.tallies.push((from, tally)),
+        }
+        if survey.awaited.is_empty() {
+            self.surveys.0.remove(&number).into_iter().for_each(|survey| self.end_survey(survey));
+        }
+    }
+
+    /// Stops waiting for nodes that are gone or silent, or whose time is up.
+    pub(crate) fn tick_surveys(&mut self) {
+        let (mut surveys, now_us) = (std::mem::take(&mut self.surveys), self.view.now.mono_us);
+        let may_answer = |node: NodeId| {
+            node == self.view.me
+                || (self.view.table.members.contains_key(&node)
+                    && self.peers.get(node).is_some_and(|peer| self.hears(peer)))
+        };
+        let ended = surveys.0.extract_if(.., |_, survey| {
+            let before: usize = survey.awaited.len();
+            survey.awaited.retain(|node| now_us < survey.deadline_us && may_answer(*node));
+            survey.is_incomplete |= survey.awaited.len() < before;
+            survey.awaited.is_empty()
+        });
+        let ended: Vec<(u64, Survey)> = ended.collect();
+        self.surveys = surveys;
+        ended.into_iter().for_each(|(_, survey)| self.end_survey(survey));
+    }
+
+    fn end_survey(&mut self, survey: Survey) {
+        let mut reply: Vec<u8> = Vec::new();
+        survey.write_count(&mut reply);
+        let Survey { purpose, query, tallies, .. } = survey;
+        let request_id: RequestId = match (purpose, query) {
+            (Purpose::Publish(Some(request_id)) | Purpose::Kill(request_id), _) => request_id,
+            (Purpose::Client { request_id, proto, then }, Some(query)) => {
+                let found_at: Option<NodeId> =
+                    tallies.iter().rfind(|(_, tally)| is_positive(tally)).map(|&(node, _)| node);
+                let is_cut: bool = tallies.iter().any(|(_, tally)| tally.is_none());
+                let mut writer = ReplyWriter::new(&mut reply, proto);
+                match query.question {
+                    Question::Names(..) if is_cut => writer.error(TOO_LONG),
+                    _ => query.question.write_reply(&sum(tallies), &mut writer),
+                }
+                self.start_pushes(ConnectionId(request_id.sink), then, found_at);
+                request_id
+            }
+            (Purpose::Driver(id, inquiry), _) => {
+                let finding: Finding = self.evaluate(inquiry, tallies);
+                return self.queues.emit(Output::Found(id, Box::new(finding)));
+            }
+            (Purpose::Publish(None) | Purpose::Client { .. }, _) => return,
+        };
+        self.queues.complete(request_id, reply.into());
+    }
+}
+
+impl Survey {
+    /// Writes the reply, if it is made from the count.
+    fn write_count(&self, out: &mut Vec<u8>) {
+        match self.purpose {
+            // Publishers take 0 as proof that nobody listens.
+            Purpose::Publish(Some(_)) => {
+                ReplyWriter::new(out, Proto::default()).count(self.count.max(self.is_incomplete.into()))
+            }
+            Purpose::Kill(_) => out.extend_from_slice(reply_to_kill(self.count)),
+            Purpose::Publish(None) | Purpose::Client { .. } | Purpose::Driver(..) => {}
+        }
+    }
+}
+
+fn is_positive(tally: &Option<Tally>) -> bool {
+    tally.as_ref().is_some_and(|tally| tally.count(b"") > 0)
+}
+
+fn sum(tallies: Vec<(NodeId, Option<Tally>)>) -> Tally {
+    let mut sum = Tally::default();
+    tallies.into_iter().filter_map(|(_, tally)| tally).for_each(|tally| sum.add(tally));
+    sum
+}

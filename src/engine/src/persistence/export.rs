@@ -1,0 +1,169 @@
+//! Turns a journal into a backup file, without a node or a cluster.
+
+use super::{ReplayError, ReplayState, Replayed};
+use crate::config::EngineConfig;
+use crate::journal::Position;
+use crate::lane::Lanes;
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use ringdove_store::rdb::file::{FileWriter, NamedMap, push_entry};
+use ringdove_store::{EntryView, ScanLimit, Shard};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+/// How much is written in one step.
+const STEP: ScanLimit = ScanLimit { count: 1_000, bytes: 1 << 20 };
+
+/// Rebuilds the partitions of a journal in memory.
+pub struct ExportBuilder {
+    lanes: Lanes,
+    replay: ReplayState,
+    /// The machine's wall clock, in milliseconds.
+    wall_ms: u64,
+}
+
+/// How much of its cluster's data a journal has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// The number of partitions in the cluster.
+    pub partitions: usize,
+    /// The number of partitions for which the journal has a complete replica.
+    pub held: usize,
+    /// The number of complete replicas that were not in sync, and so may lack later writes.
+    pub stale: usize,
+    /// Replicas that were still being copied from another node. They are left out.
+    pub incomplete: usize,
+    /// The number of complete replicas in which a distributed transaction had not finished. Its writes may be missing.
+    pub unfinished: usize,
+}
+
+/// Writes the complete replicas of a journal, step by step.
+pub struct Export {
+    lanes: Lanes,
+    table: Table,
+    /// The partitions that remain to be written. The export continues with the last one in the list, at `cursor`.
+    shards: Vec<(PartitionId, Shard)>,
+    cursor: u64,
+    /// The cluster's time, in milliseconds.
+    now_ms: u64,
+    /// The database number that the backup file uses for each map seen so far.
+    databases: BTreeMap<MapId, u16>,
+    coverage: Coverage,
+    keys: u64,
+}
+
+impl ExportBuilder {
+    /// Starts with no data. With `accepts_gaps`, the replay tolerates missing parts of the journal.
+    pub fn new(wall_ms: u64, accepts_gaps: bool) -> ExportBuilder {
+        let mut replay = ReplayState::default();
+        replay.accepts_gaps = accepts_gaps;
+        ExportBuilder { lanes: Lanes::new(NodeId(0), EngineConfig::default(), 0), replay, wall_ms }
+    }
+
+    /// Applies the items of the journal's next frame, which is at this position.
+    ///
+    /// # Errors
+    /// See [`ReplayError`].
+    pub fn apply(&mut self, at: Position, items: &[u8]) -> Result<(), ReplayError> {
+        self.replay.apply(&mut self.lanes, Now { mono_us: 0, wall_ms: self.wall_ms }, at, items)?;
+        for lane in self.lanes.lanes_mut() {
+            while lane.state.memory.free_some() {}
+        }
+        Ok(())
+    }
+
+    /// True if segments that are still needed are missing, given that the first existing segment begins at `first`.
+    pub fn lacks_segments(&self, first: Position) -> bool {
+        self.replay.removed_before.is_some_and(|before| first > before)
+    }
+
+    /// Starts the export after the whole journal has been applied. Returns `None` if the journal has no partition table
+    /// of a cluster.
+    pub fn finish(self) -> Option<Export> {
+        let ExportBuilder { mut lanes, mut replay, wall_ms } = self;
+        let table = replay.table.take().filter(|table| !table.partitions.is_empty())?;
+        let now_ms = wall_ms.saturating_add_signed(replay.ahead_ms).max(replay.latest_ms());
+        let processes = [&replay.originals[..], &replay.processes].concat();
+        let mut coverage = Coverage { partitions: table.partitions.len(), ..Coverage::default() };
+        let mut shards = Vec::new();
+        for Replayed { id, replica, is_whole, .. } in replay.into_replicas(&mut lanes) {
+            if is_whole {
+                let in_sync = table.assignment(id).map(|assignment| &assignment.isr[..]).unwrap_or_default();
+                coverage.held += 1;
+                coverage.stale += usize::from(!in_sync.iter().any(|node| processes.contains(node)));
+                coverage.unfinished += usize::from(replica.shard.len_of(MapId::TRANSACTIONS) > 0);
+                shards.push((id, replica.shard));
+            } else {
+                coverage.incomplete += usize::from(!replica.shard.is_empty());
+            }
+        }
+        Some(Export {
+            lanes,
+            table,
+            shards,
+            cursor: 0,
+            now_ms,
+            databases: BTreeMap::new(),
+            coverage,
+            keys: 0,
+        })
+    }
+}
+
+impl Export {
+    /// How much of its cluster's data the journal has.
+    pub fn coverage(&self) -> Coverage {
+        self.coverage
+    }
+
+    /// The source code of each function library.
+    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
+        self.table.catalog.libraries().map(|library| &library.code[..])
+    }
+
+    /// The keys written so far.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// The partitions that are not completely written yet.
+    pub fn partitions_left(&self) -> usize {
+        self.shards.len()
+    }
+
+    /// Writes some more entries. Locks and entries that have expired are left out, as in the backup of a running cluster.
+    ///
+    /// # Errors
+    /// If writing to the file fails.
+    pub fn step<W: Write>(&mut self, file: &mut FileWriter<W>) -> io::Result<()> {
+        let Some((id, shard)) = self.shards.last() else { return Ok(()) };
+        let mut records: Vec<(u16, Vec<u8>)> = Vec::new();
+        let visit = |entry: &EntryView<'_>| {
+            let mut record = Vec::new();
+            if entry.map == MapId::TRANSACTIONS
+                || entry.has_expired(self.now_ms)
+                || !push_entry(entry, self.now_ms, &mut record)
+            {
+                return;
+            }
+            let database = *self.databases.entry(entry.map).or_insert_with(|| {
+                self.table.places.number_of(entry.map).unwrap_or_else(|| {
+                    let map = NamedMap::new(entry.map, &self.table.maps);
+                    records.push((map.database, map.record().split_off(size_of::<u16>())));
+                    map.database
+                })
+            });
+            records.push((database, record));
+            self.keys += 1;
+        };
+        self.cursor = shard.scan_range(self.lanes.arena_of(*id), self.cursor..Shard::CURSOR_END, STEP, visit);
+        if self.cursor == Shard::CURSOR_END {
+            self.shards.pop();
+            self.cursor = 0;
+        }
+        // The sort is stable, so the definition of a map stays before its entries.
+        records.sort_by_key(|(database, _)| *database);
+        records.iter().try_for_each(|(database, record)| file.entry(*database, record))
+    }
+}

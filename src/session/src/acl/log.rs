@@ -1,0 +1,183 @@
+//! The commands and logins that a node has denied, as ACL LOG shows them.
+
+use crate::client::write_line;
+use crate::state::Session;
+use crate::telemetry::Telemetry;
+use ringdove_commands::command::permissions::Lack;
+use ringdove_core::acl::NAME_BYTES_MAX;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::time::Now;
+use std::collections::VecDeque;
+
+/// The number of entries that a node keeps.
+const LEN_MAX: usize = 128;
+/// A denial is added to an equal entry that was updated within this time.
+const GROUPING_MS: u64 = 60_000;
+/// The beginning of the error that a script gets for a denied command.
+const SCRIPT_FAILURE: &[u8] = b"-ERR ACL failure in script: ";
+
+/// What was denied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reason {
+    Auth,
+    Command,
+    Key,
+    Channel,
+}
+
+impl Reason {
+    pub(super) fn of(lack: Lack) -> Reason {
+        match lack {
+            Lack::Command => Reason::Command,
+            Lack::Key | Lack::KeysOfSort(_) => Reason::Key,
+            Lack::Channel => Reason::Channel,
+        }
+    }
+}
+
+/// The number of denials of each kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Denials {
+    /// Failed logins.
+    pub auth: u64,
+    /// Commands that the user may not run.
+    pub command: u64,
+    /// Commands on a key that the user may not access.
+    pub key: u64,
+    /// Commands on a channel that the user may not access.
+    pub channel: u64,
+}
+
+/// The fields in which equal denials agree.
+#[derive(Debug, PartialEq, Eq)]
+struct Event {
+    reason: Reason,
+    context: &'static str,
+    object: Vec<u8>,
+    user: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    event: Event,
+    id: u64,
+    count: u64,
+    /// The client of the latest denial, as CLIENT LIST shows it.
+    client: String,
+    created_ms: u64,
+    updated_ms: u64,
+}
+
+/// The latest denials of a node, newest first.
+#[derive(Debug, Default)]
+pub struct AclLog {
+    entries: VecDeque<Entry>,
+    next_id: u64,
+    /// The totals, which ACL LOG RESET does not change.
+    pub denials: Denials,
+}
+
+impl AclLog {
+    fn add(&mut self, event: Event, client: String, now_ms: u64) {
+        *match event.reason {
+            Reason::Auth => &mut self.denials.auth,
+            Reason::Command => &mut self.denials.command,
+            Reason::Key => &mut self.denials.key,
+            Reason::Channel => &mut self.denials.channel,
+        } += 1;
+        let is_same = |entry: &Entry| entry.event == event && now_ms <= entry.updated_ms + GROUPING_MS;
+        let earlier = self.entries.iter().position(is_same).and_then(|at| self.entries.remove(at));
+        let (id, count, created_ms) =
+            earlier.map_or((self.next_id, 0, now_ms), |old| (old.id, old.count, old.created_ms));
+        self.next_id = self.next_id.max(id + 1);
+        self.entries.push_front(Entry {
+            event,
+            id,
+            count: count + 1,
+            client,
+            created_ms,
+            updated_ms: now_ms,
+        });
+        self.entries.truncate(LEN_MAX);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    /// Writes the newest `count` entries.
+    pub(super) fn write(&self, count: i64, now: Now, reply: &mut ReplyWriter<'_>) {
+        let entries = self.entries.iter().take(usize::try_from(count).unwrap_or(0));
+        reply.array(entries.len());
+        for Entry { event, id, count, client, created_ms, updated_ms } in entries {
+            let reason = match event.reason {
+                Reason::Auth => "auth",
+                Reason::Command => "command",
+                Reason::Key => "key",
+                Reason::Channel => "channel",
+            };
+            reply.map(10);
+            reply.bulk(b"count");
+            reply.count(*count);
+            let texts = [
+                ("reason", reason.as_bytes()),
+                ("context", event.context.as_bytes()),
+                ("object", &event.object),
+                ("username", &event.user),
+            ];
+            for (name, text) in texts {
+                reply.bulk(name.as_bytes());
+                reply.bulk(text);
+            }
+            reply.bulk(b"age-seconds");
+            reply.double(now.wall_ms.saturating_sub(*updated_ms) as f64 / 1e3);
+            reply.bulk(b"client-info");
+            reply.bulk(client.trim_end().as_bytes());
+            for (name, number) in
+                [("entry-id", id), ("timestamp-created", created_ms), ("timestamp-last-updated", updated_ms)]
+            {
+                reply.bulk(name.as_bytes());
+                reply.count(*number);
+            }
+        }
+    }
+}
+
+impl Session {
+    pub(super) fn log_denial(
+        &self,
+        reason: Reason,
+        context: &'static str,
+        object: &[u8],
+        user: &[u8],
+        telemetry: &Telemetry,
+        now: Now,
+    ) {
+        let mut client = String::new();
+        write_line(&mut client, &self.info, now);
+        let (object, user) = (object.to_vec(), user[..user.len().min(NAME_BYTES_MAX)].to_vec());
+        telemetry.with_acl_log(|log| log.add(Event { reason, context, object, user }, client, now.wall_ms));
+    }
+
+    /// Logs a denial if an error reply says that one has ended the client's script. The primary does not tell the name of
+    /// a denied key or channel.
+    #[cold]
+    pub(crate) fn log_script_denial(&self, reply: &[u8], telemetry: &Telemetry, now: Now) {
+        let Some(text) = reply.strip_prefix(SCRIPT_FAILURE).filter(|_| self.login.restricted.is_some())
+        else {
+            return;
+        };
+        let (reason, object) = match text.strip_prefix(b"No permissions to access a ") {
+            Some([b'c', ..]) => (Reason::Channel, None),
+            None if text.starts_with(b"User ") => {
+                let rest = text.get(self.info.user.len() + "User ".len()..).unwrap_or_default();
+                (
+                    Reason::Command,
+                    rest.split(|&byte| byte == b'\'').nth(1).filter(|name| name.len() <= NAME_BYTES_MAX),
+                )
+            }
+            _ => (Reason::Key, None),
+        };
+        self.log_denial(reason, "lua", object.unwrap_or_default(), self.info.user.as_bytes(), telemetry, now);
+    }
+}

@@ -1,0 +1,258 @@
+//! Users, as a connection sees them.
+//!
+//! - This file answers the subcommands of ACL. Those that change users are changes of the catalog.
+//! - `login.rs` authenticates a client, and keeps the connection's copy of its user up to date.
+//! - `guard.rs` checks each command of a client whose user is restricted or not yet known.
+//! - `log.rs` keeps the denials that ACL LOG shows.
+
+mod guard;
+mod log;
+mod login;
+#[cfg(test)]
+mod tests;
+
+pub use log::{AclLog, Denials};
+pub use login::UsersState;
+pub(super) use login::{Login, Revoked, RunAs};
+
+use super::answer::Answer;
+use super::host::{Host, NodeInfo};
+use super::state::Session;
+use super::telemetry::Telemetry;
+use ringdove_commands::command::permissions::{
+    check_permission, hash_password, parse_rules, parse_user_name,
+};
+use ringdove_commands::command::{AclOp, CommandError, resolve, write_categories, write_category};
+use ringdove_core::acl::{DEFAULT_USER, NAME_BYTES_MAX, Rule, Selector, User};
+use ringdove_core::catalog::{Catalog, CatalogChange, CatalogRequest, Refusal, UserChange};
+use ringdove_core::ids::Level;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use std::sync::Arc;
+
+/// The reason why ACL LOAD and ACL SAVE fail on a node without an ACL file.
+pub const NO_ACL_FILE: &str = "This instance is not configured to use an ACL file. Start the node with --acl-file; users \
+                               that ACL SETUSER has created are stored in the cluster without a file";
+/// The number of entries that ACL LOG shows by default.
+const LOG_COUNT: i64 = 10;
+/// The maximum number of bits that ACL GENPASS generates.
+const PASSWORD_BITS_MAX: i64 = 4_096;
+
+/// Answers an ACL subcommand.
+pub(super) fn acl(
+    session: &Session,
+    op: AclOp,
+    args: &[&[u8]],
+    telemetry: &Telemetry,
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    match (op, &args[2..]) {
+        (AclOp::Cat, []) => write_categories(reply),
+        (AclOp::Cat, [category]) => write_category(reply, category)?,
+        (AclOp::DelUser, names) => return delete_users(names, host, reply),
+        (AclOp::DryRun, [name, command @ ..]) => dry_run(name, command, &host.table().catalog, reply)?,
+        (AclOp::GenPass, []) => generate_password(256, host, reply)?,
+        (AclOp::GenPass, [bits]) => generate_password(integer(bits)?, host, reply)?,
+        (AclOp::GetUser, [name]) => match find_user(&host.table().catalog, name) {
+            Some(user) => write_user(&as_shown(&user, host), reply),
+            None => reply.null(),
+        },
+        (AclOp::List, _) => {
+            let users = all_users(&host.table().catalog);
+            reply.array(users.len());
+            users.iter().for_each(|user| reply.bulk(&as_shown(user, host).line()));
+        }
+        (AclOp::Load, _) => {
+            let users = host.load_acl_file().map_err(CommandError::err)?;
+            return change(UserChange::Load(users));
+        }
+        (AclOp::Log, []) => telemetry.with_acl_log(|log| log.write(LOG_COUNT, host.now(), reply)),
+        (AclOp::Log, [reset]) if reset.eq_ignore_ascii_case(b"RESET") => {
+            telemetry.with_acl_log(AclLog::clear);
+            reply.ok();
+        }
+        (AclOp::Log, [count]) => {
+            let count = integer(count)?;
+            telemetry.with_acl_log(|log| log.write(count, host.now(), reply));
+        }
+        (AclOp::Save, _) => {
+            let users: Vec<_> = host.table().catalog.users().map(|user| as_saved(user, host)).collect();
+            host.save_acl_file(&users).map_err(CommandError::err)?;
+            return change(UserChange::Saved(users));
+        }
+        (AclOp::SetUser, [name, rules @ ..]) => return set_user(name, rules, host),
+        (AclOp::Users, _) => {
+            let users = all_users(&host.table().catalog);
+            reply.array(users.len());
+            users.iter().for_each(|user| reply.bulk(user.name.as_bytes()));
+        }
+        (AclOp::WhoAmI, _) => reply.bulk(session.info.user.as_bytes()),
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(Answer::Written)
+}
+
+fn integer(text: &[u8]) -> Result<i64, CommandError> {
+    parse_integer(text).ok_or(CommandError::NotInteger)
+}
+
+/// The name as the catalog stores it; `None` if no user can have this name.
+fn stored_name(name: &[u8]) -> Option<&str> {
+    Some(name).filter(|name| name.len() <= NAME_BYTES_MAX).and_then(|name| std::str::from_utf8(name).ok())
+}
+
+/// The user of this name. The default user always exists.
+pub(super) fn find_user(catalog: &Catalog, name: &[u8]) -> Option<Arc<User>> {
+    let name = stored_name(name)?;
+    let entry = catalog.user(name).map(|(_, user)| user.clone());
+    entry.or_else(|| (name == DEFAULT_USER).then(|| Arc::new(User::initial(name))))
+}
+
+/// All users, ordered by name.
+fn all_users(catalog: &Catalog) -> Vec<Arc<User>> {
+    let mut users: Vec<_> = catalog.users().cloned().collect();
+    if let Err(at) = users.binary_search_by(|user| user.name.as_str().cmp(DEFAULT_USER)) {
+        users.insert(at, Arc::new(User::initial(DEFAULT_USER)));
+    }
+    users
+}
+
+/// A user as it behaves at this node. The hash of the node's `requirepass` is left out.
+fn as_shown(user: &User, node: &impl NodeInfo) -> User {
+    User { needs_no_password: user.is_open(node.password().is_some()), ..user.clone() }
+}
+
+/// A user as it behaves at this node, in a form that an ACL file can express.
+fn as_saved(user: &User, node: &impl NodeInfo) -> Arc<User> {
+    let mut saved = User { uses_node_password: false, ..as_shown(user, node) };
+    let own = node.password().filter(|_| user.uses_node_password).map(hash_password);
+    saved.passwords.extend(own.filter(|hash| !user.passwords.contains(hash)));
+    Arc::new(saved)
+}
+
+fn change(change: UserChange) -> Result<Answer, CommandError> {
+    if change.bytes() > CatalogRequest::BYTES_MAX {
+        return Err(CommandError::Text(Refusal::NoRoomForUsers.to_string()));
+    }
+    Ok(Answer::Catalog(CatalogChange::Users(change)))
+}
+
+fn set_user(name: &[u8], words: &[&[u8]], node: &impl NodeInfo) -> Result<Answer, CommandError> {
+    let name = parse_user_name(name).map_err(CommandError::err)?;
+    let mut rules = parse_rules(words).map_err(|error| CommandError::err(error.reply()))?;
+    if let Some(own) = node.password().filter(|_| name == DEFAULT_USER).map(hash_password) {
+        for rule in rules.iter_mut().filter(|rule| **rule == Rule::RemovePassword(own)) {
+            *rule = Rule::RemoveNodePassword(own);
+        }
+    }
+    change(UserChange::Set(name.to_owned(), rules))
+}
+
+fn delete_users(
+    names: &[&[u8]],
+    node: &impl NodeInfo,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    if names.contains(&DEFAULT_USER.as_bytes()) {
+        return Err(CommandError::err("The 'default' user cannot be removed"));
+    }
+    if node.table().level < Level::USERS {
+        reply.integer(0);
+        return Ok(Answer::Written);
+    }
+    change(UserChange::Delete(names.iter().filter_map(|name| stored_name(name)).map(str::to_owned).collect()))
+}
+
+fn dry_run(
+    name: &[u8],
+    args: &[&[u8]],
+    catalog: &Catalog,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    let not_found = |kind: &str, name: &[u8]| {
+        let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
+        CommandError::err(format_args!("{kind} '{name}' not found"))
+    };
+    let user = find_user(catalog, name).ok_or_else(|| not_found("User", name))?;
+    let spec = resolve(args).map_err(|error| match error {
+        CommandError::Arity(_) => error,
+        _ => not_found("Command", args[0]),
+    })?;
+    match check_permission(&user, spec, args) {
+        Ok(()) => reply.ok(),
+        Err(denial) => reply.bulk(denial.detailed(&user.name).as_bytes()),
+    }
+    Ok(())
+}
+
+fn generate_password(
+    bits: i64,
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
+        return Err(CommandError::err(format_args!(
+            "ACL GENPASS argument must be the number of bits for the output password, a positive number up to \
+             {PASSWORD_BITS_MAX}"
+        )));
+    }
+    let random = host.secure_random((bits as usize).div_ceil(4));
+    let random =
+        random.ok_or_else(|| CommandError::err("this node has no secure source of random numbers"))?;
+    let digits: Vec<u8> = random.iter().map(|byte| b"0123456789abcdef"[usize::from(byte & 15)]).collect();
+    reply.bulk(&digits);
+    Ok(())
+}
+
+fn write_user(user: &User, reply: &mut ReplyWriter<'_>) {
+    reply.map(6);
+    reply.bulk(b"flags");
+    reply.set(1 + usize::from(user.needs_no_password));
+    reply.bulk(if user.is_enabled { b"on" } else { b"off" });
+    if user.needs_no_password {
+        reply.bulk(b"nopass");
+    }
+    reply.bulk(b"passwords");
+    reply.array(user.passwords.len());
+    user.passwords.iter().for_each(|hash| reply.bulk(hash.to_hex().as_bytes()));
+    write_selector(&user.root, reply);
+    reply.bulk(b"selectors");
+    reply.array(user.selectors.len());
+    for selector in &user.selectors {
+        reply.map(3);
+        write_selector(selector, reply);
+    }
+}
+
+fn write_selector(selector: &Selector, reply: &mut ReplyWriter<'_>) {
+    let parts = [
+        ("commands", selector.commands_text()),
+        ("keys", selector.keys_text()),
+        ("channels", selector.channels_text()),
+    ];
+    for (name, rules) in parts {
+        reply.bulk(name.as_bytes());
+        reply.bulk(&rules);
+    }
+}
+
+/// Completes a successful CONFIG SET. If the default user has passwords of its own, a new `requirepass` replaces them
+/// on all nodes, as it does in Redis, and the reply waits for that.
+pub(super) fn after_config_set(
+    answer: Answer,
+    args: &[&[u8]],
+    node: &impl NodeInfo,
+    reply: &mut ReplyWriter<'_>,
+) -> Answer {
+    let default = node.table().catalog.user(DEFAULT_USER);
+    let has_own = default.is_some_and(|(_, user)| !user.uses_node_password || !user.passwords.is_empty());
+    let rules =
+        match args.chunks_exact(2).find(|pair| has_own && pair[0].eq_ignore_ascii_case(b"requirepass")) {
+            Some([_, []]) => vec![Rule::NoPassword],
+            Some([_, password]) => vec![Rule::ResetPasswords, Rule::AddPassword(hash_password(password))],
+            _ => return answer,
+        };
+    reply.out.clear();
+    Answer::Catalog(CatalogChange::Users(UserChange::Set(DEFAULT_USER.to_owned(), rules)))
+}

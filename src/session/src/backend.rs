@@ -1,0 +1,184 @@
+//! The `Backend` trait, through which the front end runs the commands of all kinds of clients.
+
+use super::catalog::CatalogCommand;
+use super::host::{Op, OpId, Submitted};
+use super::script_cache::ScriptLocation;
+use ringdove_commands::command::LongWork;
+use ringdove_commands::op::Lookup;
+use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
+use ringdove_core::forget::{ForgetError, Forgetting};
+use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::loss::{AcceptLossError, Loss};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::pubsub::Publication;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::script::ScriptHash;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+
+/// A request of a connection that needs an answer from all nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterRequest {
+    /// Asks a question.
+    Ask(Question),
+    /// Turns CLIENT TRACKING on, or changes its options.
+    Track(TrackingOptions),
+    /// Starts MONITOR.
+    Monitor,
+}
+
+/// A request of a connection to its own node. It has no reply.
+#[derive(Debug)]
+pub enum ClientRequest<'a> {
+    /// Registers a key that a tracking client is about to read.
+    Track {
+        /// The number of the command in its connection.
+        number: u64,
+        /// The key's partition.
+        partition: PartitionId,
+        /// The key.
+        key: &'a [u8],
+    },
+    /// Registers the keys that the scripts of a tracking client's command will read. Their primary reports them.
+    TrackScripts {
+        /// The number of the command in its connection.
+        number: u64,
+    },
+    /// Says that nobody will report the keys that the scripts of a command read.
+    UnreportedReads {
+        /// The number of the command in its connection.
+        number: u64,
+    },
+    /// Turns CLIENT TRACKING off.
+    StopTracking,
+    /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.
+    NoTouch(bool),
+    /// Ends MONITOR.
+    StopMonitoring,
+    /// Shows this line to the monitors of all nodes.
+    ShowCommand(Vec<u8>),
+    /// Asks the node to wake the connection when CLIENT PAUSE ends.
+    AwaitEndOfPause,
+    /// Answers a query with a number of connections.
+    Answer(&'a Query, u64),
+}
+
+/// The cluster-wide states that affect every command.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Oversight {
+    /// Whether a client of any node has sent MONITOR.
+    pub is_monitored: bool,
+    /// The mode of the CLIENT PAUSE that is in effect.
+    pub pause: Option<PauseMode>,
+    /// The time to which these states refer.
+    pub now: Now,
+}
+
+/// Runs commands for a front end.
+pub trait Backend {
+    /// How many partitions there are.
+    fn partition_count(&self) -> u16;
+    /// The partition table.
+    fn partition_table(&self) -> &Table;
+
+    /// The protocol level (a numbered set of protocol features) that all members of the cluster support.
+    fn level(&self) -> Level;
+    /// Runs an operation at its partition, here or at another node.
+    ///
+    /// Operations that a connection submits to one partition take effect in the order of their submission. Unless the
+    /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
+    /// or more) of that reply may be in `op.large` instead.
+    fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Sends a message to all subscribers in the cluster. The reply is the number of subscribers, and arrives as for
+    /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
+    /// published.
+    fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
+    /// Runs long work, if possible on another thread. Its reply arrives as for [`Backend::submit`].
+    fn run_long(&mut self, _op_id: OpId, work: LongWork, out: &mut Vec<u8>) -> Submitted {
+        out.extend_from_slice(&work());
+        Submitted::Done
+    }
+    /// Reads or changes the cluster's scripts and functions. The reply arrives as for [`Backend::submit`].
+    fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted;
+    /// Checks the script of an EVAL, and puts it into the node's own cache. Returns the script's hash.
+    ///
+    /// # Errors
+    /// The error reply for a script that is too long or does not compile.
+    fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String>;
+    /// Finds the script of an EVALSHA. A script that only this node has is added to the catalog in the background.
+    fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation;
+    /// The version of the partition table that a primary must have before it looks this function up.
+    fn find_function(&mut self, name: &[u8]) -> TableVersion;
+    /// Whether the node knows the users of its cluster. That only changes with the table's users or incarnation, once it
+    /// is so.
+    fn users_state(&self) -> super::UsersState {
+        super::UsersState::Known
+    }
+    /// Prefetches the entries of the keys that the next commands use, so that their cache misses overlap. Each key is
+    /// given as its partition and its hash. `writes` is true if some of the keys will be written. Changes no data.
+    fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
+    /// Finds the likely positions of elements in large collections, and stores them as hints in the lookups.
+    fn find_hints(&self, _lookups: &mut [Option<Lookup<'_>>]) {}
+    /// Passes the likely position of the next command's element (from `find_hints`) to the store, and prefetches the
+    /// element of the command after that.
+    fn use_hints(&self, _next: Option<&Lookup<'_>>, _later: Option<&Lookup<'_>>) {}
+    /// Cancels the blocked operations (such as BLPOP) of a client that has disconnected.
+    fn stop_waiting(&mut self) {}
+    /// Kills the running scripts and functions on all nodes, and undoes their writes. The reply is that of SCRIPT KILL,
+    /// and arrives as for [`Backend::submit`].
+    fn kill_scripts(&mut self, _op_id: OpId, out: &mut Vec<u8>) -> Submitted {
+        out.extend_from_slice(ringdove_core::script::reply_to_kill(0));
+        Submitted::Done
+    }
+    /// The script or function that has been running on this node for the longest time.
+    fn running_script(&self) -> Option<ringdove_core::script::RunningScript> {
+        None
+    }
+    /// Sends a request to all nodes. The reply arrives as for [`Backend::submit`].
+    fn ask_nodes(
+        &mut self,
+        _op_id: OpId,
+        _request: ClusterRequest,
+        proto: Proto,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        ReplyWriter::new(out, proto).error("ERR this node cannot ask other nodes");
+        Submitted::Done
+    }
+    /// Carries out a request of the connection.
+    fn request(&mut self, _request: ClientRequest<'_>) {}
+    /// Takes the invalidations and the lines of MONITOR for the connection, which has output the replies to all its
+    /// commands with numbers below `replied_before`.
+    fn take_pushes(&mut self, _replied_before: u64) -> Pushes {
+        Pushes::default()
+    }
+    /// Whether commands are currently monitored or paused.
+    fn oversight(&self) -> Oversight {
+        Oversight::default()
+    }
+    /// Cancels the blocked operations among the `count` operations from `first` on. Each of them still gets a reply.
+    fn cancel(&mut self, _first: OpId, _count: u64) {}
+    /// The time on the node's boot-time clock.
+    fn mono_us(&self) -> u64;
+    /// Returns 64 random bits.
+    fn entropy(&mut self) -> u64;
+    /// Accepts the loss of data or of members, so that the cluster can continue. Returns the number of lost
+    /// partitions or members.
+    ///
+    /// # Errors
+    /// If this node may not accept the loss now.
+    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError>;
+    /// Starts to hand over this node's partitions, so that the node leaves the cluster permanently. Returns the number
+    /// of partitions that are still assigned to it. Returns `None`, and changes nothing, if no other member can take
+    /// them.
+    fn leave(&mut self) -> Option<usize>;
+    /// Asks the cluster to remove a member that is down. `member` is its name or node id.
+    ///
+    /// # Errors
+    /// If the member may not be removed now.
+    fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError>;
+    /// The bug that a test has injected, if any.
+    fn mutation(&self) -> Mutation {
+        Mutation::default()
+    }
+}

@@ -1,0 +1,207 @@
+//! Plans commands, runs them at their partitions and combines the replies. All kinds of clients share this code.
+//!
+//! [`begin`] plans a command. A command for one partition goes to the [`Backend`] as a single operation. Other commands
+//! are split into parts, which a [`FanOut`] tracks until all have replied. A [`Connection`](super::Connection) sends
+//! replies to a Redis client in the order of the commands. [`Calls`] replies to QUIC clients and embedding programs in
+//! any order.
+
+mod any_order;
+mod distributed;
+mod fan_out;
+mod pop;
+mod scatter;
+mod scripts;
+mod stream_read;
+#[cfg(test)]
+mod tests;
+
+pub use any_order::{Call, Calls};
+pub(crate) use distributed::Distributed;
+pub(crate) use fan_out::FanOut;
+pub(crate) use scripts::{Followed, ScriptRequest, ScriptSender};
+
+use super::backend::Backend;
+use super::host::OpId;
+use ringdove_commands::command::{CommandError, CommandSpec, Plan, Route, SessionOp, has_many_slots, plan};
+use ringdove_commands::op::LargeArgs;
+use ringdove_core::database::Spread;
+use ringdove_core::forget::Forgetting;
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::loss::{AcceptLossError, Loss};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use scatter::Scatter;
+use stream_read::StreamRead;
+
+/// A command, and how it is to run.
+#[derive(Clone, Copy)]
+pub(crate) struct Command<'a> {
+    /// The command's row in the command table.
+    pub spec: &'static CommandSpec,
+    /// The map (a database or a named map) that contains the command's keys.
+    pub map: MapId,
+    /// How to encode the reply.
+    pub proto: Proto,
+    /// The command's large values (256 KiB or more), which are shared instead of copied.
+    pub large: Option<&'a LargeArgs>,
+    /// The command's name and arguments.
+    pub args: &'a [&'a [u8]],
+}
+
+/// The state of a command after [`begin`].
+pub(crate) enum Dispatch {
+    /// The caller has to answer the command.
+    Session(SessionOp),
+    /// The command is a single operation, which the caller has to submit.
+    One { partition: PartitionId, slot: Slot },
+    /// The command runs a script in this slot, and the caller has to pass the command to its [`ScriptSender`].
+    Script(Option<Slot>),
+    /// The command's keys are in several slots, and it has to be atomic or to block. The caller has to pass the command
+    /// to [`FanOut::distributed`].
+    Distributed,
+    /// All parts have replied, and the combined reply has been appended to the output.
+    Answered(OpOutcome),
+    /// Parts are in progress.
+    FanOut(FanOut),
+}
+
+/// Plans a command, and submits its parts if it has several. The operation IDs of the parts are numbered from `first`
+/// on.
+///
+/// # Errors
+/// If the command is refused before any part runs. In that case, nothing has been appended to `out`.
+pub(crate) fn begin(
+    command: &Command<'_>,
+    first: OpId,
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Result<Dispatch, CommandError> {
+    let Command { spec, map, proto, args, .. } = *command;
+    spec.check_level(backend.level())?;
+    let spread = Spread { map, partitions: backend.partition_count() };
+    if let Route::PerKey(gathering) = spec.route
+        && has_many_slots(spec, args, spread)?
+    {
+        return Ok(Scatter::per_key(gathering, command, first, backend, out));
+    }
+    if spec.route == Route::Streams
+        && let Some(read) = StreamRead::plan(command, first, backend)?
+    {
+        return Ok(FanOut::StreamRead(Box::new(read)).resume(backend, out));
+    }
+    // Only keyless commands need random bits, and those commands are rare.
+    let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
+    let plan: Plan = match plan(spec, args, proto, spread, entropy) {
+        Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot)
+            if backend.level() >= Level::TRANSACTIONS =>
+        {
+            return Ok(Dispatch::Distributed);
+        }
+        plan => plan?,
+    };
+    Ok(match plan {
+        Plan::One { .. } if leaves_database(spec, args, spread, backend) => Dispatch::Distributed,
+        Plan::Session(op) => Dispatch::Session(op),
+        Plan::One { partition, slot } => Dispatch::One { partition, slot },
+        Plan::Script(slot) => Dispatch::Script(slot),
+        // Nodes of the first release don't support copying a value from one partition to another.
+        Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level::COLLECTIONS => {
+            return Err(CommandError::CrossSlot);
+        }
+        Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
+    })
+}
+
+/// Like [`begin`], for DBSIZE, KEYS or SCAN on only those partitions of which `node` is the primary.
+///
+/// # Errors
+/// If the arguments are invalid.
+pub(crate) fn begin_at_primaries(
+    node: NodeId,
+    command: &Command<'_>,
+    first: OpId,
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Result<Dispatch, CommandError> {
+    let spread = Spread { map: command.map, partitions: backend.partition_count() };
+    let Plan::Gather(gather) = plan(command.spec, command.args, command.proto, spread, 0)? else {
+        return begin(command, first, backend, out);
+    };
+    Ok(FanOut::Scatter(Scatter::new(gather, command, first).at_primaries(node)).resume(backend, out))
+}
+
+/// Whether a command such as MOVE writes to another database, and needs a distributed transaction for that.
+#[inline]
+pub(crate) fn leaves_database(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    spread: Spread,
+    backend: &impl Backend,
+) -> bool {
+    spec.target_database(args).is_some_and(|number| {
+        let table = backend.partition_table();
+        let is_other: bool = table.places.number_of(spread.map).is_some_and(|own| own != number);
+        is_other && spread.partitions > 1 && table.level >= Level::TRANSACTIONS
+    })
+}
+
+/// The message of PUBLISH or SPUBLISH.
+pub(crate) fn publication<'a>(kind: Kind, args: &[&'a [u8]]) -> Publication<'a> {
+    Publication { sharded: kind == Kind::Shard, channel: args[1], payload: args[2] }
+}
+
+/// Runs RD.LEAVE and writes its reply.
+///
+/// # Errors
+/// No other member can take this node's partitions over.
+pub(crate) fn leave(
+    backend: &mut impl Backend,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<OpOutcome, CommandError> {
+    match backend.leave() {
+        Some(held) => reply.count(held as u64),
+        None => {
+            return Err(CommandError::err(
+                "no other member is up and can take this node's partitions over: stop it instead, or add a node first",
+            ));
+        }
+    }
+    Ok(OpOutcome::Answered)
+}
+
+/// Runs RD.FORGET and writes its reply.
+pub(crate) fn forget(args: &[&[u8]], backend: &mut impl Backend, reply: &mut ReplyWriter<'_>) -> OpOutcome {
+    match backend.forget(args[1]) {
+        Ok(Forgetting::Requested(node)) => reply.bulk(node.to_string().as_bytes()),
+        Ok(Forgetting::Done) => reply.ok(),
+        Err(error) => reply.error(&error.resp_error()),
+    }
+    OpOutcome::Answered
+}
+
+/// Runs RD.ACCEPTLOSS and writes its reply.
+///
+/// # Errors
+/// If the arguments are invalid.
+pub(crate) fn accept_loss(
+    args: &[&[u8]],
+    backend: &mut impl Backend,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<OpOutcome, CommandError> {
+    let error = match backend.accept_loss(Loss::of(args).ok_or(CommandError::Syntax)?) {
+        Ok(count) => {
+            reply.count(count as u64);
+            return Ok(OpOutcome::Answered);
+        }
+        Err(error) => error,
+    };
+    reply.error(&error.resp_error());
+    Ok(match error {
+        AcceptLossError::TooEarly => OpOutcome::NotRun(Unavailable::TryAgain),
+        AcceptLossError::NoMajority => OpOutcome::NotRun(Unavailable::NoPrimary),
+        AcceptLossError::Majority | AcceptLossError::NoMember | AcceptLossError::Another { .. } => {
+            OpOutcome::Answered
+        }
+    })
+}

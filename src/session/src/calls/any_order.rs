@@ -1,0 +1,174 @@
+//! Runs the commands of QUIC clients and embedding programs. Such a command is known as a *call*, and is answered as
+//! soon as it completes, regardless of the order of arrival. A call that spans several partitions is split into
+//! *parts*.
+
+use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender};
+use crate::backend::{Backend, ClientRequest, Oversight};
+use crate::catalog;
+use crate::host::OpId;
+use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, monitor_line, resolve};
+use ringdove_commands::op::{Op, ReplyBytes, Submitted};
+use ringdove_core::clients::PauseMode;
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::ids::MapId;
+use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::resp::{Proto, ReplyWriter};
+
+/// How replies are encoded.
+const PROTO: Proto = Proto::Resp3;
+/// How MONITOR shows the sender of a call. Clients that parse the line expect the form of an address.
+const MONITORED_ADDRESS: &str = "rust:0";
+/// This bit is set in the operation IDs of parts. A call that is not split uses `Call::number` as its operation ID.
+const PART: u64 = 1 << 63;
+/// The number of low bits in a part's operation ID that hold the index of the part. The bits above them identify the
+/// call.
+const INDEX_BITS: u32 = 32;
+
+/// A command of a client.
+#[derive(Clone, Copy, Debug)]
+pub struct Call<'a> {
+    /// Identifies the call. It must be below 2⁶³ and must not be reused.
+    pub number: u64,
+    /// The map that contains the command's keys.
+    pub map: MapId,
+    /// The tag of an exactly-once write. It is ignored if the command is split into parts.
+    pub exactly_once: Option<RequestTag>,
+    /// The command's name and arguments.
+    pub args: &'a [&'a [u8]],
+}
+
+/// The calls of one QUIC client or embedding program.
+#[derive(Debug, Default)]
+pub struct Calls {
+    /// The number of calls that have been split into parts so far.
+    fanned_out: u64,
+    /// The split calls that are in progress, with their call numbers. The key is a part's operation ID without the
+    /// index bits.
+    fan_outs: HashedMap<(u64, FanOut)>,
+    scripts: ScriptSender,
+}
+
+impl Calls {
+    /// Runs a command. Unless it is pending, its RESP3 reply has been appended to `out`. The reply of a pending
+    /// command comes from [`Calls::reply`].
+    pub fn submit(&mut self, call: &Call<'_>, backend: &mut impl Backend, out: &mut Vec<u8>) -> Submitted {
+        self.try_submit(call, backend, out).unwrap_or_else(|error| {
+            ReplyWriter::new(out, PROTO).error(&error.to_string());
+            Submitted::Done
+        })
+    }
+
+    fn try_submit(
+        &mut self,
+        call: &Call<'_>,
+        backend: &mut impl Backend,
+        out: &mut Vec<u8>,
+    ) -> Result<Submitted, CommandError> {
+        let &Call { number, map, exactly_once, args } = call;
+        let spec = resolve(args)?;
+        if let Some(refused) = oversee(spec, args, backend, out) {
+            return Ok(refused);
+        }
+        let command = Command { spec, map, proto: PROTO, large: None, args };
+        let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
+        let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
+            Dispatch::Distributed => {
+                FanOut::distributed(&command, first, None, exactly_once, backend)?.resume(backend, out)
+            }
+            dispatch => dispatch,
+        };
+        let outcome = match dispatch {
+            Dispatch::Distributed => unreachable!("the command has just been started"),
+            Dispatch::Session(SessionOp::Distributed) => {
+                return Ok(super::distributed::submit(op_id, args, PROTO, exactly_once, backend, out));
+            }
+            Dispatch::One { partition, .. } => {
+                let exactly_once = exactly_once.filter(|_| spec.is_write());
+                let op = Op { exactly_once, ..Op::new(spec, partition, map, PROTO, args) };
+                return Ok(backend.submit(op_id, op, out));
+            }
+            Dispatch::Script(slot) => {
+                let request = ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once, user: None };
+                return self.scripts.send_script(request, spec, args, backend, out);
+            }
+            Dispatch::Session(SessionOp::Publish(kind)) => {
+                return Ok(backend.publish(op_id, &super::publication(kind, args), out));
+            }
+            Dispatch::Session(SessionOp::Scripting(op)) => {
+                return Ok(catalog::submit(op_id, op, args, PROTO, backend, out));
+            }
+            Dispatch::Session(SessionOp::AcceptLoss) => {
+                super::accept_loss(args, backend, &mut ReplyWriter::new(out, PROTO))?
+            }
+            Dispatch::Session(SessionOp::Forget) => {
+                super::forget(args, backend, &mut ReplyWriter::new(out, PROTO))
+            }
+            Dispatch::Session(SessionOp::Leave) => super::leave(backend, &mut ReplyWriter::new(out, PROTO))?,
+            Dispatch::Session(_) => {
+                return Err(CommandError::err(format_args!("'{}' is for RESP connections only", spec.name)));
+            }
+            Dispatch::Answered(outcome) => outcome,
+            Dispatch::FanOut(fan_out) => {
+                self.fan_outs.insert(first.0 >> INDEX_BITS, (number, fan_out));
+                self.advance_fanned_out();
+                return Ok(Submitted::Pending(0));
+            }
+        };
+        Ok(Submitted::of(outcome))
+    }
+
+    /// Chooses the operation IDs for the next split call. The counter wraps around after 2³¹ calls, when a blocking read
+    /// may still be in progress.
+    fn advance_fanned_out(&mut self) {
+        const END: u64 = PART >> INDEX_BITS;
+        self.fanned_out = (self.fanned_out + 1) % END;
+        while self.fan_outs.contains_key(&(END | self.fanned_out)) {
+            self.fanned_out = (self.fanned_out + 1) % END;
+        }
+    }
+
+    /// Handles the reply to an operation. If that completes a call, returns the call's `number` and its reply.
+    pub fn reply(
+        &mut self,
+        operation: u64,
+        reply: ReplyBytes,
+        backend: &mut impl Backend,
+    ) -> Option<(u64, ReplyBytes)> {
+        if operation & PART == 0 {
+            return match self.scripts.follow(OpId(operation), &reply, backend) {
+                Followed::Unchanged => Some((operation, reply)),
+                Followed::Pending => None,
+                Followed::Replied(reply) => Some((operation, reply)),
+            };
+        }
+        let of = operation >> INDEX_BITS;
+        let (call, fan_out) = self.fan_outs.get_mut(&of)?;
+        let (call, mut whole) = (*call, Vec::new());
+        let outcome = fan_out.take(OpId(operation), reply.outcome(), &reply, backend, &mut whole)?;
+        self.fan_outs.remove(&of);
+        Some((call, ReplyBytes::of(outcome, whole)))
+    }
+}
+
+/// Shows a call to monitors. While clients are paused, refuses the call instead, so that the Rust client retries it.
+#[inline]
+fn oversee(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Option<Submitted> {
+    let Oversight { is_monitored, pause, now } = backend.oversight();
+    if let Some(mode) = pause
+        && !spec.flags.has(Flags::ADMIN)
+        && (mode == PauseMode::All || spec.is_paused_with_writes())
+    {
+        ReplyWriter::new(out, PROTO).error("TRYAGAIN The clients of this cluster are paused by CLIENT PAUSE");
+        return Some(Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain)));
+    }
+    if is_monitored && let Some(line) = monitor_line(spec, args, 0, MONITORED_ADDRESS, now) {
+        backend.request(ClientRequest::ShowCommand(line));
+    }
+    None
+}

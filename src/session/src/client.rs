@@ -1,0 +1,277 @@
+//! CLIENT and its subcommands. Those of client-side caching are in `tracking.rs`.
+
+mod kill;
+
+use super::answer::Answer;
+use super::backend::{Backend, ClientRequest, ClusterRequest};
+use super::host::{ClientInfo, ConnectionId, Host};
+use super::state::{ReplyMode, Session};
+use super::tracking;
+use ringdove_commands::command::{CommandError, SessionOp};
+use ringdove_core::clients::{ClientType, Pause, PauseMode, Question, TrackingMode};
+use ringdove_core::ids::Level;
+use ringdove_core::number::parse_integer;
+use ringdove_core::pubsub::Counts;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::time::Now;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+pub(crate) fn client(
+    session: &mut Session,
+    op: SessionOp,
+    args: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    session.info.watched = session.watched_count();
+    match op {
+        SessionOp::ClientId => reply.count(session.info.id.0),
+        SessionOp::ClientGetRedir => reply.integer(tracking::redirect_of(session.info.tracking.as_ref())),
+        SessionOp::ClientTracking => return tracking::tracking(session, args, host.backend(), reply),
+        SessionOp::ClientTrackingInfo => tracking::write_info(session, reply),
+        SessionOp::ClientCaching => {
+            tracking::caching(session, args[2])?;
+            reply.ok();
+        }
+        SessionOp::ClientPause => return pause(args, host),
+        SessionOp::ClientUnpause if host.table().level >= Level::FEEDS => {
+            return Ok(Answer::Catalog(Pause::end()));
+        }
+        // Valkey's only capability concerns redirects from replicas, which no node sends.
+        SessionOp::ClientUnpause | SessionOp::ClientCapa => reply.ok(),
+        SessionOp::ClientUnblock => return unblock(args),
+        SessionOp::ClientGetName if session.info.name.is_empty() => reply.null(),
+        SessionOp::ClientGetName => reply.bulk(session.info.name.as_bytes()),
+        SessionOp::ClientSetName => {
+            session.info.name = check_name(args[2])?;
+            reply.ok();
+        }
+        SessionOp::ClientSetInfo => {
+            set_info(session, args[2], args[3])?;
+            reply.ok();
+        }
+        SessionOp::ClientInfo => {
+            let mut text = String::new();
+            write_line(&mut text, &session.info, host.now());
+            reply.verbatim(text.as_bytes());
+        }
+        SessionOp::ClientList => list(session, &args[2..], host, reply)?,
+        SessionOp::ClientKill => return kill::kill(session, &args[2..], host, reply),
+        SessionOp::ClientNoTouch => {
+            session.info.no_touch = on_or_off(args[2])?;
+            host.backend().request(ClientRequest::NoTouch(session.info.no_touch));
+            reply.ok();
+        }
+        SessionOp::ClientNoEvict => {
+            session.info.no_evict = on_or_off(args[2])?;
+            reply.ok();
+        }
+        _ => return reply_mode(session, args[2], reply),
+    }
+    Ok(Answer::Written)
+}
+
+fn reply_mode(
+    session: &mut Session,
+    mode: &[u8],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    if mode.eq_ignore_ascii_case(b"ON") {
+        session.replies = ReplyMode::On;
+        reply.ok();
+        return Ok(Answer::AlwaysSent);
+    }
+    if mode.eq_ignore_ascii_case(b"OFF") {
+        session.replies = ReplyMode::Off;
+    } else if !mode.eq_ignore_ascii_case(b"SKIP") {
+        return Err(CommandError::Syntax);
+    } else if session.replies != ReplyMode::Off {
+        session.replies = ReplyMode::SkipNext;
+    }
+    Ok(Answer::Silent)
+}
+
+pub(crate) fn on_or_off(text: &[u8]) -> Result<bool, CommandError> {
+    if text.eq_ignore_ascii_case(b"ON") {
+        Ok(true)
+    } else if text.eq_ignore_ascii_case(b"OFF") {
+        Ok(false)
+    } else {
+        Err(CommandError::Syntax)
+    }
+}
+
+/// Validates a client name, which may be empty and must consist of printable ASCII characters without spaces.
+pub(crate) fn check_name(name: &[u8]) -> Result<String, CommandError> {
+    printable(name).ok_or_else(|| {
+        CommandError::err("Client names cannot contain spaces, newlines or special characters.")
+    })
+}
+
+fn printable(text: &[u8]) -> Option<String> {
+    let text = std::str::from_utf8(text).ok()?;
+    text.bytes().all(|byte| byte.is_ascii_graphic()).then(|| text.to_owned())
+}
+
+fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), CommandError> {
+    let (field, name) = if option.eq_ignore_ascii_case(b"LIB-NAME") {
+        (&mut session.info.lib_name, "lib-name")
+    } else if option.eq_ignore_ascii_case(b"LIB-VER") {
+        (&mut session.info.lib_version, "lib-ver")
+    } else {
+        return Err(CommandError::err(format_args!(
+            "Unrecognized option '{}'",
+            String::from_utf8_lossy(option)
+        )));
+    };
+    let error =
+        || CommandError::err(format_args!("{name} cannot contain spaces, newlines or special characters."));
+    *field = printable(value).ok_or_else(error)?;
+    Ok(())
+}
+
+fn parse_type(name: &[u8]) -> Result<ClientType, CommandError> {
+    let is = |own: &str| name.eq_ignore_ascii_case(own.as_bytes());
+    if is("normal") {
+        Ok(ClientType::Normal)
+    } else if is("pubsub") {
+        Ok(ClientType::Subscriber)
+    } else if is("master") || is("replica") || is("slave") {
+        Ok(ClientType::OtherServer)
+    } else {
+        Err(CommandError::err(format_args!("Unknown client type '{}'", String::from_utf8_lossy(name))))
+    }
+}
+
+fn type_of(info: &ClientInfo) -> ClientType {
+    if info.subscriptions.is_none() { ClientType::Normal } else { ClientType::Subscriber }
+}
+
+fn parse_id(text: &[u8]) -> Option<ConnectionId> {
+    parse_integer(text).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0).map(ConnectionId)
+}
+
+fn list(
+    session: &Session,
+    args: &[&[u8]],
+    host: &impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    let (mut ids, mut wanted) = (None::<BTreeSet<ConnectionId>>, None);
+    match args {
+        [] => {}
+        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => {
+            wanted = Some(parse_type(kind)?);
+        }
+        [option, list @ ..] if option.eq_ignore_ascii_case(b"ID") && !list.is_empty() => {
+            let parsed: Option<BTreeSet<_>> = list.iter().map(|id| parse_id(id)).collect();
+            ids = Some(parsed.ok_or_else(|| CommandError::err("Invalid client ID"))?);
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    let (mut text, now) = (String::new(), host.now());
+    let mut show = |info: &ClientInfo| {
+        let is_wanted = wanted.is_none_or(|wanted| wanted == type_of(info));
+        if is_wanted && ids.as_ref().is_none_or(|ids| ids.contains(&info.id)) {
+            write_line(&mut text, info, now);
+        }
+    };
+    show(&session.info);
+    host.clients(&mut show);
+    reply.verbatim(text.as_bytes());
+    Ok(())
+}
+
+/// CLIENT PAUSE: `timeout-ms [WRITE|ALL]`.
+fn pause(args: &[&[u8]], host: &impl Host) -> Result<Answer, CommandError> {
+    let mode = match args[3..] {
+        [] => PauseMode::All,
+        [mode] if mode.eq_ignore_ascii_case(b"ALL") => PauseMode::All,
+        [mode] if mode.eq_ignore_ascii_case(b"WRITE") => PauseMode::Write,
+        [_] => return Err(CommandError::err("CLIENT PAUSE mode must be WRITE or ALL")),
+        _ => return Err(CommandError::Arity("client|pause")),
+    };
+    let ms = parse_integer(args[2])
+        .ok_or_else(|| CommandError::err("timeout is not an integer or out of range"))?;
+    let ms = u64::try_from(ms).map_err(|_| CommandError::err("timeout is negative"))?;
+    let now_ms = host.now().wall_ms;
+    if now_ms.saturating_add(ms) > i64::MAX as u64 {
+        return Err(CommandError::err("timeout is out of range"));
+    }
+    Ok(Answer::Catalog(
+        Pause { mode, until_ms: now_ms.saturating_add(ms) }.start(&host.table().catalog, now_ms),
+    ))
+}
+
+/// CLIENT UNBLOCK: `id [TIMEOUT|ERROR]`.
+fn unblock(args: &[&[u8]]) -> Result<Answer, CommandError> {
+    let fails = match args[3..] {
+        [] => false,
+        [reason] if reason.eq_ignore_ascii_case(b"TIMEOUT") => false,
+        [reason] if reason.eq_ignore_ascii_case(b"ERROR") => true,
+        [_] => return Err(CommandError::err("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        _ => return Err(CommandError::Arity("client|unblock")),
+    };
+    let connection = ConnectionId(parse_integer(args[2]).ok_or(CommandError::NotInteger)? as u64);
+    Ok(Answer::AskNodes(ClusterRequest::Ask(Question::Unblock { connection, fails })))
+}
+
+/// RESET: ends tracking and MONITOR.
+pub(crate) fn reset(session: &mut Session, backend: &mut impl Backend) {
+    tracking::stop(session, backend);
+    if std::mem::take(&mut session.info.no_touch) {
+        backend.request(ClientRequest::NoTouch(false));
+    }
+    if std::mem::take(&mut session.info.is_monitor) {
+        backend.request(ClientRequest::StopMonitoring);
+    }
+}
+
+/// One line of CLIENT LIST. Fields without a counterpart here have the values that Redis has for
+/// "none".
+pub(crate) fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
+    let seconds_since = |us: u64| now.mono_us.saturating_sub(us) / 1_000_000;
+    let (Counts { channels, patterns, shards }, thread) = (info.subscriptions, info.thread);
+    // The flags are in the same order as in Redis.
+    let flags = [
+        ('O', info.is_monitor),
+        ('P', !info.subscriptions.is_none()),
+        ('x', info.queued.is_some()),
+        ('b', info.is_blocked),
+        ('t', info.tracking.is_some()),
+        ('R', info.is_redirect_broken),
+        ('B', info.tracking.as_ref().is_some_and(|options| options.mode == TrackingMode::Broadcast)),
+        ('r', info.read_only),
+        ('e', info.no_evict),
+        ('T', info.no_touch),
+    ];
+    let flags: String = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).collect();
+    let flags = if flags.is_empty() { "N" } else { &flags };
+    let resp = if info.proto == Proto::Resp3 { 3 } else { 2 };
+    let ClientInfo { user, watched, commands, received_bytes, sent_bytes, .. } = info;
+    let redirect = tracking::redirect_of(info.tracking.as_ref());
+    // Writing to a string cannot fail.
+    let _ = writeln!(
+        text,
+        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} \
+         ssub={shards} multi={} watch={watched} \
+         qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem=0 omem-shared=0 omem-unshared=0 tot-mem={} events=r cmd={} \
+         user={user} redir={redirect} resp={resp} lib-name={} lib-ver={} io-thread={thread} \
+         tot-net-in={received_bytes} tot-net-out={sent_bytes} tot-cmds={commands} read-events=0 avg-pipeline-len-sum=0 avg-pipeline-len-cnt=0",
+        info.id.0,
+        info.remote,
+        info.local,
+        info.name,
+        seconds_since(info.connected_at_us),
+        seconds_since(info.active_at_us),
+        info.database,
+        info.queued.map_or(-1, |queued| queued as i64),
+        info.input_bytes,
+        info.output_bytes,
+        info.input_bytes + info.output_bytes,
+        info.command,
+        info.lib_name,
+        info.lib_version,
+    );
+}

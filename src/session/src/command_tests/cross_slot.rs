@@ -1,0 +1,84 @@
+//! Reads that combine values of several slots.
+
+use crate::testing::{TestNode, command, script, script_on, sent};
+
+#[test]
+fn reads_take_keys_of_several_slots() {
+    script(
+        "
+        SADD a 1 2 3 4 => :4
+        SADD b 3 4 5 => :3
+        SADD c 4 5 6 => :3
+        SINTER a b => *2 $1 3 $1 4
+        SINTER a b c => *1 $1 4
+        SINTER a none => *0
+        SUNION b c none b => *4 $1 3 $1 4 $1 5 $1 6
+        SDIFF a b => *2 $1 1 $1 2
+        SINTERCARD 2 a b => :2
+        SINTERCARD 2 a b LIMIT 1 => :1
+        SINTERCARD 2 a b LIMIT -1 => -ERR LIMIT can't be negative
+        SINTERCARD 4 a b c => -ERR Number of keys can't be greater than number of args
+        ZADD y 1 1 2.5 2 inf 3 => :3
+        ZADD z 10 2 => :1
+        ZUNION 2 y z WITHSCORES => *6 $1 1 $1 1 $1 2 $4 12.5 $1 3 $3 inf
+        ZINTER 3 y z a WEIGHTS 2 1 3 WITHSCORES => *2 $1 2 $2 18
+        ZDIFF 2 y b => *2 $1 1 $1 2
+        ZINTERCARD 2 y a => :3
+        ZUNION 2 2 z => *1 $1 2
+        PFADD p 1 2 3 => :1
+        PFADD q 3 4 => :1
+        PFCOUNT p q none => :4
+        SET s x => +OK
+        PFCOUNT p s => -WRONGTYPE Key is not a valid HyperLogLog string value.
+        SUNION none s => -WRONGTYPE Operation against a key holding the wrong kind of value
+        ZUNION 2 y s WRONG => -WRONGTYPE Operation against a key holding the wrong kind of value
+        ZUNION 2 y z WRONG => -ERR syntax error
+        MULTI => +OK
+        SINTER a b => +QUEUED
+        EXEC => *1 *2 $1 3 $1 4
+        ",
+    );
+}
+
+/// Adds `members` members of 100 bytes each to a set, and returns them as they appear in a reply.
+fn add(node: &mut TestNode, key: &str, members: usize) -> String {
+    let mut connection = node.connect();
+    let members: Vec<String> = (0..members).map(|number| format!("{key}{number:0>99}")).collect();
+    let mut args = vec![&b"SADD"[..], key.as_bytes()];
+    args.extend(members.iter().map(|member| member.as_bytes()));
+    connection.receive(&command(&args), node);
+    assert_eq!(sent(&mut connection), format!(":{}", members.len()));
+    members.iter().map(|member| format!(" $100 {member}")).collect()
+}
+
+#[test]
+fn large_values_are_copied_one_at_a_time_within_a_limit() {
+    let mut node = TestNode::new(16);
+    let short = add(&mut node, "a", 2);
+    for key in ["b", "c"] {
+        add(&mut node, key, 250);
+    }
+    add(&mut node, "d", 200);
+    let mut connection = node.connect();
+    let text = "
+        SINTERCARD 3 a b c => :0
+        SDIFF a b c => *2SHORT
+        SINTERCARD 4 a b c d => -CROSSSLOT Keys in request don't hash to the same slot, and their values exceed 65536 bytes: give them a common {tag}, or use a database from 1 to 15
+        SINTERCARD 2 c d => :0
+        ";
+    script_on(&mut node, &mut connection, &text.replace("SHORT", &short));
+
+    node.deferring = true;
+    connection.receive(b"SDIFF a b c\r\nSADD a x\r\n", &mut node);
+    // The SADD must wait until the values have been copied.
+    assert_eq!(node.waiting.len(), 3);
+    (0..3).rev().for_each(|index| node.release(index, &mut connection));
+    for _ in 0..2 {
+        assert_eq!(node.waiting.len(), 1);
+        node.release(0, &mut connection);
+    }
+    assert_eq!(sent(&mut connection), format!("*2{short}"));
+    connection.process(&mut node);
+    node.release(0, &mut connection);
+    assert_eq!(sent(&mut connection), ":1");
+}

@@ -1,0 +1,21 @@
+//! Tests of the commands as a client sees them, with one file for each family of commands.
+
+mod budget;
+mod cross_slot;
+pub(crate) mod distributed;
+mod dump;
+mod families;
+mod gather;
+mod geo;
+mod hash;
+mod hash_expiry;
+mod keys;
+mod list;
+mod lock;
+mod script;
+mod set;
+mod sort;
+mod sorted_set;
+mod stream;
+mod string;
+mod work;

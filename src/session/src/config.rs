@@ -1,0 +1,169 @@
+//! CONFIG GET and SET. The parameters of the slow log are set in this module, and all others through
+//! `Host::config_set`. `stored.rs` has CONFIG REWRITE.
+
+mod stored;
+
+pub use stored::StoredParameters;
+pub(crate) use stored::{list as list_stored, rewrite, unset};
+
+use super::answer::Answer;
+use super::host::{ConfigSetError, Host, NodeInfo};
+use super::telemetry::Telemetry;
+use ringdove_commands::command::CommandError;
+use ringdove_core::glob::glob_matches_any_case;
+use ringdove_core::ids::Level;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+
+const SLOWER_THAN: &str = "slowlog-log-slower-than";
+const SLOW_LEN_MAX: &str = "slowlog-max-len";
+/// The maximum length of the slow log that can be set. An entry has a few KiB at most.
+const SLOW_LEN_BOUND: i64 = 100_000;
+
+/// The parameter that selects the keyspace notifications that all nodes publish.
+pub const EVENTS: &str = "notify-keyspace-events";
+/// The parameter with the size of the blocks that approximate trimming removes from a stream.
+pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
+
+/// The names that earlier versions of Redis gave to parameters, each with the current name.
+const OLD_NAMES: [(&str, &str); 9] = [
+    ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
+    ("hash-max-ziplist-value", "hash-max-listpack-value"),
+    ("list-max-ziplist-size", "list-max-listpack-size"),
+    ("zset-max-ziplist-entries", "zset-max-listpack-entries"),
+    ("zset-max-ziplist-value", "zset-max-listpack-value"),
+    ("lua-time-limit", "busy-reply-threshold"),
+    ("min-slaves-to-write", "min-replicas-to-write"),
+    ("repl-ping-slave-period", "repl-ping-replica-period"),
+    ("slave-lazy-flush", "replica-lazy-flush"),
+];
+
+/// The current name of a parameter, in lower case.
+fn canonical_name(name: &[u8]) -> String {
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, current)| (*current).to_owned())
+}
+
+/// Calls `visit` with the name and value of every parameter.
+fn visit_all(telemetry: &Telemetry, node_info: &impl NodeInfo, visit: &mut dyn FnMut(&str, &str)) {
+    node_info.config(visit);
+    visit(SLOWER_THAN, &telemetry.slower_than_us().to_string());
+    visit(SLOW_LEN_MAX, &telemetry.slow_len_max().to_string());
+}
+
+pub(crate) fn get(
+    patterns: &[&[u8]],
+    telemetry: &Telemetry,
+    node_info: &impl NodeInfo,
+    reply: &mut ReplyWriter<'_>,
+) {
+    let mut found = Vec::new();
+    visit_all(telemetry, node_info, &mut |name, value| {
+        let old_names = OLD_NAMES.iter().filter(|(_, current)| *current == name).map(|(old, _)| *old);
+        for name in old_names.chain([name]) {
+            if patterns.iter().any(|pattern| glob_matches_any_case(pattern, name.as_bytes())) {
+                found.push((name.to_owned(), value.to_owned()));
+            }
+        }
+    });
+    reply.map(found.len());
+    for (name, value) in found {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
+
+/// Parses and validates the value of a slow log parameter. Returns `None` for any other parameter.
+fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, CommandError> {
+    let (min, max) = match name {
+        SLOWER_THAN => (-1, i64::MAX),
+        SLOW_LEN_MAX => (0, SLOW_LEN_BOUND),
+        _ => return Ok(None),
+    };
+    let number = parse_integer(value.as_bytes())
+        .ok_or_else(|| failed(name, "argument couldn't be parsed into an integer"))?;
+    if !(min..=max).contains(&number) {
+        return Err(failed(name, &format!("argument must be between {min} and {max} inclusive")));
+    }
+    Ok(Some(number))
+}
+
+pub(crate) fn set(
+    args: &[&[u8]],
+    telemetry: &Telemetry,
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    if !args.len().is_multiple_of(2) {
+        return Err(CommandError::Arity("config|set"));
+    }
+    let (mut names, mut distinct) = (Vec::new(), std::collections::BTreeSet::new());
+    for pair in args.chunks_exact(2) {
+        let name = canonical_name(pair[0]);
+        if !distinct.insert(name.clone()) {
+            return Err(failed(&name, "duplicate parameter"));
+        }
+        names.push(name);
+    }
+    let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
+    let parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
+    let answer = apply(parameters, telemetry, host)?;
+    // Any node may be the primary of a stream, so all nodes need the same size of blocks.
+    if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN)
+        && host.table().level >= Level::STREAMS
+    {
+        return Ok(stored::configure(
+            [(names.swap_remove(at), Some(values[at].to_string()))].into_iter(),
+            reply,
+        ));
+    }
+    if answer == Answer::Written {
+        reply.ok();
+    }
+    Ok(answer)
+}
+
+/// Sets all of the parameters, or none of them. Writes no reply.
+fn apply(
+    mut parameters: Vec<(&str, &str)>,
+    telemetry: &Telemetry,
+    host: &mut impl Host,
+) -> Result<Answer, CommandError> {
+    // Applications often set a parameter that they rely on to the value that it already has. Skip such parameters, so
+    // that an immutable one causes no error. `replicas` and `min-copies` are never skipped, because setting only one of
+    // them also changes the other.
+    visit_all(telemetry, host, &mut |name, value| {
+        parameters
+            .retain(|parameter| *parameter != (name, value) || matches!(name, "replicas" | "min-copies"));
+    });
+    let mut slow_settings = Vec::new();
+    for &(name, value) in &parameters {
+        slow_settings.extend(slow_setting(name, value)?.map(|value| (name, value)));
+    }
+    parameters.retain(|(name, _)| !slow_settings.iter().any(|(slow, _)| slow == name));
+    host.config_set(&parameters).map_err(|(index, error)| {
+        let name = parameters.get(index).map_or("", |(name, _)| name);
+        match error {
+            ConfigSetError::Unknown => CommandError::err(format_args!(
+                "Unknown option or number of arguments for CONFIG SET - '{name}'"
+            )),
+            ConfigSetError::Immutable => failed(name, "can't set immutable config"),
+            ConfigSetError::Invalid(reason) => failed(name, &reason),
+        }
+    })?;
+    for (name, value) in slow_settings {
+        match name {
+            SLOWER_THAN => telemetry.set_slower_than_us(value),
+            _ => telemetry.set_slow_len_max(value as usize),
+        }
+    }
+    // Delay the reply until all nodes have the new setting, because applications rely on it from their next command.
+    if parameters.iter().any(|(name, _)| *name == EVENTS) {
+        return Ok(Answer::AwaitTable);
+    }
+    Ok(Answer::Written)
+}
+
+fn failed(name: &str, reason: &str) -> CommandError {
+    CommandError::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
+}

@@ -1,0 +1,151 @@
+//! The parameters that CONFIG REWRITE stores in the catalog for the whole cluster.
+//!
+//! A node takes each parameter from its own settings (a flag, a variable or the file), or else from the catalog, or
+//! else from the default. CONFIG SET overrides that value until the node restarts or the stored value changes.
+
+use super::{EVENTS, apply, visit_all};
+use crate::answer::Answer;
+use crate::{Host, NodeInfo, Telemetry};
+use ringdove_commands::command::CommandError;
+use ringdove_core::acl::DEFAULT_USER;
+use ringdove_core::catalog::{Catalog, CatalogChange};
+use ringdove_core::resp::ReplyWriter;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Distinguishes stored parameters from the catalog's other settings.
+const PREFIX: &str = "config:";
+/// Parameters that are never stored, because the partition table holds them already, because they follow from another
+/// parameter, or because they only make sense for one node.
+const UNSTORED: [&str; 5] = ["replicas", "min-copies", EVENTS, "cluster-enabled", "hold-level"];
+
+/// Values by the names of their parameters.
+type Values = BTreeMap<String, String>;
+
+fn stored_in(catalog: &Catalog) -> impl Iterator<Item = (&str, &str)> {
+    catalog.settings().filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value)))
+}
+
+fn current(telemetry: &Telemetry, node_info: &impl NodeInfo) -> Values {
+    let mut values = Values::new();
+    visit_all(telemetry, node_info, &mut |name, value| {
+        if !UNSTORED.contains(&name) {
+            values.insert(name.to_owned(), value.to_owned());
+        }
+    });
+    values
+}
+
+/// What a node must remember to follow the stored parameters.
+#[derive(Clone, Debug, Default)]
+pub struct StoredParameters {
+    /// The values with which the node started.
+    initial: Values,
+    /// The parameters that the node's own settings determine.
+    pinned: BTreeSet<String>,
+    /// The stored values that the node has seen last.
+    seen: Values,
+}
+
+impl StoredParameters {
+    /// Records the values with which a node starts. Stored values never replace those of the `pinned` parameters.
+    pub fn begin(
+        pinned: BTreeSet<String>,
+        telemetry: &Telemetry,
+        node_info: &impl NodeInfo,
+    ) -> StoredParameters {
+        StoredParameters { initial: current(telemetry, node_info), pinned, seen: Values::new() }
+    }
+
+    /// Applies the stored values that have changed since the last call, and restores the initial value of each
+    /// parameter that is no longer stored. Returns the name, the value and the outcome of each such change.
+    pub fn follow(
+        &mut self,
+        telemetry: &Telemetry,
+        host: &mut impl Host,
+    ) -> Vec<(String, String, Result<(), String>)> {
+        let stored = stored_in(&host.table().catalog);
+        let stored: Values = stored.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let before = std::mem::replace(&mut self.seen, stored);
+        let changed = self.initial.iter().filter(|(name, _)| before.get(*name) != self.seen.get(*name));
+        let changes: Vec<(&str, &str)> = changed
+            .filter(|(name, _)| !self.pinned.contains(*name))
+            .map(|(name, initial)| (name.as_str(), self.seen.get(name).unwrap_or(initial).as_str()))
+            .collect();
+        // Some values are only valid together. If the node refuses one of them, it still takes the others.
+        let is_applied = changes.is_empty() || apply(changes.clone(), telemetry, host).is_ok();
+        let outcomes = changes.into_iter().map(|(name, value)| {
+            let outcome =
+                if is_applied { Ok(()) } else { apply(vec![(name, value)], telemetry, host).map(drop) };
+            (name.to_owned(), value.to_owned(), outcome.map_err(|error| error.to_string()))
+        });
+        outcomes.collect()
+    }
+
+    /// The value that a parameter would have after a restart of the node.
+    fn after_restart(&self, name: &str) -> Option<&String> {
+        self.seen.get(name).filter(|_| !self.pinned.contains(name)).or(self.initial.get(name))
+    }
+}
+
+/// CONFIG REWRITE: stores the values that CONFIG SET has changed on this node.
+pub(crate) fn rewrite(
+    telemetry: &Telemetry,
+    host: &impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    let default_user = host.table().catalog.user(DEFAULT_USER);
+    if host.has_temporary_password() && default_user.is_none_or(|(_, user)| user.uses_node_password) {
+        return Err(CommandError::err(
+            "CONFIG REWRITE stores no passwords, so a restart would undo CONFIG SET requirepass: nothing was stored. \
+             Put the password in the file that --require-pass-file names and send SIGHUP, or use ACL SETUSER",
+        ));
+    }
+    let parameters = host.stored_parameters();
+    let mut changed = current(telemetry, host);
+    changed.retain(|name, value| parameters.after_restart(name).is_some_and(|later| later != value));
+    Ok(configure(changed.into_iter().map(|(name, value)| (name, Some(value))), reply))
+}
+
+/// CONFIG UNSET: removes stored values. Nodes return to their defaults.
+pub(crate) fn unset(
+    names: &[&[u8]],
+    telemetry: &Telemetry,
+    host: &impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    let (known, mut removed) = (current(telemetry, host), BTreeSet::new());
+    for name in names {
+        let name = super::canonical_name(name);
+        if stored_in(&host.table().catalog).any(|(stored, _)| stored == name) {
+            removed.insert(name);
+        } else if !known.contains_key(&name) {
+            let name: String = name.chars().take(128).collect();
+            return Err(CommandError::err(format_args!(
+                "'{name}' is no parameter that CONFIG REWRITE stores"
+            )));
+        }
+    }
+    Ok(configure(removed.into_iter().map(|name| (name, None)), reply))
+}
+
+/// CONFIG STORED: the stored parameters and their values.
+pub(crate) fn list(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let catalog = &node_info.table().catalog;
+    reply.map(stored_in(catalog).count());
+    for (name, value) in stored_in(catalog) {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
+
+pub(super) fn configure(
+    changes: impl Iterator<Item = (String, Option<String>)>,
+    reply: &mut ReplyWriter<'_>,
+) -> Answer {
+    let changes: BTreeMap<_, _> = changes.map(|(name, value)| (format!("{PREFIX}{name}"), value)).collect();
+    if changes.is_empty() {
+        reply.ok();
+        return Answer::Written;
+    }
+    Answer::Catalog(CatalogChange::Configure(changes))
+}

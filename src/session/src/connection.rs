@@ -1,0 +1,667 @@
+//! One RESP connection, without the socket. It decodes received bytes into commands, starts those commands, and encodes
+//! their replies in the order of the commands.
+//!
+//! Connections share their thread by running in *turns*, which are short time slices. A command that spans several
+//! partitions is split into *parts*, each of which is a separate operation.
+
+mod blocked;
+mod completion;
+mod dispatch;
+mod large;
+mod messages;
+mod olric;
+mod oversight;
+mod scripts;
+mod steps;
+mod supervision;
+mod task;
+mod timing;
+mod transactions;
+mod users;
+
+use large::LargeOutput;
+use ringdove_core::database::Spread;
+use task::Running;
+use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
+
+use super::batch::{Batch, Lookups, Stop};
+use super::calls::ScriptSender;
+use super::host::{ClientInfo, ConnectionId, Host, OpId};
+use super::state::Session;
+use super::telemetry::Telemetry;
+use olric::is_olric_command;
+use ringdove_commands::command::{CommandError, CommandSpec};
+use ringdove_commands::op::LargeArgs;
+use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::large::LargeInput;
+use ringdove_core::outcome::OpOutcome;
+use ringdove_core::resp::{Decoder, DecoderLimits, Excess, ProtocolError, ReplyWriter, Trust};
+use ringdove_core::time::{Now, TURN_US};
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use transactions::Split;
+
+/// The number of low bits in an operation ID that hold the part number. The bits above them hold the command's number.
+const PART_BITS: u32 = 21;
+/// The reply buffer `scratch` is freed if its capacity exceeds this, in bytes.
+const RETAINED_BYTES_MAX: usize = 1 << 20;
+/// Once the output has this many bytes, it is sent without waiting for more replies.
+const HELD_BYTES_MAX: usize = 16 << 10;
+
+/// Limits of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConnectionLimits {
+    /// Limits of one command.
+    pub decoder: DecoderLimits,
+    /// Maximum number of commands whose replies are not in the output yet. At the limit, no further command begins.
+    pub pending_max: usize,
+    /// Maximum bytes of unsent replies. At the limit, no further command begins. One reply may be longer.
+    pub output_bytes_max: usize,
+}
+
+impl Default for ConnectionLimits {
+    /// Allows 1,024 pending commands and 1 MiB of replies.
+    fn default() -> ConnectionLimits {
+        ConnectionLimits { decoder: DecoderLimits::default(), pending_max: 1_024, output_bytes_max: 1 << 20 }
+    }
+}
+
+/// One RESP connection. A driver runs this loop around it:
+///
+/// 1. While [`Connection::wants_input`], read into [`Connection::input`] and call [`process`](Connection::process).
+///    Read at most [`Connection::input_bytes_max`] bytes at a time.
+/// 2. When an operation is done, [`complete`](Connection::complete) it. After `process` or `complete`, call
+///    [`Connection::put_pushes`].
+/// 3. After each of these steps, if [`Connection::output_is_due`], write all [pieces](Connection::output_chunk) and
+///    call [`Connection::output_written`]. Then call `process` again, to continue with input that a limit held back.
+///    [Release](Connection::release_output) output that has been held back for a while.
+/// 4. When [`Connection::turn_is_over`], yield to other connections, [begin a turn](Connection::begin_turn), and
+///    `process` the rest of the input. Also begin a turn after each wait for an event.
+/// 5. When [`Connection::is_closed`] and all output is written, close the socket.
+///
+/// Replies are sent in the order of their commands, regardless of the order of completion. Writing to the socket costs
+/// more than running a command, so the replies to commands that were received together are sent together, unless that
+/// would delay one of them for long.
+#[derive(Debug)]
+pub struct Connection {
+    decoder: Decoder,
+    input: Vec<u8>,
+    /// A large argument (256 KiB or more) of the command at the front of `input`, in its own buffer. `input` holds only
+    /// the bytes that precede this argument.
+    large: Option<LargeInput>,
+    /// The minimum number of bytes that are missing from the command at the front of `input`.
+    needed: usize,
+    /// Skips the rest of a command that exceeds a limit.
+    excess: Option<Box<Excess>>,
+    protocol_error: Option<ProtocolError>,
+    pipeline: Pipeline,
+}
+
+impl Connection {
+    /// Creates the connection of a new client. The client must authenticate if the node has a `password`.
+    pub fn new(
+        id: ConnectionId,
+        remote: SocketAddr,
+        local: SocketAddr,
+        now: Now,
+        password: Option<&[u8]>,
+        limits: ConnectionLimits,
+    ) -> Connection {
+        Connection {
+            decoder: Decoder::new(limits.decoder),
+            input: Vec::new(),
+            large: None,
+            needed: 0,
+            excess: None,
+            protocol_error: None,
+            pipeline: Pipeline {
+                limits,
+                session: Session::new(id, remote, local, now, password),
+                last: None,
+                output: Vec::new(),
+                large_output: LargeOutput::default(),
+                large: LargeArgs::default(),
+                scratch: Vec::new(),
+                pending: VecDeque::new(),
+                next: 0,
+                read: 0,
+                output_read: 0,
+                is_due: false,
+                pending_bytes: 0,
+                split: None,
+                scripts: ScriptSender::default(),
+                turn_us: 0,
+                messages_after: 0,
+                translates_excess: false,
+                closing: false,
+                is_held: false,
+                has_pushes: false,
+                has_tracked_reads: false,
+                awaited: 0,
+                has_run: false,
+                prefixes: CommandPrefixes::default(),
+                telemetry: Rc::default(),
+            },
+        }
+    }
+
+    /// Assigns the connection to a thread, in whose `telemetry` it counts its commands.
+    pub fn on_thread(mut self, thread: usize, telemetry: Rc<Telemetry>) -> Connection {
+        self.pipeline.session.info.thread = thread;
+        self.pipeline.telemetry = telemetry;
+        self
+    }
+
+    /// The buffer to which a driver appends received bytes. The driver must not change the bytes that are already in
+    /// it. While the buffer is empty, the driver may use its allocation elsewhere.
+    pub fn input(&mut self) -> &mut Vec<u8> {
+        match &mut self.large {
+            None => &mut self.input,
+            Some(large) => large.bytes(),
+        }
+    }
+
+    /// The maximum number of bytes to append to the input before it is [processed](Connection::process).
+    pub fn input_bytes_max(&self) -> usize {
+        self.large.as_ref().map_or(usize::MAX, LargeInput::missing)
+    }
+
+    /// Whether a large argument is being received. That takes many reads, and other connections should have their
+    /// turns in between.
+    pub fn receives_large(&self) -> bool {
+        self.large.is_some()
+    }
+
+    /// Whether the connection has used up its time slice and should yield to other connections. No further command
+    /// begins until [`begin_turn`](Connection::begin_turn), after which any remaining input has to be passed through
+    /// [`process`](Connection::process).
+    pub fn turn_is_over(&self) -> bool {
+        self.pipeline.turn_us >= TURN_US
+    }
+
+    /// Whether the output may be held back until the next turn, because sending it after every turn would take a large
+    /// share of the time.
+    pub fn output_may_wait(&self) -> bool {
+        self.turn_is_over() && self.has_input() && self.output_len() < HELD_BYTES_MAX
+    }
+
+    /// Starts a new time slice, after other connections have had a chance to run.
+    pub fn begin_turn(&mut self) {
+        self.pipeline.turn_us = 0;
+    }
+
+    /// Whether there is input that [`process`](Connection::process) may have left unprocessed because of a limit.
+    pub fn has_input(&self) -> bool {
+        (!self.input.is_empty() && self.large.is_none()) || self.pipeline.split.is_some()
+    }
+
+    /// The minimum number of bytes that are missing from the current command, to reserve memory before reading; 0 if
+    /// unknown.
+    pub fn input_needed(&self) -> usize {
+        self.needed
+    }
+
+    /// Whether to read more input. If not, the driver leaves the input in the socket, which applies backpressure to the
+    /// client.
+    pub fn wants_input(&self) -> bool {
+        self.pipeline.may_begin() && self.pipeline.split.is_none()
+    }
+
+    /// The encoded replies in order, without their large values. While the buffer is empty, the driver may use its
+    /// allocation elsewhere.
+    pub fn output(&mut self) -> &mut Vec<u8> {
+        &mut self.pipeline.output
+    }
+
+    /// The next contiguous piece of the output for the driver to write, starting at offset `at`. Unlike `output`, the
+    /// pieces include large values. A piece is empty only at the end of the output.
+    pub fn output_chunk(&self, at: usize) -> &[u8] {
+        self.pipeline.large_output.piece(&self.pipeline.output, at)
+    }
+
+    /// The total length of the output, including large values.
+    pub fn output_len(&self) -> usize {
+        self.pipeline.output_len()
+    }
+
+    /// Whether to write the output now. If not, commands from the same socket read are still pending, and the output
+    /// will be sent together with their replies.
+    pub fn output_is_due(&self) -> bool {
+        self.pipeline.is_due()
+    }
+
+    /// Clears the output after the driver has written it.
+    pub fn output_written(&mut self) {
+        self.pipeline.session.info.sent_bytes += self.output_len() as u64;
+        self.pipeline.is_due = false;
+        self.pipeline.large_output.clear();
+        self.pipeline.output.clear();
+    }
+
+    /// Makes the output due without waiting for more replies.
+    pub fn release_output(&mut self) {
+        self.pipeline.is_due = true;
+    }
+
+    /// True if the connection is closing and no more replies will follow. The driver closes the socket once it has
+    /// written the output.
+    pub fn is_closed(&self) -> bool {
+        self.pipeline.closing && self.pipeline.pending.is_empty()
+    }
+
+    /// The protocol error that closes the connection, if there was one.
+    pub fn protocol_error(&self) -> Option<ProtocolError> {
+        self.protocol_error
+    }
+
+    /// Whether commands wait for their replies.
+    pub fn is_waiting(&self) -> bool {
+        !self.pipeline.pending.is_empty()
+    }
+
+    /// The number of commands that have begun on this connection.
+    pub fn commands(&self) -> u64 {
+        self.pipeline.session.info.commands
+    }
+
+    /// The server's state for the client.
+    pub fn session(&self) -> &Session {
+        &self.pipeline.session
+    }
+
+    /// The connection as CLIENT LIST shows it.
+    pub fn info(&self) -> ClientInfo {
+        ClientInfo {
+            input_bytes: self.input.len()
+                + self.large.as_ref().map_or(0, LargeInput::len)
+                + self.pipeline.session.queued_bytes(),
+            output_bytes: self.pipeline.output_len() + self.pipeline.pending_bytes,
+            queued: self.pipeline.session.queued(),
+            is_blocked: self.pipeline.blocked().is_some(),
+            watched: self.pipeline.session.watched_count(),
+            ..self.pipeline.session.info.clone()
+        }
+    }
+
+    /// Begins a turn, appends to the input and [`process`](Connection::process)es it.
+    pub fn receive(&mut self, bytes: &[u8], host: &mut impl Host) {
+        self.begin_turn();
+        let mut rest = bytes;
+        loop {
+            let (now, later) = rest.split_at(rest.len().min(self.input_bytes_max()));
+            self.input().extend_from_slice(now);
+            self.process(host);
+            rest = later;
+            if rest.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Begins all whole commands of the input, as far as the limits allow.
+    pub fn process(&mut self, host: &mut impl Host) {
+        let Connection { decoder, input, large, needed, excess, protocol_error, pipeline } = self;
+        pipeline.follow_users(host);
+        if pipeline.session.info.map != MapId(0) && !pipeline.follow_database(host) {
+            return;
+        }
+        if pipeline.split.is_some() && !pipeline.resume_split(host) {
+            return;
+        }
+        if input.is_empty() {
+            return;
+        }
+        pipeline.session.info.active_at_us = host.now().mono_us;
+        if let Some(mut incoming) = large.take() {
+            incoming.advance();
+            *needed = incoming.missing();
+            if *needed > 0 {
+                *large = Some(incoming);
+                return;
+            }
+            pipeline.session.info.received_bytes += incoming.len() as u64;
+            decoder.put_large(incoming.finish());
+        }
+        pipeline.read += 1;
+        pipeline.follow_oversight(host);
+        let partition_count = host.table().settings.partitions;
+        let mut at = 0;
+        while at < input.len() && pipeline.may_begin() {
+            if let Some(rest) = excess {
+                match rest.pass(&input[at..]) {
+                    Ok((passed, is_over)) => {
+                        at += passed;
+                        if !is_over {
+                            break;
+                        }
+                        let limit = rest.limit;
+                        *excess = None;
+                        pipeline.refuse_excess(limit);
+                    }
+                    Err(error) => {
+                        *protocol_error = Some(error);
+                        pipeline.end(error);
+                    }
+                }
+                continue;
+            }
+            let trust = if pipeline.session.is_authenticated() {
+                Trust::Authenticated
+            } else if super::sentinel::is_admitted(&pipeline.session, host) {
+                Trust::Sentinel
+            } else {
+                Trust::Unauthenticated
+            };
+            let spread = Spread { map: pipeline.session.info.map, partitions: partition_count };
+            let mut batch = Batch::new(pipeline.last);
+            let stop = batch.decode(decoder, &input[at..], trust, spread);
+            pipeline.last = batch.last;
+            let mut lookups = Lookups::default();
+            batch.prefetch(&mut lookups, host.backend());
+            let (mut begun, mut start, mut lap) = (0, at, Lap::default());
+            for command in &batch.commands {
+                if !pipeline.may_begin() || pipeline.holds_back(batch.args_of(command), host) {
+                    break;
+                }
+                lookups.prefetch(begun, host.backend());
+                // A SELECT earlier in the batch may have changed the database, which invalidates the precomputed key.
+                let is_selected = pipeline.session.info.map == spread.map;
+                let key = if is_selected { batch.key_of(command) } else { None };
+                let args = batch.args_of(command);
+                if !args.is_empty() {
+                    let is_alone = is_measured_alone(command.spec, args, begun);
+                    if is_alone {
+                        pipeline.end_lap(&mut lap, begun, true, &batch, host);
+                    }
+                    let has_reply = pipeline.begin(args, command.spec, key, host);
+                    lap.note(begun, has_reply == Some(true));
+                    if has_reply == Some(false) {
+                        pipeline.save_prefix(&input[start..at + command.end]);
+                    }
+                    if is_alone {
+                        pipeline.end_lap(&mut lap, begun + 1, true, &batch, host);
+                    }
+                }
+                start = at + command.end;
+                begun += 1;
+            }
+            let has_more = start < input.len();
+            pipeline.end_lap(&mut lap, begun, has_more, &batch, host);
+            let commands = &batch.commands;
+            if begun < commands.len() {
+                // The rest is decoded again when the limits allow it.
+                decoder.rewind();
+                at += batch.start_of(begun);
+                break;
+            }
+            at += commands.last().map_or(0, |last| last.end);
+            *needed = 0;
+            match stop {
+                Stop::Full => {}
+                Stop::Unbatched(consumed) if pipeline.may_begin() => {
+                    let args = decoder.args(&input[at..]);
+                    if pipeline.holds_back(&args, host) {
+                        drop(args);
+                        decoder.rewind();
+                        break;
+                    }
+                    if !args.is_empty() {
+                        pipeline.large = LargeArgs::of(decoder.large().to_vec());
+                        if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
+                            if !has_reply {
+                                pipeline.save_prefix_of_args(&args);
+                            }
+                            pipeline.end_call(&args, has_reply, host);
+                        }
+                        pipeline.large = LargeArgs::default();
+                    }
+                    drop(args);
+                    decoder.release();
+                    at += consumed;
+                }
+                Stop::Unbatched(_) => decoder.rewind(),
+                Stop::Incomplete(missing) => {
+                    *needed = missing;
+                    break;
+                }
+                Stop::Invalid(error) => match decoder.take_excess() {
+                    Some((consumed, rest)) => {
+                        pipeline.translates_excess = is_olric_command(&input[at..]);
+                        at += consumed;
+                        *excess = Some(Box::new(rest));
+                    }
+                    None => {
+                        *protocol_error = Some(error);
+                        pipeline.end(error);
+                    }
+                },
+            }
+        }
+        pipeline.session.info.received_bytes += at as u64;
+        if !pipeline.closing {
+            *large = begin_large_input(decoder, input, at, needed);
+        }
+        if pipeline.closing || at == input.len() {
+            input.clear();
+        } else {
+            input.drain(..at);
+        }
+    }
+
+    /// Takes the encoded reply of a [pending](super::Submitted::Pending) operation, and then continues with any remaining input.
+    /// Operation IDs of commands that are not pending are ignored.
+    pub fn complete(&mut self, op_id: OpId, reply: &[u8], host: &mut impl Host) {
+        self.complete_as(op_id, OpOutcome::Answered, reply, host);
+    }
+
+    /// As [`complete`](Connection::complete), for an operation that may not have run.
+    pub fn complete_as(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
+        self.pipeline.complete(op_id, outcome, reply, host);
+        self.process(host);
+    }
+}
+
+/// If the command at `at` is waiting for the rest of a large argument, moves that argument into its own buffer, which
+/// then receives the rest. The argument is not copied again after that.
+fn begin_large_input(
+    decoder: &Decoder,
+    input: &mut Vec<u8>,
+    at: usize,
+    needed: &mut usize,
+) -> Option<LargeInput> {
+    const LINE_END: usize = 2;
+    let (start, length) = decoder.awaits_large()?;
+    let start = at + start;
+    let received = input.len().checked_sub(start).filter(|received| received + LINE_END < length)?;
+    // If this much contiguous memory is not available, the argument arrives in the input buffer, which grows piece by
+    // piece.
+    let mut large = LargeInput::new(length).ok()?;
+    large.bytes().extend_from_slice(&input[start..]);
+    large.advance();
+    input.truncate(start);
+    *needed = length - received;
+    Some(large)
+}
+
+/// The state of a connection's commands, from their arrival until their replies are sent.
+#[derive(Debug)]
+struct Pipeline {
+    limits: ConnectionLimits,
+    session: Session,
+    /// The command that was decoded last.
+    last: Option<&'static CommandSpec>,
+    output: Vec<u8>,
+    /// Large values to insert into `output`.
+    large_output: LargeOutput,
+    /// The large values of the current command and of its reply.
+    large: LargeArgs,
+    /// The buffer for replies that don't go directly into `output`.
+    scratch: Vec<u8>,
+    /// Commands whose replies are not in `output` yet, in order. They have consecutive numbers, which end at
+    /// `next - 1`.
+    pending: VecDeque<Pending>,
+    next: u64,
+    /// The number of the latest socket read. Commands with the same number were received together.
+    read: u64,
+    /// The number of the socket read whose command produced the last reply in `output`.
+    output_read: u64,
+    /// Whether the output must be sent now, without waiting for other replies.
+    is_due: bool,
+    /// The total size of the replies to the commands in `pending`. It includes replies that the engine holds until a
+    /// write is committed.
+    pending_bytes: usize,
+    /// A transaction whose remaining commands run one at a time. Its commands begin before any later command.
+    split: Option<Box<Split>>,
+    scripts: ScriptSender,
+    /// How long the connection has run in its current turn, in microseconds.
+    turn_us: u64,
+    /// Pub/sub messages are held back until all commands with a lower number than this have replied.
+    messages_after: u64,
+    /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
+    translates_excess: bool,
+    closing: bool,
+    /// Whether the next command waits for the end of CLIENT PAUSE.
+    is_held: bool,
+    /// Whether the node may have invalidations or lines of MONITOR for the connection.
+    has_pushes: bool,
+    /// Whether the node may know of reads of the connection that have not ended.
+    has_tracked_reads: bool,
+    /// Number of commands so far that didn't reply at once.
+    awaited: u64,
+    /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
+    has_run: bool,
+    prefixes: CommandPrefixes,
+    telemetry: Rc<Telemetry>,
+}
+
+#[derive(Debug)]
+struct Pending {
+    state: State,
+    /// The number of the socket read in which the command was received.
+    read: u64,
+    /// Whether the client wants the reply (see CLIENT REPLY).
+    wants_reply: bool,
+    /// The command's name. `begun_us` is the time at which it began.
+    name: &'static str,
+    begun_us: u64,
+    prefix: PrefixRange,
+}
+
+#[derive(Debug)]
+enum State {
+    /// Waits for the reply to one operation, which later commands cannot overtake. The node already holds this many bytes
+    /// of the reply.
+    Waiting(usize),
+    /// Waits for anything else.
+    Task(Box<Running>),
+    /// The command has this reply, which is sent after the replies to all earlier commands.
+    Ready(SmallVec<[u8; 24]>),
+}
+
+impl Pipeline {
+    fn may_begin(&self) -> bool {
+        !self.closing
+            && !self.is_barred()
+            && !self.is_held
+            && self.turn_us < TURN_US
+            && self.pending.len() < self.limits.pending_max
+            && self.output_len() + self.pending_bytes < self.limits.output_bytes_max
+    }
+
+    /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
+    fn redirect(&self, partition: PartitionId, host: &impl Host) -> Option<SocketAddr> {
+        host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
+    }
+
+    /// Updates the map of the client's database, which changes when databases are swapped. Returns false if the update
+    /// has to wait for pending commands. New commands would go to another partition, and could overtake the pending
+    /// ones.
+    #[cold]
+    fn follow_database(&mut self, host: &impl Host) -> bool {
+        let info = &mut self.session.info;
+        let map = host.table().places.map_of(info.database);
+        let is_same = map == info.map;
+        if !is_same && self.pending.is_empty() {
+            info.map = map;
+        }
+        is_same || self.pending.is_empty()
+    }
+
+    fn output_len(&self) -> usize {
+        self.output.len() + self.large_output.bytes()
+    }
+
+    /// Must be called before the reply to a command from socket read number `read` is put into the output.
+    fn reply_of(&mut self, read: u64) {
+        if read != self.output_read {
+            // If the output is ready to be sent, keep it so. It must not wait for commands from a later socket read.
+            self.is_due = self.is_due();
+            self.output_read = read;
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        let ends_with_read = || self.pending.front().is_none_or(|pending| pending.read != self.output_read);
+        !self.output.is_empty()
+            && (self.is_due || ends_with_read() || self.output_len() >= HELD_BYTES_MAX || !self.may_begin())
+    }
+
+    /// Replies with an error.
+    fn refuse(&mut self, error: &CommandError, wants_reply: bool) {
+        ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&error.to_string());
+        self.enqueue_scratch(wants_reply);
+    }
+
+    /// Moves the reply in `scratch` to the output, or queues it behind the commands that are still pending.
+    fn push_scratch(&mut self, wants_reply: bool) {
+        if self.scratch.first() == Some(&b'-') {
+            self.telemetry.note_error(Some(self.session.info.command), true, &self.scratch);
+        }
+        self.enqueue_scratch(wants_reply);
+    }
+
+    fn enqueue_scratch(&mut self, wants_reply: bool) {
+        if !wants_reply {
+            self.scratch.clear();
+        }
+        if self.pending.is_empty() {
+            self.reply_of(self.read);
+            self.output.append(&mut self.scratch);
+        } else if wants_reply {
+            self.pending_bytes += self.scratch.len();
+            let reply = SmallVec::from_slice(&self.scratch);
+            self.scratch.clear();
+            self.push(State::Ready(reply), wants_reply);
+        }
+        if self.scratch.capacity() > RETAINED_BYTES_MAX {
+            self.scratch = Vec::new();
+        }
+    }
+
+    fn push(&mut self, state: State, wants_reply: bool) {
+        self.awaited += u64::from(!matches!(state, State::Ready(_)));
+        let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
+        self.pending.push_back(Pending {
+            state,
+            read: self.read,
+            wants_reply,
+            name,
+            begun_us,
+            prefix: PrefixRange::default(),
+        });
+        self.next += 1;
+    }
+}
+
+fn op_id(number: u64, part: u32) -> OpId {
+    OpId(number << PART_BITS | u64::from(part))
+}
+
+impl OpId {
+    /// The number of the command to which this operation of a Redis connection belongs.
+    pub fn command_number(self) -> u64 {
+        self.0 >> PART_BITS
+    }
+}

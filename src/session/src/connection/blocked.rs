@@ -1,0 +1,159 @@
+//! Ends commands that wait for a key, such as BLPOP, before their time: because the client has disconnected, because of
+//! CLIENT UNBLOCK, or because the client's user may no longer run them.
+
+use super::task::{Running, Task};
+use super::{Connection, Pending, Pipeline, State};
+use crate::{Backend, ClientRequest, Host};
+use ringdove_commands::command::{CommandList, CommandSpec};
+use ringdove_core::clients::{Query, Question};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::OpOutcome;
+use ringdove_core::resp::ReplyWriter;
+use std::sync::Arc;
+
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// A command that may wait for a key, and the reasons for which it has been cancelled.
+#[derive(Debug)]
+pub(super) struct Blocked {
+    spec: &'static CommandSpec,
+    command: CommandList,
+    /// The error, once the user has lost the permission.
+    denial: Option<String>,
+    /// The CLIENT UNBLOCK that waits to learn whether the command had already been served.
+    unblocking: Option<Arc<Query>>,
+    is_client_gone: bool,
+}
+
+/// Whether the reply to a blocking command says that the command has found nothing.
+fn is_cancellation(reply: &[u8]) -> bool {
+    reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+impl Connection {
+    /// Whether a command is in progress that may take long, because it waits for a key or empties a map. The driver
+    /// must call [`Connection::give_up`] if the client disconnects during such a command, and also when the driver
+    /// itself closes the connection.
+    pub fn runs_long(&self) -> bool {
+        self.pipeline.last_task().is_some_and(|running| match &running.task {
+            Task::Olric(translated) => translated.runs_long(),
+            task => matches!(task, Task::Exclusive) || running.blocked.is_some(),
+        })
+    }
+
+    /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a
+    /// lock, and `DM.DESTROY` empties no further partitions.
+    pub fn give_up(&mut self, host: &mut impl Host) {
+        let runs_long: bool = self.runs_long();
+        self.pipeline.cancel_blocked(|blocked| blocked.is_client_gone = true);
+        if runs_long {
+            host.backend().stop_waiting();
+        }
+        for pending in &mut self.pipeline.pending {
+            if let State::Task(running) = &mut pending.state
+                && let Task::Olric(translated) = &mut running.task
+            {
+                translated.give_up(host.backend());
+            }
+        }
+    }
+
+    /// Cancels the blocking command for the CLIENT UNBLOCK of `query`. Returns false if the client is not blocked.
+    /// Otherwise the connection answers the query once it knows whether the command has already been served.
+    pub fn unblock(&mut self, query: &Arc<Query>, backend: &mut impl Backend) -> bool {
+        if self.pipeline.blocked().is_none_or(|blocked| blocked.unblocking.is_some()) {
+            return false;
+        }
+        self.pipeline.cancel_blocked(|blocked| blocked.unblocking = Some(query.clone()));
+        backend.stop_waiting();
+        true
+    }
+}
+
+impl Pipeline {
+    /// The command that may wait for a key.
+    #[inline]
+    pub(super) fn blocked(&self) -> Option<&Blocked> {
+        self.last_task()?.blocked.as_ref()
+    }
+
+    /// Notes that the command that has just begun may wait for a key, unless it has replied already.
+    #[cold]
+    pub(super) fn note_blocked(&mut self, spec: &'static CommandSpec, args: &[&[u8]]) {
+        if let Some(Pending { state: State::Task(running), .. }) = self.pending.back_mut()
+            && (matches!(&running.task, Task::FanOut(fan_out) if fan_out.blocks())
+                || matches!(running.task, Task::Exclusive))
+        {
+            let mut command = CommandList::default();
+            command.push(args);
+            running.blocked =
+                Some(Blocked { spec, command, denial: None, unblocking: None, is_client_gone: false });
+        }
+    }
+
+    /// Keeps the blocked command from submitting further operations, and lets `note` record the reason. The caller must
+    /// cancel the operations in progress.
+    fn cancel_blocked(&mut self, note: impl FnOnce(&mut Blocked)) {
+        if let Some(Pending { state: State::Task(running), .. }) = self.pending.back_mut()
+            && let Running { task, blocked: Some(blocked), .. } = &mut **running
+        {
+            note(blocked);
+            if let Task::FanOut(fan_out) = task {
+                fan_out.give_up();
+            }
+        }
+    }
+
+    /// Cancels the blocked command if its user may no longer run it.
+    pub(super) fn check_blocked(&mut self, host: &mut impl Host) {
+        let Some(Pending { state: State::Task(running), .. }) = self.pending.back() else { return };
+        let Some(blocked) = running.blocked.as_ref().filter(|blocked| blocked.denial.is_none()) else {
+            return;
+        };
+        let checked = self.session.check_user(
+            blocked.spec,
+            &blocked.command.next(&mut 0).unwrap_or_default(),
+            &self.telemetry,
+            host,
+        );
+        if let Err(error) = checked
+            && !host.backend().mutation().is(Mutant::BlockedKeepsPermission)
+        {
+            self.cancel_blocked(|blocked| blocked.denial = Some(error.to_string()));
+            host.backend().stop_waiting();
+        }
+    }
+
+    /// Ends the blocked command `pending[at]`, whose operations have resulted in `reply`.
+    pub(super) fn end_blocked(
+        &mut self,
+        at: usize,
+        blocked: Blocked,
+        (outcome, reply): (OpOutcome, Vec<u8>),
+        host: &mut impl Host,
+    ) {
+        let is_cancelled: bool = is_cancellation(&reply);
+        if let Some(query) = &blocked.unblocking {
+            host.backend().request(ClientRequest::Answer(query, is_cancelled.into()));
+        }
+        // If the primary has died, it is unknown whether the command popped an element. Clients written for a single
+        // server are prepared for a lost connection, but not for an error. And clients such as ioredis still read after
+        // closing their side, and would report a cancellation.
+        if outcome == OpOutcome::InDoubt || (is_cancelled && blocked.is_client_gone) {
+            self.next -= (self.pending.len() - at) as u64;
+            self.pending.truncate(at);
+            self.closing = true;
+            return;
+        }
+        let mut replaced: Vec<u8> = Vec::new();
+        let mut writer = ReplyWriter::new(&mut replaced, self.session.proto());
+        match (&blocked.denial, blocked.unblocking.as_ref().map(|query| &query.question)) {
+            // An element that was popped before the cancellation reached its primary is delivered, or it would be lost.
+            (Some(denial), _) if is_cancelled || !blocked.spec.is_write() => writer.error(denial),
+            (_, Some(Question::Unblock { fails: true, .. })) if is_cancelled => writer.error(UNBLOCKED),
+            (_, Some(_)) if is_cancelled => writer.null_array(),
+            _ => replaced = reply,
+        }
+        self.store_reply(at, &replaced, host.now());
+    }
+}

@@ -1,0 +1,64 @@
+//! Handles the replies of pending commands. Each reply moves to the output once the replies to all earlier commands
+//! have done so.
+
+use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
+use crate::calls::Followed;
+use crate::{Backend, Host};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::time::Now;
+use smallvec::SmallVec;
+
+impl Pipeline {
+    pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
+        match self.scripts.follow(op_id, reply, host.backend()) {
+            Followed::Unchanged => {}
+            Followed::Pending => return,
+            Followed::Replied(reply) => return self.complete(op_id, reply.outcome(), &reply, host),
+        }
+        self.note_script_reply(reply, host);
+        if self.blocked().is_some() {
+            self.follow_users(host);
+        }
+        let number = op_id.0 >> PART_BITS;
+        let first = self.next - self.pending.len() as u64;
+        let Some(at) = number.checked_sub(first).map(|at| at as usize) else { return };
+        let at = if host.backend().mutation().is(Mutant::AnswerFirst) { 0 } else { at };
+        let Some(pending) = self.pending.get_mut(at) else { return };
+        match pending.state {
+            State::Waiting(bytes) => {
+                self.pending_bytes -= bytes;
+                self.store_reply(at, reply, host.now());
+            }
+            State::Task(_) => self.advance_task(at, host, |pipeline, task, host, out| {
+                pipeline.on_reply(at, task, (op_id, outcome, reply), host, out)
+            }),
+            State::Ready(_) => {}
+        }
+        self.start_first(host);
+    }
+
+    /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
+    pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
+        self.end_wait(at, reply, now);
+        if at > 0 {
+            let pending = &mut self.pending[at];
+            let kept = if pending.wants_reply { reply } else { b"" };
+            self.pending_bytes += kept.len();
+            pending.state = State::Ready(SmallVec::from_slice(kept));
+            return;
+        }
+        if self.pending[0].wants_reply {
+            self.reply_of(self.pending[0].read);
+            self.output.extend_from_slice(reply);
+        }
+        self.pending.pop_front();
+        while let Some(&Pending { state: State::Ready(_), read, .. }) = self.pending.front() {
+            self.reply_of(read);
+            if let Some(Pending { state: State::Ready(reply), .. }) = self.pending.pop_front() {
+                self.output.extend_from_slice(&reply);
+                self.pending_bytes -= reply.len();
+            }
+        }
+        self.trim_prefixes();
+    }
+}

@@ -1,0 +1,265 @@
+//! Begins a decoded command: checks that the client may run it, and passes it to a partition or to the session.
+
+use super::task::Task;
+use super::{Pipeline, State, op_id};
+use crate::answer::{Answer, answer};
+use crate::batch::Key;
+use crate::calls::{self, Command, Dispatch, FanOut};
+use crate::olric::translate_error;
+use crate::state::Access;
+use crate::{Backend, Host, cluster};
+use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, resolve};
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::resp::{Limit, ProtocolError, ReplyWriter};
+
+impl Pipeline {
+    /// Begins one command. The caller passes `spec` and `key` (the command's only key) if it already knows them.
+    /// Returns whether the reply was available at once, or `None` if the command didn't run.
+    #[inline(always)]
+    pub(super) fn begin(
+        &mut self,
+        args: &[&[u8]],
+        spec: Option<&'static CommandSpec>,
+        key: Option<Key>,
+        host: &mut impl Host,
+    ) -> Option<bool> {
+        self.session.info.commands += 1;
+        let (wants_reply, awaited) = (self.session.wants_next_reply(), self.awaited);
+        if let Err(error) = self.try_begin(args, spec, key, wants_reply, host) {
+            let has_run = std::mem::take(&mut self.has_run);
+            self.note_command_error(&error, has_run);
+            let error = self.session.refuse_command(error);
+            self.refuse(&error, wants_reply);
+            return has_run.then_some(true);
+        }
+        Some(self.awaited == awaited)
+    }
+
+    /// Refuses a command that exceeded a limit and has been skipped.
+    #[cold]
+    pub(super) fn refuse_excess(&mut self, limit: Limit) {
+        self.session.info.commands += 1;
+        let wants_reply = self.session.wants_next_reply();
+        self.session.abort_transaction();
+        let text = limit.to_string();
+        let error = CommandError::Text(if self.translates_excess { translate_error(&text) } else { text });
+        self.telemetry.note_error(None, false, error.to_string().as_bytes());
+        self.refuse(&error, wants_reply);
+    }
+
+    /// Ends the connection after a protocol error: the rest of the input can't be parsed.
+    #[cold]
+    pub(super) fn end(&mut self, error: ProtocolError) {
+        self.refuse(&CommandError::err(error), true);
+        self.closing = true;
+    }
+
+    #[inline(always)]
+    fn try_begin(
+        &mut self,
+        args: &[&[u8]],
+        spec: Option<&'static CommandSpec>,
+        key: Option<Key>,
+        wants_reply: bool,
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
+        let spec = match spec {
+            Some(spec) => spec,
+            None => resolve(args)?,
+        };
+        self.session.info.command = spec.name;
+        if (self.session.access != Access::All || self.session.hooks.any())
+            && self.check_or_queue(spec, args, wants_reply, host)?
+        {
+            return Ok(());
+        }
+        if let Some((partition, hash)) = key {
+            let slot = || Slot::of(args[usize::from(spec.keys.first)]);
+            return self.begin_single(spec, partition, slot, Some(hash), args, wants_reply, host);
+        }
+        self.begin_other(spec, args, wants_reply, host)
+    }
+
+    /// Begins a command that has no key, or several keys.
+    #[inline(never)]
+    pub(super) fn begin_other(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+        wants_reply: bool,
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
+        host.mode().check(spec)?;
+        let direct = self.pending.is_empty();
+        if direct {
+            self.reply_of(self.read);
+        }
+        let (proto, first) = (self.session.proto(), op_id(self.next, 0));
+        let out = if direct { &mut self.output } else { &mut self.scratch };
+        let before = out.len();
+        let command = Command { spec, map: self.session.info.map, proto, large: Some(&self.large), args };
+        let dispatch = match spec.flags.has(Flags::LISTING) && host.has_local_keyspace() {
+            true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
+            false => calls::begin(&command, first, host.backend(), out)?,
+        };
+        match dispatch {
+            Dispatch::One { .. } if spec.flags.has(Flags::SCRIPT) => {
+                return Err(CommandError::err("RD.EVAL is only for use between nodes"));
+            }
+            Dispatch::One { partition, slot } => {
+                self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
+            }
+            Dispatch::Script(slot) => self.begin_script(spec, slot, args, wants_reply, host)?,
+            Dispatch::Distributed => {
+                let user = self.session.login.restricted.as_ref();
+                let fan_out = FanOut::distributed(&command, first, user, None, host.backend())?;
+                self.begin_task(Task::FanOut(fan_out), wants_reply, host);
+            }
+            Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,
+            Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
+            Dispatch::Answered(_) => self.push_scratch(wants_reply),
+            Dispatch::FanOut(fan_out) => self.follow(Some(Task::FanOut(fan_out)), None, wants_reply),
+        }
+        if spec.flags.has(Flags::BLOCKING) && self.is_barred() {
+            self.note_blocked(spec, args);
+        }
+        Ok(())
+    }
+
+    /// Handles a reply that was written directly to the output, at offset `before`. Counts the reply if it is an error,
+    /// and removes it if the client has turned replies off.
+    #[inline(always)]
+    fn sent_directly(&mut self, spec: &'static CommandSpec, before: usize, wants_reply: bool) {
+        if self.output.get(before) == Some(&b'-') {
+            self.telemetry.note_error(Some(spec.name), true, &self.output[before..]);
+        }
+        if !wants_reply {
+            self.output.truncate(before);
+        }
+    }
+
+    /// Begins a command that runs in a single partition.
+    #[allow(clippy::too_many_arguments)]
+    #[inline(always)]
+    fn begin_single(
+        &mut self,
+        spec: &'static CommandSpec,
+        partition: PartitionId,
+        slot: impl FnOnce() -> Slot,
+        key_hash: Option<u64>,
+        args: &[&[u8]],
+        wants_reply: bool,
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
+        // Don't redirect a client that has selected a database other than 0, because it is not a cluster client.
+        if let Some(address) = host.redirect(partition)
+            && self.session.info.map == MapId(0)
+        {
+            return Err(cluster::moved(slot(), address));
+        }
+        let (proto, op_id) = (self.session.proto(), op_id(self.next, 0));
+        let direct = self.pending.is_empty();
+        if direct {
+            self.reply_of(self.read);
+        }
+        let out = if direct { &mut self.output } else { &mut self.scratch };
+        let before = out.len();
+        self.large.open(direct);
+        let large = Some(&self.large);
+        let op = Op { key_hash, large, ..Op::new(spec, partition, self.session.info.map, proto, args) };
+        let submitted = host.backend().submit(op_id, op, out);
+        // Call `take` even if the reply has no large value. It also closes `large`, so that the next operation cannot
+        // store a value there by accident.
+        let splice = self.large.take();
+        match submitted {
+            // As in Redis, later commands wait until a blocking command has finished.
+            Submitted::Pending(_) if op.wait_us() > 0 => {
+                self.follow(Some(Task::Exclusive), submitted, wants_reply);
+                self.note_blocked(spec, args);
+            }
+            Submitted::Pending(bytes) => {
+                self.pending_bytes += bytes;
+                self.push(State::Waiting(bytes), wants_reply);
+            }
+            _ if direct => {
+                self.sent_directly(spec, before, wants_reply);
+                if let Some(splice) = splice
+                    && wants_reply
+                {
+                    self.large_output.push(splice);
+                }
+            }
+            _ => self.push_scratch(wants_reply),
+        }
+        Ok(())
+    }
+
+    fn answer(
+        &mut self,
+        spec: &'static CommandSpec,
+        op: SessionOp,
+        args: &[&[u8]],
+        wants_reply: bool,
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
+        let mut reply = ReplyWriter::new(&mut self.scratch, self.session.proto());
+        let outcome = answer(&mut self.session, spec, op, args, &self.telemetry, host, &mut reply);
+        if outcome.is_err() {
+            self.scratch.clear();
+            self.has_run = true;
+        }
+        if op == SessionOp::Reset {
+            // The client has given up its login itself, so the next command must not take that for a revocation.
+            let _never_revoked = self.session.follow_users(host);
+        } else if !self.session.info.subscriptions.is_none() {
+            // After a login, the new user's permissions apply to the subscriptions at once.
+            self.follow_users(host);
+        }
+        match outcome? {
+            // A login turns the subscriptions of a client of Sentinel into ordinary ones.
+            Answer::Written | Answer::Handshake
+                if matches!(op, SessionOp::Auth | SessionOp::Hello)
+                    && !self.session.info.subscriptions.is_none() =>
+            {
+                self.confirm_subscriptions(host)
+            }
+            Answer::Written => self.push_scratch(wants_reply),
+            Answer::AlwaysSent => self.push_scratch(true),
+            Answer::Confirmed => self.confirm_subscriptions(host),
+            Answer::Handshake => {
+                self.push_scratch(wants_reply);
+                self.messages_after = self.next;
+            }
+            Answer::Publish(kind) => self.publish(kind, args, wants_reply, host),
+            Answer::Silent => self.scratch.clear(),
+            Answer::Close => {
+                self.push_scratch(wants_reply);
+                self.closing = true;
+            }
+            Answer::Sleep(us) => {
+                host.sleep(op_id(self.next, 0), us);
+                self.follow(Some(Task::Exclusive), None, wants_reply);
+            }
+            Answer::AwaitTable => {
+                host.await_agreement(op_id(self.next, 0));
+                self.follow(Some(Task::Exclusive), None, wants_reply);
+            }
+            Answer::Task(task) => {
+                host.perform(op_id(self.next, 0), task);
+                self.follow(Some(Task::Exclusive), None, wants_reply);
+            }
+            Answer::Swap(databases) => {
+                host.swap(op_id(self.next, 0), databases);
+                self.follow(Some(Task::Exclusive), None, wants_reply);
+            }
+            Answer::Scripting(op) => self.begin_scripting(op, args, wants_reply, host),
+            Answer::Catalog(change) => self.change_catalog(change, wants_reply, host),
+            Answer::AskNodes(request) => self.ask_nodes(request, wants_reply, host),
+            Answer::Exec => self.exec(wants_reply, host)?,
+            Answer::Watch => self.watch(args, wants_reply, host)?,
+            Answer::Translate(op) => self.translate(op, args, wants_reply, host)?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! Large values (256 KiB or more) of replies, which are kept outside the output buffer.
+
+use ringdove_commands::op::Splice;
+
+/// Large values of replies, each with its offset in the output.
+#[derive(Debug, Default)]
+pub(super) struct LargeOutput {
+    splices: Vec<Splice>,
+    bytes: usize,
+}
+
+impl LargeOutput {
+    /// The total length of the values.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a value after the others.
+    pub(super) fn push(&mut self, splice: Splice) {
+        self.bytes += splice.bytes.len();
+        self.splices.push(splice);
+    }
+
+    /// Removes all values.
+    pub(super) fn clear(&mut self) {
+        if !self.splices.is_empty() {
+            *self = LargeOutput::default();
+        }
+    }
+
+    /// The contiguous bytes from offset `at` on, in `output` with these values inserted. Empty only at the end.
+    pub(super) fn piece<'a>(&'a self, output: &'a [u8], mut at: usize) -> &'a [u8] {
+        let mut start = 0;
+        for splice in &self.splices {
+            let before = splice.at - start;
+            if at < before {
+                return &output[start + at..splice.at];
+            }
+            at -= before;
+            if at < splice.bytes.len() {
+                return &splice.bytes[at..];
+            }
+            at -= splice.bytes.len();
+            start = splice.at;
+        }
+        output.get(start + at..).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_can_be_read_from_every_offset() {
+        let mut large = LargeOutput::default();
+        for (at, bytes) in [(0, "AB"), (2, "CDE"), (2, "F"), (4, "G")] {
+            large.push(Splice { at, bytes: bytes.into() });
+        }
+        let (output, whole) = (b"abcd", b"ABabCDEFcdG");
+        for from in 0..=whole.len() {
+            let (mut at, mut taken) = (from, Vec::new());
+            while !large.piece(output, at).is_empty() {
+                taken.extend_from_slice(large.piece(output, at));
+                at = from + taken.len();
+            }
+            assert_eq!(taken, whole[from..]);
+        }
+        assert_eq!(large.bytes(), 7);
+        large.clear();
+        assert_eq!(large.piece(output, 1), b"bcd");
+    }
+}

@@ -1,0 +1,50 @@
+//! Begins EVAL, EVALSHA and FCALL for a Redis client.
+
+use super::task::Task;
+use super::{Pipeline, op_id};
+use crate::calls::ScriptRequest;
+use crate::{Host, cluster};
+use ringdove_commands::command::{CommandError, CommandSpec};
+use ringdove_commands::op::Submitted;
+use ringdove_core::ids::Slot;
+
+impl Pipeline {
+    /// Describes the operation of the command that is about to begin.
+    pub(super) fn script_request(&self, slot: Option<Slot>) -> ScriptRequest {
+        let (map, proto) = (self.session.info.map, self.session.proto());
+        ScriptRequest {
+            op_id: op_id(self.next, 0),
+            slot,
+            map,
+            proto,
+            exactly_once: None,
+            user: self.session.login.restricted.clone(),
+        }
+    }
+
+    /// Like [`Pipeline::follow`], for an operation that may run scripts. A script that is redirected takes another route.
+    pub(super) fn follow_script(&mut self, submitted: Submitted, wants_reply: bool, host: &impl Host) {
+        self.note_script_reply(&self.scratch, host);
+        self.follow(self.scripts.may_redirect().then_some(Task::Exclusive), submitted, wants_reply);
+    }
+
+    pub(super) fn begin_script(
+        &mut self,
+        spec: &CommandSpec,
+        slot: Option<Slot>,
+        args: &[&[u8]],
+        wants_reply: bool,
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
+        if let Some(slot) = slot
+            && let Some(address) = self.redirect(slot.partition(host.table().settings.partitions), host)
+            && spec.keys.of(args).next().is_some()
+        {
+            return Err(cluster::moved(slot, address));
+        }
+        let request = self.script_request(slot);
+        let submitted = self.scripts.send_script(request, spec, args, host.backend(), &mut self.scratch)?;
+        self.follow_script(submitted, wants_reply, host);
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! Runs commands in steps, one at a time: transactions that need more than one operation on one partition, and the SCRIPT
+//! and FUNCTION commands that replace code.
+//!
+//! A primary looks code up when it runs a script. A command that removes or replaces code therefore waits until all
+//! earlier commands have replied, and later commands wait for its reply.
+//!
+//! The catalog belongs to no partition, so a transaction cannot change it atomically with keys. The SCRIPT and FUNCTION
+//! commands that precede a transaction's last script run first. The partition then runs the other commands atomically.
+//! The remaining SCRIPT and FUNCTION commands run last, unless the partition has refused the transaction. Other
+//! commands about the server, such as INFO, follow after that (see `Split`).
+
+use super::task::{Progress, Task};
+use super::transactions::Split;
+use super::{Pipeline, op_id};
+use crate::transaction::{Destination, Transaction, is_server_command};
+use crate::{Backend, CatalogCommand, CatalogUpdate, Host, OpId, catalog};
+use ringdove_commands::command::{
+    CatalogOp, CommandError, CommandList, Flags, Route, ScriptingOp, SessionOp, resolve,
+};
+use ringdove_commands::op::Submitted;
+use ringdove_core::catalog::CatalogChange;
+use ringdove_core::outcome::OpOutcome;
+use ringdove_core::resp::{ReplyWriter, reply_len};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The maximum number of SCRIPT and FUNCTION commands in a transaction with keys or scripts. Their replies are held
+/// together, and each reply may contain all libraries.
+const STEPS_MAX: usize = 128;
+
+const BETWEEN_SCRIPTS: &str = "EXECABORT A transaction cannot remove or replace code between two of its scripts: send that \
+                               SCRIPT or FUNCTION command first, last, or outside the transaction";
+const BEFORE_WATCHED: &str = "EXECABORT A transaction that watches keys cannot flush scripts or change functions before \
+                              it runs a script: send that command before MULTI";
+
+/// A command that runs in steps, one at a time, after all earlier commands have replied.
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    remaining: VecDeque<Step>,
+    /// The replies to SCRIPT and FUNCTION, by their positions in the transaction.
+    replies: BTreeMap<usize, Vec<u8>>,
+    /// The partition's reply to the transaction.
+    exec_reply: Option<Vec<u8>>,
+    /// All commands of the transaction, if the connection has to run some of them afterwards.
+    unfinished: Option<CommandList>,
+}
+
+#[derive(Debug)]
+enum Step {
+    /// `command` holds one SCRIPT or FUNCTION command.
+    Scripting { position: usize, op: ScriptingOp, command: CommandList },
+    /// The transaction, with PING in place of each command that the partition does not run.
+    Exec(Transaction, Destination),
+}
+
+impl Step {
+    fn scripting(position: usize, op: ScriptingOp, args: &[&[u8]]) -> Step {
+        let mut command = CommandList::default();
+        command.push(args);
+        Step::Scripting { position, op, command }
+    }
+
+    /// Refuses a step that would have a visibly different effect if it ran before the transaction.
+    fn check_early(&self, follows_script: bool, is_watching: bool) -> Result<(), CommandError> {
+        let Step::Scripting { op, command, .. } = self else { return Ok(()) };
+        let only_adds = *op == ScriptingOp::Catalog(CatalogOp::FunctionLoad)
+            && command.next(&mut 0).is_some_and(|args| args.len() == 3);
+        match op.redefines() {
+            true if is_watching => Err(CommandError::Text(BEFORE_WATCHED.to_owned())),
+            true if follows_script && !only_adds => Err(CommandError::Text(BETWEEN_SCRIPTS.to_owned())),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Steps {
+    /// Divides a transaction that contains commands about scripts, functions or the server into steps.
+    pub(super) fn of_transaction(
+        mut transaction: Transaction,
+        destination: Destination,
+    ) -> Result<Steps, CommandError> {
+        let commands = std::mem::take(&mut transaction.commands);
+        let (mut steps, mut later) = (VecDeque::new(), VecDeque::<Step>::new());
+        let (mut at, mut follows_script) = (0, false);
+        while let Some(args) = commands.next(&mut at) {
+            match resolve(&args)?.route {
+                Route::Session(SessionOp::Scripting(op)) => {
+                    if steps.len() + later.len() == STEPS_MAX {
+                        return Err(CommandError::Text(format!(
+                            "EXECABORT A transaction with keys or scripts may have at most {STEPS_MAX} SCRIPT and FUNCTION commands"
+                        )));
+                    }
+                    later.push_back(Step::scripting(transaction.commands.len(), op, &args));
+                    transaction.commands.push(&[b"PING"]);
+                    continue;
+                }
+                route if is_server_command(route) => {
+                    transaction.commands.push(&[b"PING"]);
+                    continue;
+                }
+                Route::Script(_) => {
+                    let is_watching = !transaction.watched.is_empty();
+                    later.iter().try_for_each(|step| step.check_early(follows_script, is_watching))?;
+                    steps.append(&mut later);
+                    follows_script = true;
+                }
+                _ => {}
+            }
+            transaction.commands.push(&args);
+        }
+        let unfinished = transaction.has_server_commands.then_some(commands);
+        steps.push_back(Step::Exec(transaction, destination));
+        steps.append(&mut later);
+        Ok(Steps { remaining: steps, unfinished, ..Steps::default() })
+    }
+
+    /// Combines the replies of all steps.
+    fn into_reply(mut self) -> Vec<u8> {
+        let Some(reply) = self.exec_reply else { return self.replies.into_values().flatten().collect() };
+        let (head, mut rest) = reply.split_at(header_len(&reply));
+        let (mut whole, mut position) = (head.to_vec(), 0);
+        while !self.replies.is_empty()
+            && let Some(length) = reply_len(rest)
+        {
+            whole.extend_from_slice(self.replies.remove(&position).as_deref().unwrap_or(&rest[..length]));
+            (rest, position) = (&rest[length..], position + 1);
+        }
+        whole.extend_from_slice(rest);
+        whole
+    }
+}
+
+/// The length of the first line of a reply.
+pub(super) fn header_len(reply: &[u8]) -> usize {
+    reply.iter().position(|&byte| byte == b'\n').map_or(reply.len(), |at| at + 1)
+}
+
+impl Pipeline {
+    /// Begins a subcommand of SCRIPT or FUNCTION.
+    pub(super) fn begin_scripting(
+        &mut self,
+        op: ScriptingOp,
+        args: &[&[u8]],
+        wants_reply: bool,
+        host: &mut impl Host,
+    ) {
+        if op.redefines() && !self.pending.is_empty() {
+            let steps = VecDeque::from([Step::scripting(0, op, args)]);
+            return self.begin_task(
+                Task::Steps(Steps { remaining: steps, ..Steps::default() }),
+                wants_reply,
+                host,
+            );
+        }
+        let (op_id, proto) = (op_id(self.next, 0), self.session.proto());
+        let submitted = catalog::submit(op_id, op, args, proto, host.backend(), &mut self.scratch);
+        // The node finds a script as soon as its SCRIPT LOAD has begun, so later commands need not wait.
+        let is_load: bool = op == ScriptingOp::Catalog(CatalogOp::ScriptLoad);
+        self.follow((!is_load).then_some(Task::Exclusive), submitted, wants_reply);
+    }
+
+    /// Begins a command that changes the catalog. Later commands wait for its reply.
+    pub(super) fn change_catalog(&mut self, change: CatalogChange, wants_reply: bool, host: &mut impl Host) {
+        let command = CatalogCommand::Update(CatalogUpdate::of(change));
+        let submitted = host.backend().use_catalog(op_id(self.next, 0), command, &mut self.scratch);
+        self.follow(Some(Task::Exclusive), submitted, wants_reply);
+    }
+
+    /// Runs steps until one has to wait. If commands of a transaction remain to be run after the last step, the reply is
+    /// only the header of the transaction's reply, and a [`Split`] adds its elements.
+    pub(super) fn run_steps(
+        &mut self,
+        steps: &mut Steps,
+        op_id: OpId,
+        wants_reply: bool,
+        host: &mut impl Host,
+        out: &mut Vec<u8>,
+    ) -> Progress {
+        let proto = self.session.proto();
+        while let Some(step) = steps.remaining.front() {
+            let submitted = match step {
+                Step::Scripting { op, command, .. } => {
+                    let args = command.next(&mut 0).expect("a step holds one command");
+                    catalog::submit(op_id, *op, &args, proto, host.backend(), &mut self.scratch)
+                }
+                Step::Exec(transaction, destination) => {
+                    self.submit_transaction(op_id, transaction, *destination, host).unwrap_or_else(|error| {
+                        ReplyWriter::new(&mut self.scratch, proto).error(&error.to_string());
+                        Submitted::Done
+                    })
+                }
+            };
+            if let Submitted::Pending(_) = submitted {
+                return Progress::Waiting(0);
+            }
+            let reply = std::mem::take(&mut self.scratch);
+            self.end_step(steps, &reply, host);
+        }
+        let unfinished: Option<CommandList> = steps.unfinished.take();
+        *out = std::mem::take(steps).into_reply();
+        if let Some(commands) = unfinished {
+            self.split = Some(Split::after_exec(commands, out.split_off(header_len(out)), wants_reply));
+        }
+        Progress::Done(OpOutcome::Answered)
+    }
+
+    /// Stores the reply to the current step.
+    pub(super) fn end_step(&self, steps: &mut Steps, reply: &[u8], host: &mut impl Host) {
+        match steps.remaining.pop_front() {
+            Some(Step::Scripting { position, .. }) => drop(steps.replies.insert(position, reply.to_vec())),
+            // An error, or null because a watched key has changed.
+            Some(Step::Exec(..)) if !reply.starts_with(b"*") || reply.starts_with(b"*-") => {
+                *steps = Steps { exec_reply: Some(reply.to_vec()), ..Steps::default() };
+            }
+            Some(Step::Exec(transaction, _)) if transaction.flags.has(Flags::PUBSUB) => {
+                steps.exec_reply = Some(self.publish_all(&transaction.commands, reply, host));
+            }
+            Some(Step::Exec(..)) => steps.exec_reply = Some(reply.to_vec()),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Commands that need more than the reply to one operation, and their order among a connection's commands.
+//!
+//! Operations on one partition keep their order because they take the same route, so most commands begin without waiting
+//! for each other. Any other command is a [`Task`], and [`Task::order`] alone decides what it waits for and what waits for it.
+
+use super::blocked::Blocked;
+use super::olric::Translated;
+use super::steps::Steps;
+use super::{Pending, Pipeline, State, op_id};
+use crate::backend::{Backend, ClusterRequest};
+use crate::calls::FanOut;
+use crate::host::{Host, OpId};
+use ringdove_commands::op::Submitted;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::OpOutcome;
+
+/// The work of a pending command.
+#[derive(Debug)]
+pub(super) enum Task {
+    /// Waits for one reply, which later commands might otherwise overtake. Examples are BLPOP and SWAPDB.
+    Exclusive,
+    /// Runs several operations, or one distributed transaction.
+    FanOut(FanOut),
+    /// WATCH waits for the versions of this many keys, which arrive in parts if the keys are in several slots.
+    Watch(usize, Option<FanOut>),
+    /// Runs an Olric command.
+    Olric(Translated),
+    /// Waits until the other nodes have noted a change of subscriptions, and then sends this reply.
+    Confirm(Vec<u8>),
+    /// Waits for the answers of all nodes.
+    Ask(ClusterRequest),
+    /// Runs a transaction, or a change of scripts, in steps.
+    Steps(Steps),
+}
+
+/// How a task is ordered among the commands of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    /// The task runs beside the other commands.
+    Free,
+    /// No later command begins.
+    HoldsBack,
+    /// The task starts once all earlier commands have replied, and no later command begins.
+    Alone,
+}
+
+impl Task {
+    fn order(&self) -> Order {
+        match self {
+            // A distributed transaction reaches its partitions through its coordinator, not by the connection's routes.
+            Task::Steps(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_)) => Order::Alone,
+            Task::FanOut(fan_out) if !fan_out.has_more() => Order::Free,
+            Task::Olric(translated) if !translated.has_later_steps => Order::Free,
+            Task::Confirm(_) => Order::Free,
+            Task::Exclusive | Task::FanOut(_) | Task::Watch(..) | Task::Olric(_) | Task::Ask(_) => {
+                Order::HoldsBack
+            }
+        }
+    }
+}
+
+/// A task in the queue of pending commands.
+#[derive(Debug)]
+pub(super) struct Running {
+    pub task: Task,
+    /// The bytes of the reply that the node or the task already holds.
+    pub bytes: usize,
+    /// Set if the command may wait for a key.
+    pub blocked: Option<Blocked>,
+    has_started: bool,
+    /// Lets later commands overtake the task. Only a mutant does so.
+    is_overtaken: bool,
+}
+
+/// The state of a task after it has started, or has received a reply.
+pub(super) enum Progress {
+    /// The task waits, and this many bytes of its reply are held.
+    Waiting(usize),
+    /// The reply has been appended to the output.
+    Done(OpOutcome),
+}
+
+impl From<Option<OpOutcome>> for Progress {
+    fn from(outcome: Option<OpOutcome>) -> Progress {
+        outcome.map_or(Progress::Waiting(0), Progress::Done)
+    }
+}
+
+impl From<Submitted> for Progress {
+    fn from(submitted: Submitted) -> Progress {
+        if let Submitted::Pending(bytes) = submitted {
+            Progress::Waiting(bytes)
+        } else {
+            submitted.outcome().into()
+        }
+    }
+}
+
+impl Pipeline {
+    /// The last pending command, if it is a task.
+    #[inline(always)]
+    pub(super) fn last_task(&self) -> Option<&Running> {
+        if let Some(Pending { state: State::Task(running), .. }) = self.pending.back() {
+            Some(running)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the next command has to wait for a task. No command begins after such a task, so it is the last one.
+    #[inline(always)]
+    pub(super) fn is_barred(&self) -> bool {
+        self.last_task().is_some_and(Running::holds_back)
+    }
+
+    /// Begins a task, now or when the earlier commands have replied.
+    pub(super) fn begin_task(&mut self, mut task: Task, wants_reply: bool, host: &mut impl Host) {
+        let has_started: bool = self.pending.is_empty() || task.order() != Order::Alone;
+        let mut reply: Vec<u8> = std::mem::take(&mut self.scratch);
+        let progress: Progress = match has_started {
+            true => self.start(&mut task, op_id(self.next, 0), wants_reply, host, &mut reply),
+            false => Progress::Waiting(0),
+        };
+        self.scratch = reply;
+        let is_overtaken: bool = has_started
+            && task.order() == Order::Alone
+            && host.backend().mutation().is(Mutant::OvertakeTransaction);
+        let is_done: bool = matches!(progress, Progress::Done(_));
+        self.follow(Some(task), progress, wants_reply);
+        match self.pending.back_mut() {
+            _ if is_done => drop(self.resume_split(host)),
+            Some(Pending { state: State::Task(running), .. }) => {
+                (running.has_started, running.is_overtaken) = (has_started, is_overtaken)
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends the reply in `scratch` if a command that has just started is done, and otherwise queues the command. Without a
+    /// task, the command waits for one operation.
+    pub(super) fn follow(&mut self, task: Option<Task>, progress: impl Into<Progress>, wants_reply: bool) {
+        let Progress::Waiting(bytes) = progress.into() else { return self.push_scratch(wants_reply) };
+        let running = |task: Task| {
+            Box::new(Running { task, bytes, blocked: None, has_started: true, is_overtaken: false })
+        };
+        self.pending_bytes += bytes;
+        self.push(task.map(running).map_or(State::Waiting(bytes), State::Task), wants_reply);
+    }
+
+    /// Submits the first operations of a task.
+    fn start(
+        &mut self,
+        task: &mut Task,
+        op_id: OpId,
+        wants_reply: bool,
+        host: &mut impl Host,
+        out: &mut Vec<u8>,
+    ) -> Progress {
+        let progress: Progress = match task {
+            Task::FanOut(fan_out) => fan_out.start(host.backend(), out).into(),
+            Task::Steps(steps) => self.run_steps(steps, op_id, wants_reply, host, out),
+            // The other tasks are created when their first operation has been submitted.
+            _ => Progress::Waiting(0),
+        };
+        self.note_script_reply(out, host);
+        progress
+    }
+
+    /// Passes the reply to one of its operations to the task of `pending[at]`.
+    pub(super) fn on_reply(
+        &mut self,
+        at: usize,
+        task: &mut Task,
+        answer: (OpId, OpOutcome, &[u8]),
+        host: &mut impl Host,
+        out: &mut Vec<u8>,
+    ) -> Progress {
+        let (op_id, outcome, reply) = answer;
+        match task {
+            Task::Exclusive => out.extend_from_slice(reply),
+            Task::FanOut(fan_out) => return fan_out.take(op_id, outcome, reply, host.backend(), out).into(),
+            Task::Watch(count, None) => *out = self.session.take_versions(*count, reply),
+            Task::Watch(count, Some(fan_out)) => {
+                match fan_out.take(op_id, outcome, reply, host.backend(), out) {
+                    Some(_) => *out = self.session.take_versions(*count, out),
+                    None => return Progress::Waiting(0),
+                }
+            }
+            Task::Olric(translated) => return translated.take(answer, host, out),
+            Task::Confirm(confirmations) => out.append(confirmations),
+            Task::Ask(request) => {
+                self.end_request(request, !reply.starts_with(b"-"));
+                out.extend_from_slice(reply);
+            }
+            Task::Steps(steps) => {
+                self.end_step(steps, reply, host);
+                return self.run_steps(steps, op_id, self.pending[at].wants_reply, host, out);
+            }
+        }
+        Progress::Done(outcome)
+    }
+
+    /// Starts the first pending command, if it is a task that has waited for the earlier ones.
+    #[inline]
+    pub(super) fn start_first(&mut self, host: &mut impl Host) {
+        if let Some(Pending { state: State::Task(running), wants_reply, .. }) = self.pending.front_mut()
+            && !std::mem::replace(&mut running.has_started, true)
+        {
+            let (wants_reply, first) = (*wants_reply, op_id(self.next - self.pending.len() as u64, 0));
+            self.advance_task(0, host, |pipeline, task, host, out| {
+                pipeline.start(task, first, wants_reply, host, out)
+            });
+        }
+    }
+
+    /// Lets the task of `pending[at]` take a step, and stores its reply if that ends the task.
+    #[inline(never)]
+    pub(super) fn advance_task<H: Host>(
+        &mut self,
+        at: usize,
+        host: &mut H,
+        step: impl FnOnce(&mut Pipeline, &mut Task, &mut H, &mut Vec<u8>) -> Progress,
+    ) {
+        let State::Task(mut running) = std::mem::replace(&mut self.pending[at].state, State::Waiting(0))
+        else {
+            unreachable!("the caller has found a task");
+        };
+        self.pending_bytes -= running.bytes;
+        let mut reply: Vec<u8> = Vec::new();
+        match (step(self, &mut running.task, host, &mut reply), running.blocked.take()) {
+            (Progress::Waiting(bytes), blocked) => {
+                self.pending_bytes += bytes;
+                (running.bytes, running.blocked) = (bytes, blocked);
+                self.pending[at].state = State::Task(running);
+            }
+            (Progress::Done(_), None) => self.store_reply(at, &reply, host.now()),
+            (Progress::Done(outcome), Some(blocked)) => self.end_blocked(at, blocked, (outcome, reply), host),
+        }
+    }
+}
+
+impl Running {
+    #[inline(never)]
+    fn holds_back(&self) -> bool {
+        self.task.order() != Order::Free && !self.is_overtaken
+    }
+}

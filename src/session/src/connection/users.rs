@@ -1,0 +1,73 @@
+//! Applies changes of the users to a connection. The connection is closed if its user has lost access.
+
+use super::{Connection, Pipeline};
+use crate::Host;
+use crate::acl::Revoked;
+use crate::hooks::Hooks;
+use ringdove_commands::command::{CommandError, CommandSpec};
+
+impl Connection {
+    /// Adopts the current permissions of the client's user. [`process`](Connection::process) does so itself. A driver
+    /// must call this before it puts messages into the output, and must process every connection when the users change.
+    #[inline(always)]
+    pub fn follow_users(&mut self, host: &mut impl Host) {
+        self.pipeline.follow_users(host);
+    }
+}
+
+impl Pipeline {
+    #[inline(always)]
+    pub(super) fn follow_users(&mut self, host: &mut impl Host) {
+        if !self.session.login.is_current(host.table()) {
+            self.verify_login(host);
+        }
+    }
+
+    #[cold]
+    fn verify_login(&mut self, host: &mut impl Host) {
+        let is_busy = self.session.is_authenticated() && (!self.pending.is_empty() || self.split.is_some());
+        // The commands of a client that now has to authenticate must not continue.
+        if self.session.follow_users(host) == Err(Revoked) || (is_busy && !self.session.is_authenticated()) {
+            self.revoke(host);
+        } else {
+            self.check_blocked(host);
+        }
+    }
+
+    /// Closes the connection. A client whose own ACL command has caused this still gets the reply to that command.
+    #[cold]
+    fn revoke(&mut self, host: &mut impl Host) {
+        (self.closing, self.split) = (true, None);
+        if !self.pending.iter().all(|pending| pending.name.starts_with("acl|")) || self.pending.is_empty() {
+            host.kill(self.session.info.id);
+        }
+    }
+
+    /// Refuses a command that the client's user may not run.
+    pub(super) fn check_user(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
+        if !self.session.hooks.has(Hooks::RESTRICTED) {
+            return Ok(());
+        }
+        // An earlier command from the same input may have been AUTH or RESET.
+        self.follow_users(host);
+        if self.closing {
+            return Err(CommandError::Text(
+                "NOPERM The user of this connection has lost its access".to_owned(),
+            ));
+        }
+        self.session.check_user(spec, args, &self.telemetry, host)
+    }
+
+    /// Examines the reply to a command that may have run a script.
+    #[inline]
+    pub(super) fn note_script_reply(&self, reply: &[u8], host: &impl Host) {
+        if self.session.hooks.has(Hooks::RESTRICTED) {
+            self.session.log_script_denial(reply, &self.telemetry, host.now());
+        }
+    }
+}

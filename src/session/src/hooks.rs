@@ -1,0 +1,36 @@
+//! The features that have to see each command of a connection before the command runs.
+
+/// The set of such features that apply to a connection. While the set is empty, commands take the fast path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hooks(u8);
+
+impl Hooks {
+    /// The connection's user may not run every command on every key and channel.
+    pub const RESTRICTED: Hooks = Hooks(1);
+    /// The client has turned CLIENT TRACKING on.
+    pub const TRACKING: Hooks = Hooks(1 << 1);
+    /// A client of some node has sent MONITOR.
+    pub const MONITORED: Hooks = Hooks(1 << 2);
+    /// CLIENT PAUSE is in effect.
+    pub const PAUSED: Hooks = Hooks(1 << 3);
+    /// The tracking client has sent CLIENT CACHING for its next command.
+    pub const CACHING: Hooks = Hooks(1 << 7);
+
+    /// Whether the set has any member.
+    #[inline(always)]
+    pub fn any(self) -> bool {
+        self.0 != 0
+    }
+
+    /// Whether the set contains `hook`.
+    #[inline]
+    pub fn has(self, hook: Hooks) -> bool {
+        self.0 & hook.0 != 0
+    }
+
+    /// Adds or removes `hook`.
+    #[inline]
+    pub fn set(&mut self, hook: Hooks, is_on: bool) {
+        self.0 = if is_on { self.0 | hook.0 } else { self.0 & !hook.0 };
+    }
+}

@@ -1,0 +1,81 @@
+//! The front end of a node, without the sockets: it turns requests into commands, and their results into replies.
+//!
+//! - `calls.rs` is shared by all kinds of clients. It runs commands at their partitions, and combines the replies if a
+//!   command is split into parts. [`Calls`] tracks the commands of a QUIC client or an embedding program.
+//! - `catalog.rs`, which all kinds of clients share too, has the commands SCRIPT and FUNCTION.
+//! - [`Connection`] turns the bytes of a Redis client into commands, and their replies into bytes. It keeps the replies
+//!   in order and enforces the connection's limits.
+//! - [`Session`] is the server's state for a client: protocol, name, authentication.
+//! - [`Backend`] runs commands. The engine's `EngineSink` implements this trait.
+//! - [`NodeInfo`] and [`Host`] provide everything else that a connection needs from its node. A driver implements them.
+//!
+//! Commands about the connection, the server or the cluster are answered here. All others go to partitions through
+//! [`Backend::submit`].
+//!
+//! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
+//! generators. It receives time and entropy as arguments, and returns its results as values.
+#![forbid(unsafe_code)]
+#![deny(missing_docs)]
+
+mod acl;
+mod administration;
+mod answer;
+mod backend;
+mod batch;
+mod calls;
+mod catalog;
+mod client;
+#[cfg(test)]
+mod client_tests;
+mod cluster;
+#[cfg(test)]
+mod command_tests;
+mod config;
+mod connection;
+mod hello;
+mod hooks;
+mod host;
+mod info;
+mod keyspace;
+#[cfg(test)]
+mod large_value_tests;
+#[cfg(test)]
+mod limit_tests;
+mod monitoring;
+#[cfg(test)]
+mod monitoring_tests;
+mod olric;
+mod pubsub;
+#[cfg(test)]
+mod pubsub_tests;
+mod script_cache;
+pub mod sentinel;
+mod state;
+pub mod telemetry;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+mod tracking;
+mod transaction;
+#[cfg(test)]
+mod transaction_tests;
+#[cfg(test)]
+mod turn_tests;
+
+pub use acl::{AclLog, Denials, NO_ACL_FILE, UsersState};
+pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
+pub use calls::{Call, Calls};
+pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
+pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};
+pub use connection::{Connection, ConnectionLimits};
+pub use host::{
+    ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,
+    Stats, Submitted,
+};
+pub use host::{NodeTask, SaveStats};
+pub use keyspace::{KeyCounts, PartialInfo};
+pub use ringdove_commands::command::ServerMode;
+pub use script_cache::{ScriptCache, ScriptLocation};
+pub use state::Session;
+pub use telemetry::Telemetry;

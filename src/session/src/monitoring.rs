@@ -1,0 +1,195 @@
+//! The commands that monitoring tools send when they connect and at each scrape, except INFO. A command for a feature
+//! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
+
+use super::host::{Host, NodeInfo};
+use super::telemetry::{SlowCommand, Telemetry};
+use ringdove_commands::command::{CommandError, SessionOp};
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+
+/// Number of entries that SLOWLOG GET shows by default.
+const SLOW_SHOWN: usize = 10;
+/// MEMORY DOCTOR reports an overhead if the process uses more than this many bytes per byte of entries.
+const OVERHEAD_RATIO: f64 = 1.5;
+/// MEMORY DOCTOR ignores an overhead up to this, in bytes.
+const OVERHEAD_BYTES: u64 = 64 << 20;
+
+/// Answers a monitoring command.
+pub(crate) fn monitoring(
+    op: SessionOp,
+    args: &[&[u8]],
+    telemetry: &Telemetry,
+    host: &impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    use SessionOp as Op;
+    match op {
+        Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => reply.array(0),
+        Op::LastSave => reply.count(host.stats().saves.last_s.unwrap_or(telemetry.started_s())),
+        // No events are recorded, so there is nothing to reset.
+        Op::LatencyReset => reply.integer(0),
+        Op::LatencyGraph => {
+            let event = String::from_utf8_lossy(args[2]);
+            return Err(CommandError::err(format_args!("No samples available for event '{event}'")));
+        }
+        Op::LatencyDoctor => reply.verbatim(
+            b"Latency events are not recorded. SLOWLOG GET has the commands that took long, INFO latencystats and \
+              LATENCY HISTOGRAM have the latencies of all.\n",
+        ),
+        Op::LatencyHistogram => histogram(&args[2..], telemetry, reply),
+        // Each node is the primary of some partitions and a replica of others, which Redis's model cannot express.
+        Op::Role => {
+            reply.array(3);
+            reply.bulk(b"master");
+            reply.integer(0);
+            reply.array(0);
+        }
+        Op::SlowlogGet => slow_commands(&args[2..], telemetry, reply)?,
+        Op::SlowlogLen => reply.integer(telemetry.with_slow(|slow| slow.entries().len()) as i64),
+        Op::SlowlogReset => {
+            telemetry.forget_slow();
+            reply.ok();
+        }
+        Op::MemoryDoctor => reply.verbatim(diagnosis(host).as_bytes()),
+        Op::MemoryMallocStats => reply.verbatim(b"Stats not supported for the current allocator"),
+        // Freed memory is returned every second anyway.
+        Op::MemoryPurge => reply.ok(),
+        Op::MemoryStats => memory_stats(host, reply),
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(())
+}
+
+fn slow_commands(
+    args: &[&[u8]],
+    telemetry: &Telemetry,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    let count = match args {
+        [] => SLOW_SHOWN,
+        [count] => match parse_integer(count) {
+            Some(-1) => usize::MAX,
+            Some(count) if count >= 0 => count as usize,
+            _ => return Err(CommandError::err("count should be greater than or equal to -1")),
+        },
+        _ => return Err(CommandError::Syntax),
+    };
+    telemetry.with_slow(|slow| {
+        reply.array(slow.entries().len().min(count));
+        for SlowCommand { id, began_s, us, args, client, client_name } in slow.entries().take(count) {
+            reply.array(6);
+            reply.count(*id);
+            reply.count(*began_s);
+            reply.count(*us);
+            reply.array(args.len());
+            args.iter().for_each(|arg| reply.bulk(arg));
+            reply.bulk(client.to_string().as_bytes());
+            reply.bulk(client_name.as_bytes());
+        }
+    });
+    Ok(())
+}
+
+/// Writes the reply to LATENCY HISTOGRAM for the named commands, or for all commands if `names` is empty.
+fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>) {
+    let is_wanted = |name: &str| {
+        let container = name.split('|').next().unwrap_or_default();
+        let names_it = |wanted: &&[u8]| {
+            [name, container].iter().any(|name| wanted.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        names.is_empty() || names.iter().any(names_it)
+    };
+    let commands = telemetry.commands().by_name;
+    let commands: Vec<_> =
+        commands.iter().filter(|(name, figures)| figures.calls() > 0 && is_wanted(name)).collect();
+    reply.map(commands.len());
+    for (name, figures) in commands {
+        reply.bulk(name.as_bytes());
+        reply.map(2);
+        reply.bulk(b"calls");
+        reply.count(figures.calls());
+        reply.bulk(b"histogram_usec");
+        let doublings = figures.durations.doublings();
+        reply.map(doublings.len());
+        for (us, count) in doublings {
+            reply.count(us);
+            reply.count(count);
+        }
+    }
+}
+
+fn ratio(part: u64, whole: u64) -> f64 {
+    part as f64 / whole.max(1) as f64
+}
+
+/// Returns the report of MEMORY DOCTOR.
+fn diagnosis(node_info: &impl NodeInfo) -> String {
+    let stats = node_info.stats();
+    let (used, resident, max) =
+        (stats.memory_used_bytes, stats.memory_resident_bytes, stats.memory_max_bytes);
+    let mut found = String::new();
+    if max > 0 && ratio(used, max) > 0.9 {
+        found.push_str(&format!(
+            "Memory is nearly full: entries take {used} of {max} bytes; beyond that, maxmemory-policy {} applies.\n",
+            stats.memory_policy
+        ));
+    }
+    let overhead = resident.saturating_sub(used);
+    if overhead > OVERHEAD_BYTES && ratio(resident, used) > OVERHEAD_RATIO {
+        found.push_str(&format!(
+            "The process has {overhead} bytes more than its entries take: buffers of clients and links, and memory of \
+             deleted entries that is still to be given back.\n"
+        ));
+    }
+    if found.is_empty() { "No memory problem was found.\n".to_owned() } else { found }
+}
+
+/// MEMORY STATS: the fields of Redis. Fields that have no counterpart in ringdove are zero.
+fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let stats = node_info.stats();
+    let (used, resident) = (stats.memory_used_bytes, stats.memory_resident_bytes);
+    let peak = stats.memory_peak_bytes.max(used);
+    let mut client_bytes = 0;
+    node_info.clients(&mut |client| client_bytes += (client.input_bytes + client.output_bytes) as u64);
+    let catalog = &node_info.table().catalog;
+    let integers = [
+        ("peak.allocated", peak),
+        ("total.allocated", used),
+        ("startup.allocated", 0),
+        ("replication.backlog", 0),
+        ("clients.slaves", 0),
+        ("clients.normal", client_bytes),
+        ("cluster.links", 0),
+        ("aof.buffer", 0),
+        ("lua.caches", catalog.script_bytes() as u64 + stats.unshared_script_bytes),
+        ("functions.caches", (catalog.bytes() - catalog.script_bytes()) as u64),
+        ("overhead.total", 0),
+        ("keys.count", stats.keys),
+        ("keys.bytes-per-key", used / stats.keys.max(1)),
+        ("dataset.bytes", used),
+        ("allocator.allocated", used),
+        ("allocator.active", resident),
+        ("allocator.resident", resident),
+        ("allocator-fragmentation.bytes", resident.saturating_sub(used)),
+        ("allocator-rss.bytes", 0),
+        ("rss-overhead.bytes", 0),
+        ("fragmentation.bytes", resident.saturating_sub(used)),
+    ];
+    let doubles = [
+        ("dataset.percentage", if used > 0 { 100.0 } else { 0.0 }),
+        ("peak.percentage", ratio(used, peak) * 100.0),
+        ("allocator-fragmentation.ratio", ratio(resident, used)),
+        ("allocator-rss.ratio", 1.0),
+        ("rss-overhead.ratio", 1.0),
+        ("fragmentation", ratio(resident, used)),
+    ];
+    reply.map(integers.len() + doubles.len());
+    for (name, value) in integers {
+        reply.bulk(name.as_bytes());
+        reply.count(value);
+    }
+    for (name, value) in doubles {
+        reply.bulk(name.as_bytes());
+        reply.double(value);
+    }
+}

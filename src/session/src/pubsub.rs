@@ -1,0 +1,167 @@
+//! SUBSCRIBE, PUBSUB and related commands. (PUBLISH may have to wait for other nodes: `connection/messages.rs`.)
+
+use super::answer::Answer;
+use super::backend::ClusterRequest;
+use super::host::Host;
+use super::state::{Access, Session};
+use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp};
+use ringdove_core::clients::Question;
+use ringdove_core::limits::BATCH_BYTES_MAX;
+use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Registry, SubscribeError};
+use ringdove_core::resp::{Proto, ReplyWriter};
+
+/// The confirmations for the beginning and the end of a subscription of this kind.
+fn confirmations(kind: Kind) -> [&'static [u8]; 2] {
+    match kind {
+        Kind::Channel => [b"subscribe", b"unsubscribe"],
+        Kind::Pattern => [b"psubscribe", b"punsubscribe"],
+        Kind::Shard => [b"ssubscribe", b"sunsubscribe"],
+    }
+}
+
+/// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE: confirms each name.
+pub(crate) fn subscribe(
+    session: &mut Session,
+    kind: Kind,
+    names: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    let (sink, registry) = (session.info.id.0, host.registry());
+    // A client that has not authenticated only gets here as a client of Sentinel.
+    let is_for_sentinel = !session.is_authenticated();
+    if is_for_sentinel { registry.admit_to_sentinel(sink, names) } else { registry.admit(sink, names) }?;
+    if kind == Kind::Pattern && names.iter().any(|name| super::sentinel::is_event(name)) {
+        registry.note_sentinel_client();
+    }
+    for name in names {
+        match is_for_sentinel {
+            true => registry.subscribe_to_sentinel(sink, kind, name),
+            false => registry.subscribe(sink, kind, name),
+        }
+        confirm(session, kind, confirmations(kind)[0], Some(name), registry, reply);
+    }
+    update_access(session);
+    Ok(Answer::Confirmed)
+}
+
+/// UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE: ends the subscriptions to the given names, or all subscriptions if `names`
+/// is empty. Sends one confirmation per name. If there was no subscription to end, sends one confirmation without a
+/// name.
+pub(crate) fn unsubscribe(
+    session: &mut Session,
+    kind: Kind,
+    names: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Answer {
+    let (sink, confirmation) = (session.info.id.0, confirmations(kind)[1]);
+    let all: Vec<_> =
+        if names.is_empty() { host.registry().names_of(sink, kind).cloned().collect() } else { Vec::new() };
+    for name in all.iter().map(|name| &name[..]).chain(names.iter().copied()) {
+        host.registry().unsubscribe(sink, kind, name);
+        confirm(session, kind, confirmation, Some(name), host.registry(), reply);
+    }
+    if all.is_empty() && names.is_empty() {
+        confirm(session, kind, confirmation, None, host.registry(), reply);
+    }
+    update_access(session);
+    Answer::Confirmed
+}
+
+fn confirm(
+    session: &mut Session,
+    kind: Kind,
+    confirmation: &[u8],
+    name: Option<&[u8]>,
+    registry: &Registry,
+    reply: &mut ReplyWriter<'_>,
+) {
+    session.info.subscriptions = registry.counts(session.info.id.0);
+    reply.push(3);
+    reply.bulk(confirmation);
+    match name {
+        Some(name) => reply.bulk(name),
+        None => reply.null(),
+    }
+    reply.integer(session.info.subscriptions.reported_for(kind) as i64);
+}
+
+/// RESET: ends all subscriptions.
+pub(crate) fn end(session: &mut Session, host: &mut impl Host) {
+    host.registry().close(session.info.id.0);
+    session.info.subscriptions = Default::default();
+}
+
+/// Updates the set of commands that the client may run, after its subscriptions or its protocol have changed. RESP2
+/// doesn't distinguish messages from replies, so a RESP2 subscriber is restricted to a few commands.
+pub(crate) fn update_access(session: &mut Session) {
+    if matches!(session.access, Access::All | Access::Subscriber) {
+        session.access = if is_resp2_subscriber(session) { Access::Subscriber } else { Access::All };
+    }
+}
+
+/// Whether the client has subscriptions and uses RESP2.
+pub(crate) fn is_resp2_subscriber(session: &Session) -> bool {
+    session.info.proto == Proto::Resp2 && !session.info.subscriptions.is_none()
+}
+
+/// Whether a subscriber that uses RESP2 may run a command with this route.
+pub(crate) fn is_for_subscribers(route: Route) -> bool {
+    use SessionOp as Op;
+    matches!(route, Route::Session(Op::Subscribe(_) | Op::Unsubscribe(_) | Op::Ping | Op::Quit | Op::Reset))
+}
+
+/// The error for a command that a RESP2 subscriber may not run.
+pub(crate) fn subscriber_error(spec: &CommandSpec) -> CommandError {
+    CommandError::err(format_args!(
+        "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+        spec.name
+    ))
+}
+
+/// PING of a subscriber that uses RESP2. The reply has the form of a message.
+pub(crate) fn pong(text: &[u8], reply: &mut ReplyWriter<'_>) {
+    reply.array(2);
+    reply.bulk(b"pong");
+    reply.bulk(text);
+}
+
+/// PUBSUB CHANNELS, SHARDCHANNELS and NUMPAT: the names that have subscribers.
+pub(crate) fn names(
+    kind: Kind,
+    args: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    if args.len() > 1 {
+        return Err(CommandError::Syntax);
+    }
+    if args.first().is_some_and(|pattern| pattern.len() > NAME_BYTES_MAX) {
+        return Err(SubscribeError::NameTooLong.into());
+    }
+    Ok(ask(Question::Names(kind, args.first().map(|pattern| pattern.to_vec())), host, reply))
+}
+
+/// PUBSUB NUMSUB and SHARDNUMSUB: the number of subscribers of each channel.
+pub(crate) fn subscribers(
+    kind: Kind,
+    names: &[&[u8]],
+    host: &mut impl Host,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
+    if names.iter().map(|name| name.len()).sum::<usize>() > BATCH_BYTES_MAX {
+        return Err(CommandError::err("the names of the channels exceed 8 MiB; ask for fewer at a time"));
+    }
+    Ok(ask(Question::Subscribers(kind, names.iter().map(|name| name.to_vec()).collect()), host, reply))
+}
+
+/// Asks all nodes, unless this node only serves clients for Redis Cluster. Those clients ask each node themselves, and
+/// add up the replies.
+fn ask(question: Question, host: &mut impl Host, reply: &mut ReplyWriter<'_>) -> Answer {
+    if !host.redirects() {
+        return Answer::AskNodes(ClusterRequest::Ask(question));
+    }
+    question.write_reply(&question.answer(host.registry()).unwrap_or_default(), reply);
+    Answer::Written
+}

@@ -1,0 +1,169 @@
+//! The server's state for a client.
+
+use super::acl::Login;
+use super::hooks::Hooks;
+use super::host::{ClientInfo, ConnectionId};
+use super::pubsub;
+use super::transaction::Transaction;
+use ringdove_commands::command::{CommandError, CommandSpec, Flags};
+use ringdove_core::acl::DEFAULT_USER;
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Proto;
+use ringdove_core::time::Now;
+use std::net::SocketAddr;
+
+/// Which commands get replies, as set by CLIENT REPLY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    /// Every command gets a reply.
+    On,
+    /// No command gets a reply.
+    Off,
+    /// Every command except the next one gets a reply.
+    SkipNext,
+}
+
+/// The commands that a client may run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// The client is not authenticated, and may only run commands such as AUTH and HELLO.
+    Unauthenticated,
+    /// The client may run all commands.
+    All,
+    /// The client has sent MULTI, so most commands are queued until EXEC.
+    Transaction,
+    /// The client is a RESP2 subscriber. It may only change its subscriptions, or send PING, QUIT and RESET.
+    Subscriber,
+}
+
+impl Access {
+    fn initial(password: Option<&[u8]>) -> Access {
+        if password.is_none() { Access::All } else { Access::Unauthenticated }
+    }
+}
+
+/// The server's state for a client.
+#[derive(Debug)]
+pub struct Session {
+    /// The details that CLIENT LIST shows.
+    pub(crate) info: ClientInfo,
+    pub(crate) access: Access,
+    pub(crate) hooks: Hooks,
+    /// Whether the client has sent the password for sentinels, which gives no access to data.
+    pub(crate) has_sentinel_password: bool,
+    pub(crate) sentinel_use: super::sentinel::SentinelUse,
+    pub(crate) login: Login,
+    pub(crate) replies: ReplyMode,
+    /// Created by the first WATCH, or by the first command after MULTI.
+    pub(crate) transaction: Option<Box<Transaction>>,
+}
+
+impl Session {
+    /// Creates the session of a new client. The client is authenticated if there is no `password`.
+    pub(crate) fn new(
+        id: ConnectionId,
+        remote: SocketAddr,
+        local: SocketAddr,
+        now: Now,
+        password: Option<&[u8]>,
+    ) -> Session {
+        // An IPv4 client of an IPv6 socket is shown with its IPv4 address. IPv6 scope ids are omitted.
+        let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+        let info = ClientInfo {
+            id,
+            thread: 0,
+            remote: canonical(remote),
+            local: canonical(local),
+            user: DEFAULT_USER.to_owned(),
+            name: String::new(),
+            lib_name: String::new(),
+            lib_version: String::new(),
+            command: "NULL",
+            database: 0,
+            map: MapId(0),
+            proto: Proto::Resp2,
+            queued: None,
+            is_blocked: false,
+            no_evict: false,
+            no_touch: false,
+            read_only: false,
+            tracking: None,
+            is_redirect_broken: false,
+            is_monitor: false,
+            watched: 0,
+            commands: 0,
+            received_bytes: 0,
+            sent_bytes: 0,
+            connected_at_us: now.mono_us,
+            active_at_us: now.mono_us,
+            subscriptions: Default::default(),
+            input_bytes: 0,
+            output_bytes: 0,
+        };
+        Session {
+            info,
+            access: Access::initial(password),
+            has_sentinel_password: false,
+            sentinel_use: Default::default(),
+            hooks: Hooks::RESTRICTED,
+            login: Login::default(),
+            replies: ReplyMode::On,
+            transaction: None,
+        }
+    }
+
+    /// The protocol version that the client uses.
+    pub fn proto(&self) -> Proto {
+        self.info.proto
+    }
+
+    /// Whether the client is authenticated.
+    pub fn is_authenticated(&self) -> bool {
+        self.access != Access::Unauthenticated
+    }
+
+    /// Whether commands are queued until EXEC.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.access == Access::Transaction
+    }
+
+    /// Refuses a command that the client may not run.
+    pub(crate) fn check_access(&self, spec: &CommandSpec) -> Result<(), CommandError> {
+        match self.access {
+            Access::Unauthenticated if !spec.flags.has(Flags::NO_AUTH) => {
+                Err(CommandError::Text("NOAUTH Authentication required.".to_owned()))
+            }
+            Access::Subscriber if !pubsub::is_for_subscribers(spec.route) => {
+                Err(pubsub::subscriber_error(spec))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the next command gets a reply. Call this once per command: it ends CLIENT REPLY SKIP.
+    pub(crate) fn wants_next_reply(&mut self) -> bool {
+        match self.replies {
+            ReplyMode::On => true,
+            ReplyMode::Off => false,
+            ReplyMode::SkipNext => {
+                self.replies = ReplyMode::On;
+                false
+            }
+        }
+    }
+
+    /// RESET: restores the state after connecting, except for the name and version of the client library.
+    pub(crate) fn reset(&mut self, password: Option<&[u8]>) {
+        self.info.proto = Proto::Resp2;
+        self.info.name.clear();
+        self.info.no_evict = false;
+        self.info.read_only = false;
+        (self.info.database, self.info.map) = (0, MapId(0));
+        self.access = Access::initial(password);
+        (self.info.user, self.login) = (DEFAULT_USER.to_owned(), Login::default());
+        self.hooks.set(Hooks::RESTRICTED, true);
+        self.replies = ReplyMode::On;
+        self.has_sentinel_password = false;
+        self.transaction = None;
+    }
+}
