@@ -15,15 +15,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 11] = [
-    (Mutant::ForgetDecisionEarly, 21),
+const KNOWN_SEEDS: [(Mutant, u64); 15] = [
+    (Mutant::RepeatOvertaken, 122),
+    (Mutant::IgnoreLease, 13),
+    (Mutant::PromoteLowest, 15),
+    (Mutant::TakeSilenceForDeath, 14),
+    (Mutant::ReturnWithOldTable, 14),
+    (Mutant::ForgetDecisionEarly, 13),
     (Mutant::CountStaleAcks, 65),
     (Mutant::RaiseUnasked, 102),
-    (Mutant::ReadLockedKeys, 11),
     (Mutant::RelyOnLeavers, 8),
     (Mutant::CountMembersForVoters, 15),
     (Mutant::ScriptOnOldTable, 11),
-    (Mutant::ReplyUnsynced, 41),
+    (Mutant::ReplyUnsynced, 106),
     (Mutant::KeepEmptyCluster, 13),
     (Mutant::GiveWayWithData, 13),
     (Mutant::StandInForgets, 29),

@@ -224,7 +224,8 @@ fn distributed_transactions_survive_failovers_and_lost_messages() {
     };
 
     let (one, two) = ("TRANSACTIONS=1 FAULTS=1 WRITES=1", "TRANSACTIONS=2");
-    for bounds in [one, two, "TRANSACTIONS=1 FAULTS=2"] {
+    let stalled = "TRANSACTIONS=1 STALLS=2";
+    for bounds in [one, two, stalled, "TRANSACTIONS=1 FAULTS=2", "TRANSACTIONS=1 FAULTS=1 STALLS=1"] {
         let result = search(bounds);
         assert!(result.is_complete_and_clean(), "{bounds}:\n{}", result.report);
         println!("{bounds}: {} states", result.states());
@@ -237,6 +238,8 @@ fn distributed_transactions_survive_failovers_and_lost_messages() {
         (one, 5, "keeps_write"),
         (two, 6, "releases_locks"),
         (two, 7, "releases_locks"),
+        (stalled, 8, "releases_when_stalled"),
+        (stalled, 9, "releases_when_stalled"),
     ] {
         let report = search(&format!("{bounds} BROKEN={rule}")).report;
         let is_caught = report.contains(&format!("assertion violated {property} "));

@@ -7,15 +7,18 @@ c_decl {
 byte transactions; /* TRANSACTIONS: 1 or 2. Transaction t increments both keys, and partition t coordinates it. */
 byte faults;       /* FAULTS: the total number of failovers, timeouts and lost messages. */
 byte writes;       /* WRITES: 1 if a client also increments the key of partition 1. */
+byte stalls;       /* STALLS: how often a partition loses the replicas that acknowledgements need. */
 byte broken;       /* BROKEN: the number of one of the following broken rules. */
 
 #define VOTE_EARLY 1        /* A participant votes before its PREPARE is acknowledged. */
 #define COMMIT_EARLY 2      /* COMMIT is sent before the decision is acknowledged. */
-#define OUTCOME_UNWRITTEN 3 /* OUTCOME is answered without a write. */
+#define OUTCOME_UNWRITTEN 3 /* OUTCOME is answered without a write, also for an attempt of an earlier term. */
 #define FORGET_DECISION 4   /* The decision is deleted after the first answer to COMMIT. */
 #define FORGET_LOCKS 5      /* A new primary does not rebuild the locks. */
 #define WAIT_ANYWHERE 6     /* Every participant of a parallel attempt may wait. */
 #define QUEUE_COMMIT 7      /* COMMIT waits behind the parked operations. */
+#define STALL_REFUSES 8     /* A stalled primary refuses COMMIT and ABORT, like other writes. */
+#define OUTCOME_WRITES 9    /* OUTCOME needs a write, also for an attempt of the current term. */
 
 /* Each transaction has a parallel and a sequential attempt, with the ids 2t and 2t + 1. */
 #define IDS 4
@@ -58,9 +61,12 @@ typedef Partition {
     byte queue[QUEUE_MAX];
     byte parked;
     byte locks;           /* A set of ids. */
+    bit is_stalled;       /* The partition lacks replicas, so no write is acknowledged. */
+    byte begun;           /* The ids of the attempts that the primary has begun in its term. */
     bit remembers;        /* The reply to the client is acknowledged, so a retry does not run. */
     bit has_former;       /* A former primary exists. */
     byte former_knows;    /* The ids that the former primary coordinates. */
+    byte former_begun;    /* The ids that the former primary has begun. */
     byte former[KEYS];    /* The writes that only former primaries have; 0 for none. */
     short newer           /* The keys with acknowledged writes since the last failover. */
 }
@@ -79,7 +85,7 @@ hidden byte i, k, step, who, value, kept;
 hidden byte lost[KEYS];
 
 #define CHECK(property, condition) property = (condition); assert(property)
-hidden byte atomic_commit, applied_once, keeps_write, releases_locks;
+hidden byte atomic_commit, applied_once, keeps_write, releases_locks, releases_when_stalled;
 
 inline append(entry, content) {
     P.log[P.logged] = entry; P.stored[P.logged] = content; P.logged++
@@ -155,6 +161,9 @@ inline execute(what, attempt) {
 }
 
 #define ROOM (P.logged < LOG_MAX)
+#define MAY_WRITE (ROOM && !P.is_stalled)
+#define MAY_SETTLE (ROOM && (!P.is_stalled || (P.latest[PREPARED(id)] && broken != STALL_REFUSES)))
+#define NEEDS_NO_WRITE(begun) (broken == OUTCOME_UNWRITTEN || (((begun) & BIT(id)) && broken != OUTCOME_WRITES))
 #define IS_ASKING ((P.locks & BIT(id)) && !HAS(id, p, ABORT))
 #define H part[HOME(id)]
 
@@ -164,13 +173,13 @@ active [2 * IDS] proctype link() {
 end:
     do
     :: d_step { /* Begins an attempt, or a retry of the client. */
-        p == HOME(id) && p < transactions && phase[id] == unused &&
+        p == HOME(id) && p < transactions && phase[id] == unused && !P.is_stalled &&
             (id % 2 == 0 || (phase[id - 1] != unused && !KNOWN(id - 1) && !P.remembers)) ->
-        phase[id] = voting; asked[id] = (id % 2 -> 1 : 3); SEND(id, 0, PREPARE);
+        phase[id] = voting; P.begun = P.begun | BIT(id); asked[id] = (id % 2 -> 1 : 3); SEND(id, 0, PREPARE);
         if :: id % 2 == 0 -> SEND(id, 1, PREPARE) :: else fi
     }
     :: d_step { /* A request arrives. */
-        (HAS(id, p, PREPARE) && ROOM) -> TAKE(id, p, PREPARE);
+        (HAS(id, p, PREPARE) && MAY_WRITE) -> TAKE(id, p, PREPARE);
         if
         :: !P.locks && !P.parked -> execute(PREPARE, id)
         :: else ->
@@ -181,17 +190,17 @@ end:
         fi
     }
     :: d_step {
-        (HAS(id, p, COMMIT) && ROOM) -> TAKE(id, p, COMMIT);
+        (HAS(id, p, COMMIT) && MAY_SETTLE) -> TAKE(id, p, COMMIT);
         if :: broken == QUEUE_COMMIT && P.parked -> park(8 * id + COMMIT) :: else -> execute(COMMIT, id) fi
     }
-    :: d_step { (HAS(id, p, ABORT) && ROOM) -> TAKE(id, p, ABORT); execute(ABORT, id) }
+    :: d_step { (HAS(id, p, ABORT) && MAY_SETTLE) -> TAKE(id, p, ABORT); execute(ABORT, id) }
     :: d_step { /* The coordinator counts a vote. */
         HAS(id, p, YES) -> TAKE(id, p, YES); answered[id] = answered[id] | BIT(p);
         if :: asked[id] == 1 -> asked[id] = 3; SEND(id, 1, PREPARE) :: else fi
     }
     :: d_step { HAS(id, p, NO) -> abort(id) }
     :: d_step { /* It writes its decision, or rewrites a decision that it has found. */
-        p == HOME(id) && ROOM && ((phase[id] == voting && answered[id] == 3) || phase[id] == restored) ->
+        p == HOME(id) && MAY_WRITE && ((phase[id] == voting && answered[id] == 3) || phase[id] == restored) ->
         P.latest[DECIDED(id)] = 1; append(8 * id + DECIDE, 1); asked[id] = 0; answered[id] = 0;
         phase[id] = (broken == COMMIT_EARLY -> committing : deciding)
     }
@@ -204,24 +213,28 @@ end:
     }
     :: d_step { HAS(id, p, DONE) -> TAKE(id, p, DONE); answered[id] = answered[id] | BIT(p) }
     :: d_step {
-        p == HOME(id) && ROOM && phase[id] == committing &&
+        p == HOME(id) && MAY_WRITE && phase[id] == committing &&
             (answered[id] == 3 || (broken == FORGET_DECISION && answered[id])) ->
         P.latest[DECIDED(id)] = 0; append(8 * id + FORGET, 0); phase[id] = ended; answered[id] = 0; sent[id] = 0
     }
     :: d_step { /* OUTCOME reaches the primary. The answer "pending" changes nothing, and is left out. */
-        IS_ASKING && !KNOWN(id) && H.logged < LOG_MAX && H.log[0] != 8 * id + OUTCOME && H.log[1] != 8 * id + OUTCOME ->
+        IS_ASKING && !KNOWN(id) && (NEEDS_NO_WRITE(H.begun) ||
+            (!H.is_stalled && H.logged < LOG_MAX && H.log[0] != 8 * id + OUTCOME && H.log[1] != 8 * id + OUTCOME)) ->
         if
-        :: broken == OUTCOME_UNWRITTEN -> SEND(id, p, ABORT)
+        :: NEEDS_NO_WRITE(H.begun) -> SEND(id, p, ABORT)
         :: else -> H.log[H.logged] = 8 * id + OUTCOME; H.stored[H.logged] = p; H.logged++
         fi
     }
     :: d_step { /* OUTCOME reaches a deposed primary. */
         IS_ASKING && H.has_former && !(H.former_knows & BIT(id)) &&
-            (broken == OUTCOME_UNWRITTEN || (faults && !H.former[DECIDED(id)] && !(H.newer & BIT(DECIDED(id))))) ->
-        if :: broken == OUTCOME_UNWRITTEN -> SEND(id, p, ABORT) :: else -> H.former[DECIDED(id)] = DELETED fi
+            (NEEDS_NO_WRITE(H.former_begun) || (faults && !H.former[DECIDED(id)] && !(H.newer & BIT(DECIDED(id))))) ->
+        if :: NEEDS_NO_WRITE(H.former_begun) -> SEND(id, p, ABORT) :: else -> H.former[DECIDED(id)] = DELETED fi
     }
     :: d_step { /* The coordinator stops waiting for a vote. The request may still run, or may have run. */
         faults && phase[id] == voting && (asked[id] & ~answered[id] & BIT(p)) -> faults--; abort(id)
+    }
+    :: d_step { /* The coordinator gives up, because a stalled partition can neither vote nor store the decision. */
+        P.is_stalled && phase[id] == voting && (asked[id] & ~answered[id] & BIT(p) || p == HOME(id)) -> abort(id)
     }
     :: d_step { /* All messages are lost, and the sender times out. */
         faults && net[_pid] -> faults--; net[_pid] = 0;
@@ -248,6 +261,7 @@ inline fail_over() {
     for (k : 0 .. KEYS - 1) { P.former[k] = lost[k] }
     for (k : 0 .. QUEUE_MAX - 1) { P.queue[k] = 0 }
     P.parked = 0; P.locks = 0; P.newer = 0; P.has_former = 1; P.former_knows = 0;
+    P.former_begun = P.begun; P.begun = 0;
     for (i : 0 .. IDS - 1) {
         if :: P.acked[PREPARED(i)] && broken != FORGET_LOCKS -> P.locks = P.locks | BIT(i) :: else fi;
         if
@@ -268,11 +282,11 @@ inline fail_over() {
 
 active [2] proctype primary() {
     byte p = _pid - 2 * IDS, prefix;
-    bit reappears;
+    bit reappears, is_lasting;
 end:
     do
     :: d_step { /* The first entry of the log is acknowledged, which releases its reply. */
-        P.logged -> keep();
+        P.logged && !P.is_stalled -> keep();
         if
         :: step == PREPARE && broken != VOTE_EARLY -> reply(who, YES)
         :: step == COMMIT -> reply(who, DONE)
@@ -283,13 +297,18 @@ end:
         fi
     }
     :: d_step { /* The first parked operation runs. */
-        P.parked && ROOM && (!P.locks || P.queue[0] % 8 == COMMIT) ->
+        P.parked && MAY_WRITE && (!P.locks || P.queue[0] % 8 == COMMIT) ->
         step = P.queue[0] % 8; who = P.queue[0] / 8;
         for (k : 1 .. QUEUE_MAX - 1) { P.queue[k - 1] = P.queue[k] }
         P.queue[QUEUE_MAX - 1] = 0; P.parked--;
         execute(step, who)
     }
     :: d_step { writes && p == 1 -> writes = 0; park(WRITE) }
+    :: atomic { /* The stall lasts until the judge ends it, or else may end at any time. */
+        stalls && MAY_WRITE -> stalls--; P.is_stalled = 1;
+        if :: is_lasting = 1 :: is_lasting = 0 fi
+    }
+    :: d_step { P.is_stalled && !is_lasting -> P.is_stalled = 0 }
     :: atomic {
         faults ->
         if :: prefix = 0 :: P.logged > 0 -> prefix = 1 :: P.logged > 1 -> prefix = 2 fi;
@@ -302,10 +321,20 @@ end:
 /* Reads the settings, and checks each state in which the protocol has no step left. A failover is possible in every
  * state, so this happens after the last fault. */
 #define IS_DONE(t) (COUNT(0, t) == COUNT(1, t) && (COUNT(0, t) || !part[t].remembers))
+/* A lock may only outlast a stall if its coordinator is stalled, and needs an acknowledged write to know the outcome. */
+#define IS_UNDECIDABLE(id) (part[HOME(id)].is_stalled && \
+    (phase[id] == deciding || phase[id] == restored || (!KNOWN(id) && !(part[HOME(id)].begun & BIT(id)))))
+#define IS_EXCUSED(id) (!((part[0].locks | part[1].locks) & BIT(id)) || IS_UNDECIDABLE(id))
 active proctype judge() {
     c_code {
         now.transactions = setting("TRANSACTIONS"); now.faults = setting("FAULTS");
-        now.writes = setting("WRITES"); now.broken = setting("BROKEN");
+        now.writes = setting("WRITES"); now.stalls = setting("STALLS"); now.broken = setting("BROKEN");
+    };
+    atomic {
+        timeout;
+        CHECK(releases_when_stalled, !(part[0].is_stalled || part[1].is_stalled) ||
+            (IS_EXCUSED(0) && IS_EXCUSED(1) && IS_EXCUSED(2) && IS_EXCUSED(3)));
+        part[0].is_stalled = 0; part[1].is_stalled = 0; stalls = 0
     };
     atomic {
         timeout;

@@ -34,6 +34,8 @@ pub struct Op<'a> {
     pub may_have_run: bool,
     /// True if the reads of this operation do not count as uses of their keys (`CLIENT NO-TOUCH ON`).
     pub no_touch: bool,
+    /// True if the operation is sent for a blocking command, so that it must not run once its client has gone.
+    pub is_cancellable: bool,
     /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
@@ -112,7 +114,19 @@ impl<'a> Op<'a> {
         args: &'a [&'a [u8]],
     ) -> Op<'a> {
         let (exactly_once, may_have_run, key_hash, large) = (None, false, None, None);
-        Op { spec, partition, map, proto, exactly_once, may_have_run, no_touch: false, key_hash, args, large }
+        Op {
+            spec,
+            partition,
+            map,
+            proto,
+            exactly_once,
+            may_have_run,
+            no_touch: false,
+            is_cancellable: false,
+            key_hash,
+            args,
+            large,
+        }
     }
 
     /// How long the operation may block, in microseconds; 0 if its command is not a blocking command.
@@ -279,7 +293,7 @@ const FLAG_EXACTLY_ONCE: u8 = 2;
 const FLAG_WRITES: u8 = 4;
 const FLAG_MAY_HAVE_RUN: u8 = 8;
 const FLAG_RELAY: u8 = 16;
-/// The operation may block until a key is written.
+/// The operation may block until a key is written, or is part of a command that may.
 const FLAG_WAITS: u8 = 32;
 /// The operation is idempotent: running it again has no further effect.
 const FLAG_REPEATABLE: u8 = 64;
@@ -299,6 +313,7 @@ pub struct OpenedOp<'a> {
     exactly_once: Option<RequestTag>,
     may_have_run: bool,
     no_touch: bool,
+    is_cancellable: bool,
     args: Args<'a>,
 }
 
@@ -318,6 +333,7 @@ impl OpenedOp<'_> {
             exactly_once: self.exactly_once,
             may_have_run: self.may_have_run,
             no_touch: self.no_touch,
+            is_cancellable: self.is_cancellable,
             ..Op::new(self.spec, self.partition, self.map, self.proto, &self.args)
         }
     }
@@ -338,7 +354,7 @@ impl OwnedOp {
         flags |= if op.exactly_once.is_some() { FLAG_EXACTLY_ONCE } else { 0 };
         flags |= if op.spec.is_write() { FLAG_WRITES } else { 0 };
         flags |= if op.may_have_run { FLAG_MAY_HAVE_RUN } else { 0 };
-        flags |= if op.wait_us() > 0 { FLAG_WAITS } else { 0 };
+        flags |= if op.is_cancellable || op.wait_us() > 0 { FLAG_WAITS } else { 0 };
         flags |= if op.spec.flags.has(Flags::REPEATABLE) { FLAG_REPEATABLE } else { 0 };
         flags |= if op.no_touch { FLAG_NO_TOUCH } else { 0 };
         encoded.push(flags);
@@ -403,7 +419,7 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_WRITES)
     }
 
-    /// Whether the operation may block until a key is written.
+    /// Whether the operation belongs to a blocking command, and is cancelled when its client has gone.
     pub fn waits(self) -> bool {
         self.has(FLAG_WAITS)
     }
@@ -435,6 +451,11 @@ impl<'a> EncodedOp<'a> {
     pub fn is_transaction_step(self) -> bool {
         let opened = self.open(&DatabaseMaps::UNSWAPPED);
         opened.is_some_and(|op| op.spec.flags.has(Flags::DISTRIBUTED) && op.args[1] != b"RUN")
+    }
+
+    /// Whether the operation is a distributed transaction, or one of its steps.
+    pub fn is_distributed(self) -> bool {
+        self.open(&DatabaseMaps::UNSWAPPED).is_some_and(|op| op.spec.flags.has(Flags::DISTRIBUTED))
     }
 
     /// Whether the operation can be sent again without taking effect twice.
@@ -513,7 +534,17 @@ impl<'a> EncodedOp<'a> {
         let proto = if flags & FLAG_RESP3 != 0 { Proto::Resp3 } else { Proto::Resp2 };
         let may_have_run = flags & FLAG_MAY_HAVE_RUN != 0;
         let no_touch = flags & FLAG_NO_TOUCH != 0;
-        Some(OpenedOp { spec, partition, map, proto, exactly_once, may_have_run, no_touch, args })
+        Some(OpenedOp {
+            spec,
+            partition,
+            map,
+            proto,
+            exactly_once,
+            may_have_run,
+            no_touch,
+            is_cancellable: flags & FLAG_WAITS != 0,
+            args,
+        })
     }
 }
 

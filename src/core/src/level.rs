@@ -81,6 +81,11 @@ impl Level {
     pub const WAIT_REASONS: Level = Level(5);
     /// From this level on, the questions for a node's key counts and for a sync of its journal are ordinary queries.
     pub const SURVEYS: Level = Level(5);
+    /// From this level on, the participants of a distributed transaction agree on its time and on the latest flush, any of
+    /// them can execute its commands, and a transaction that only reads writes no locks.
+    pub const TRANSACTION_TERMS: Level = Level(5);
+    /// From this level on, a watched key's version names the map in which it was read.
+    pub const WATCHED_MAPS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -201,11 +201,16 @@ pub enum Mutant {
     ParkCommit,
     /// An aborted transaction does not wake the blocked pops of its keys.
     AbortWakesNoPop,
+    /// A read runs again after a failover, although a later write of its connection may have run.
+    RepeatOvertaken,
+    /// A transaction that only reads does not check that its partitions have kept its locks.
+    TrustReadLocks,
 }
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 45] = [
+    pub const ALL: [Mutant; 46] = [
+        Mutant::RepeatOvertaken,
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,

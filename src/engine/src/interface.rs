@@ -54,13 +54,13 @@ mod waiting;
 
 use crate::config::EngineConfig;
 use crate::context::{LaneState, NodeView};
-use crate::lane::{Gone, Lane, LaneId, LaneInput, Lanes};
+use crate::lane::{Lane, LaneId, LaneInput, Lanes};
 use crate::membership::MembershipConfig;
 use crate::node::{Node, Output};
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::peers::PeerViews;
-use crate::waiting::ReplyTo;
+use crate::waiting::{Gone, ReplyTo};
 pub use admin::Admin;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;

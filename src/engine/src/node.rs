@@ -212,7 +212,7 @@ impl Node {
         }
         let peers = &mut self.peers;
         let mut work = outbox.collect(|node, to| peers.take_output(node, to));
-        self.waiting.recall(work.to_retry.drain(..));
+        self.waiting.recall_earlier(work.to_retry.drain(..));
         self.waiting.add_steps(&mut work.steps);
         self.queues.append(&mut work);
         if let Some(failed) = work.cross_slot_script {

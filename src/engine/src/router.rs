@@ -15,7 +15,7 @@ pub(crate) mod script_tags;
 use crate::context::Refusal;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
-use crate::waiting::{ReplyTo, Ticket, WaitReason, Waiting};
+use crate::waiting::{ReplyTo, Ticket, WaitReason};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -24,6 +24,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its
 /// timeout needs this time to arrive.
 const ANSWER_US: u64 = 1_000_000;
+
+/// The connection of a relayed operation, and the hash of its key. The hash is `None` unless the operation has exactly one
+/// key. A relay may return one operation and pass the next one on, so a connection has only one relayed operation in
+/// flight for each key.
+pub(crate) type Claim = (u64, Option<u64>);
 
 /// A forwarded operation that awaits its answer.
 #[derive(Clone, Debug)]
@@ -46,6 +51,8 @@ pub struct Forwarded {
     pub is_cancelled: bool,
     /// The operation's position on its route; `None` if the operation need not keep its order.
     pub(crate) ticket: Option<Ticket>,
+    /// What later relayed operations have to wait for, if this is a relayed operation of a local client.
+    pub(crate) claim: Option<Claim>,
 }
 
 impl Forwarded {
@@ -74,6 +81,7 @@ pub struct Router {
     pub(crate) script_tags: script_tags::ScriptTags,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
+    claims: BTreeSet<(PartitionId, Claim)>,
     next_id: u64,
     /// The earliest time at which an answer can become overdue.
     due_us: u64,
@@ -100,6 +108,7 @@ impl Router {
             let partition = forwarded.partition();
             self.relayed.entry(partition).or_insert((forwarded.to, 0)).1 += 1;
         }
+        self.claims.extend(forwarded.claim.map(|claim| (forwarded.partition(), claim)));
         let kept = self.forwarded.entry(self.next_id).or_insert(forwarded);
         (self.next_id, &kept.op)
     }
@@ -120,9 +129,20 @@ impl Router {
         self.relayed.get(&partition).map(|&(over, _)| over)
     }
 
+    /// Whether an operation with this claim could overtake a relayed operation that is in flight.
+    pub(crate) fn is_claimed(&self, partition: PartitionId, (sink, key): Claim) -> bool {
+        let mut of_connection =
+            self.claims.range((partition, (sink, None))..=(partition, (sink, Some(u64::MAX))));
+        of_connection.next().is_some_and(|&(_, (_, first))| first.is_none() || key.is_none())
+            || self.claims.contains(&(partition, (sink, key)))
+    }
+
     /// Updates the counts for an operation that is no longer in flight.
     fn ended(&mut self, forwarded: &Forwarded) {
         let partition = forwarded.partition();
+        if let Some(claim) = forwarded.claim {
+            self.claims.remove(&(partition, claim));
+        }
         if forwarded.ticket.is_some() {
             self.routes.ended(partition);
         }
@@ -136,12 +156,9 @@ impl Router {
         }
     }
 
-    /// Takes all operations sent to `node`, in the order they were sent. Each comes with a flag that is false if a
-    /// retry would change the order of its connection's commands. `me` is the local node.
-    pub(crate) fn lost(&mut self, me: NodeId, node: NodeId, waiting: &Waiting) -> Vec<(Forwarded, bool)> {
-        let lost = self.take(|forwarded| forwarded.to == node);
-        let keeps_order = script_tags::keeps_order(me, &lost, waiting.iter());
-        lost.into_iter().zip(keeps_order).collect()
+    /// Takes all operations sent to `node`, in the order they were sent.
+    pub(crate) fn lost(&mut self, node: NodeId) -> Vec<Forwarded> {
+        self.take(|forwarded| forwarded.to == node)
     }
 
     /// Takes the forwarded operations whose answer is overdue, in the order they were sent.
@@ -230,6 +247,7 @@ mod tests {
             extension_us: 0,
             is_cancelled: false,
             ticket: None,
+            claim: None,
         });
         router.extend(62 * SECOND_US, primary, &[op.partition()], 30 * SECOND_US, u64::MAX);
         assert!(router.expired(70 * SECOND_US + ANSWER_US - 1).is_empty());

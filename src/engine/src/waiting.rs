@@ -16,10 +16,13 @@
 
 mod reason;
 mod reply_to;
+mod returned;
 
 pub use reason::WaitReason;
-pub use reply_to::{CallId, ReplyTo};
+pub(crate) use reply_to::Gone;
+pub use reply_to::{ReplyTo, StepId};
 
+use returned::Returned;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,6 +51,11 @@ impl Parked {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub(crate) u64);
 
+impl Ticket {
+    /// Stands in for the ticket of a blocking operation, which is the last one of its connection.
+    pub(crate) const LAST: Ticket = Ticket(u64::MAX);
+}
+
 /// The queues of one node. No map contains an empty queue.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
@@ -55,7 +63,7 @@ pub(crate) struct Waiting {
     /// The partitions at which an operation of another node has been parked since the last [`Waiting::unpark`].
     parked_for_others: BTreeSet<PartitionId>,
     held: BTreeMap<NodeId, VecDeque<Parked>>,
-    returned: BTreeMap<PartitionId, BTreeMap<Ticket, Parked>>,
+    returned: BTreeMap<PartitionId, Returned>,
     recalled: VecDeque<Parked>,
     steps: VecDeque<Parked>,
     /// The number of operations in `parked`, `held` and `returned`.
@@ -71,7 +79,7 @@ impl Waiting {
     /// All operations that wait beyond the current input.
     pub fn iter(&self) -> impl Iterator<Item = &Parked> {
         let queues = self.parked.values().chain(self.held.values()).flatten();
-        queues.chain(self.returned.values().flat_map(BTreeMap::values))
+        queues.chain(self.returned.values().flat_map(|returned| returned.operations.values()))
     }
 
     /// Whether operations wait only for the end of the current input.
@@ -80,12 +88,20 @@ impl Waiting {
         !self.recalled.is_empty() || self.has_steps()
     }
 
-    /// Removes the blocking operations whose requesters are gone. Blocking operations have no tickets, so none of them is
-    /// in `returned`.
+    /// Removes the operations of blocking commands whose requesters are gone.
     pub fn take_cancelled(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<Parked> {
         let mut taken: Vec<Parked> = Vec::new();
+        let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
+        for returned in self.returned.values_mut() {
+            taken.extend(
+                returned
+                    .operations
+                    .extract_if(.., |_, parked| is_cancelled(parked))
+                    .map(|(_, parked)| parked),
+            );
+        }
+        self.len -= taken.len();
         let mut take = |queue: &mut VecDeque<Parked>| -> usize {
-            let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
             let (cancelled, rest): (Vec<Parked>, Vec<Parked>) = queue.drain(..).partition(is_cancelled);
             let count: usize = cancelled.len();
             queue.extend(rest);
@@ -175,19 +191,34 @@ impl Waiting {
     /// Keeps an operation that another node has returned, until [`Waiting::park_returned`].
     pub fn give_back(&mut self, ticket: Ticket, parked: Parked) {
         self.len += 1;
-        self.returned.entry(parked.partition()).or_default().insert(ticket, parked);
+        self.returned.entry(parked.partition()).or_default().operations.insert(ticket, parked);
     }
 
-    /// Parks the returned operations of a partition ahead of the later ones, in the order in which they were sent.
-    pub fn park_returned(&mut self, partition: PartitionId) {
-        let returned: BTreeMap<Ticket, Parked> = self.returned.remove(&partition).unwrap_or_default();
-        self.len -= returned.len();
-        returned.into_values().rev().for_each(|parked| self.park_first(parked));
+    /// Notes that a forwarded write of the connection `sink` may have run, and is not repeated.
+    pub fn note_write(&mut self, partition: PartitionId, sink: u64, ticket: Ticket) {
+        let last: &mut Ticket = self.returned.entry(partition).or_default().writes.entry(sink).or_default();
+        *last = ticket.max(*last);
+    }
+
+    /// Parks the returned operations of a partition ahead of the later ones, in the order in which they were sent. Returns
+    /// those that must not be repeated. `me` is the local node, and only a mutant passes false for `keeps_order`.
+    pub fn park_returned(&mut self, partition: PartitionId, me: NodeId, keeps_order: bool) -> Vec<Parked> {
+        let mut returned: Returned = self.returned.remove(&partition).unwrap_or_default();
+        returned.writes.retain(|_, _| keeps_order);
+        self.len -= returned.operations.len();
+        let (repeated, overtaken) = returned.divide(me);
+        repeated.into_iter().for_each(|parked| self.park_first(parked));
+        overtaken
     }
 
     /// Keeps operations that have to be routed again, until [`Waiting::park_recalled`].
-    pub fn recall(&mut self, operations: impl IntoIterator<Item = Parked>) {
-        self.recalled.extend(operations);
+    pub fn recall(&mut self, parked: Parked) {
+        self.recalled.push_back(parked);
+    }
+
+    /// Adds operations that a lane has given back. A lane gives a script back before the reads that have preceded it.
+    pub fn recall_earlier(&mut self, operations: impl DoubleEndedIterator<Item = Parked>) {
+        operations.rev().for_each(|parked| self.recalled.push_front(parked));
     }
 
     /// Parks the recalled operations, and calls `visit` with the partition of each. They had already left the queues, so

@@ -49,6 +49,9 @@ pub enum ClientRequest<'a> {
         /// The number of the command in its connection.
         number: u64,
     },
+    /// Says that a distributed transaction of a tracking client has changed this key of this partition. `None` stands for
+    /// any key.
+    Wrote(Option<(PartitionId, &'a [u8])>),
     /// Turns CLIENT TRACKING off.
     StopTracking,
     /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.

@@ -16,13 +16,16 @@ mod stream_read;
 mod tests;
 
 pub use any_order::{Call, Calls};
-pub(crate) use distributed::Distributed;
+pub(crate) use distributed::{Distributed, take_written};
 pub(crate) use fan_out::FanOut;
 pub(crate) use scripts::{Followed, ScriptRequest, ScriptSender};
 
 use super::backend::Backend;
 use super::host::OpId;
-use ringdove_commands::command::{CommandError, CommandSpec, Plan, Route, SessionOp, has_many_slots, plan};
+use ringdove_commands::command::distributed::FlushMark;
+use ringdove_commands::command::{
+    CommandError, CommandSpec, Flags, Gathering, Plan, Route, SessionOp, has_many_slots, plan,
+};
 use ringdove_commands::op::LargeArgs;
 use ringdove_core::database::Spread;
 use ringdove_core::forget::Forgetting;
@@ -77,7 +80,7 @@ pub(crate) fn begin(
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Result<Dispatch, CommandError> {
-    let Command { spec, map, proto, args, .. } = *command;
+    let Command { spec, map, args, .. } = *command;
     spec.check_level(backend.level())?;
     let spread = Spread { map, partitions: backend.partition_count() };
     if let Route::PerKey(gathering) = spec.route
@@ -90,6 +93,29 @@ pub(crate) fn begin(
     {
         return Ok(FanOut::StreamRead(Box::new(read)).resume(backend, out));
     }
+    if spec.route == Route::PerPartition(Gathering::AllOk) && args.len() > 2 {
+        return Err(CommandError::Syntax);
+    }
+    let flushes_several: bool = spec.route == Route::PerPartition(Gathering::AllOk)
+        && spread.partitions > 1
+        && (spread.together().is_none() || spec.flags.has(Flags::ALL_DATABASES));
+    if flushes_several && backend.level() >= Level::TRANSACTION_TERMS {
+        let mark = FlushMark::new(backend.oversight().now.wall_ms, backend.entropy());
+        return mark
+            .with_args(args, |args| begin_planned(&Command { args, ..*command }, first, backend, out));
+    }
+    begin_planned(command, first, backend, out)
+}
+
+/// The part of [`begin`] that follows the command's plan.
+fn begin_planned(
+    command: &Command<'_>,
+    first: OpId,
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Result<Dispatch, CommandError> {
+    let Command { spec, map, proto, args, .. } = *command;
+    let spread = Spread { map, partitions: backend.partition_count() };
     // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
     let plan: Plan = match plan(spec, args, proto, spread, entropy) {

@@ -12,7 +12,7 @@ mod messages;
 mod olric;
 mod oversight;
 mod scripts;
-mod steps;
+mod stages;
 mod supervision;
 mod task;
 mod timing;

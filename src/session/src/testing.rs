@@ -118,7 +118,7 @@ impl TestNode {
             killed: Vec::new(),
             slept: Vec::new(),
             moved: None,
-            limits: Limits { value_bytes_max: 1 << 20, ..Limits::default() },
+            limits: Limits { value_bytes_max: 1 << 20, steps_max: 1 << 25, ..Limits::default() },
             deferring: false,
             opening: Vec::new(),
             inline: 0,

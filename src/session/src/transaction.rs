@@ -1,14 +1,16 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH: the state of a client's transaction.
 //!
-//! A transaction's commands are queued here until EXEC sends them to the partition of their keys as one operation, with
+//! A transaction's commands are queued here until EXEC sends them to the partition of their keys, or to a coordinator, as one operation, with
 //! the expected versions of watched keys (`connection/transactions.rs`, `command/transaction/`).
 
 use super::state::{Access, Session};
+use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::{
-    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, is_answered_anywhere,
+    CommandError, CommandList, CommandSpec, Flags, Locality, NO_VERSION, Route, SessionOp,
+    is_answered_anywhere,
 };
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{Level, Slot};
+use ringdove_core::ids::{Level, MapId, NodeId, Slot, Version};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::table::Table;
 use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
@@ -60,12 +62,28 @@ pub(crate) enum Destination {
     Distributed,
 }
 
-/// A watched key, and its version at the time of WATCH; 0 if it didn't exist.
+/// A watched key, and its version at the time of WATCH. The version is 0 if the key didn't exist. It is [`NO_VERSION`]
+/// if WATCH has failed, so that an EXEC that is already on its way does not run unguarded.
 #[derive(Debug)]
 pub(crate) struct Watched {
     pub database: u16,
     pub key: Box<[u8]>,
-    pub version: u64,
+    pub version: Version,
+    /// The map that stored the database at that time.
+    pub map: MapId,
+}
+
+impl Watched {
+    /// The version as an argument of the transaction. SWAPDB changes a key unless the key is absent in both databases.
+    pub fn version_word(&self, table: &Table) -> String {
+        match table.level >= Level::WATCHED_MAPS {
+            true => format!("{}@{}", self.version.0, self.map.0),
+            false if self.version.0 != 0 && table.places.map_of(self.database) != self.map => {
+                NO_VERSION.0.to_string()
+            }
+            false => self.version.0.to_string(),
+        }
+    }
 }
 
 /// The state of a client's transaction.
@@ -250,11 +268,18 @@ impl Session {
         self.transaction.as_ref().map_or(0, |transaction| transaction.watched.len())
     }
 
-    /// Whether a key is watched.
+    /// Identifies the client to its distributed transactions, if it tracks keys.
+    pub(crate) fn as_writer(&self, node: NodeId) -> Option<Writer> {
+        self.info.tracking.is_some().then_some(Writer { node, connection: self.info.id })
+    }
+
+    /// Whether the version of a key is known.
     pub(crate) fn watches(&self, key: &[u8]) -> bool {
         let watched = self.transaction.as_ref().map(|transaction| &transaction.watched);
         watched.is_some_and(|watched| {
-            watched.iter().any(|it| it.database == self.info.database && *it.key == *key)
+            watched
+                .iter()
+                .any(|it| it.database == self.info.database && *it.key == *key && it.version != NO_VERSION)
         })
     }
 
@@ -283,8 +308,11 @@ impl Session {
         if level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
             return Err(CommandError::CrossSlot);
         }
-        check_watched(transaction.watched.len() + keys.len())?;
-        let watched = |key: &&[u8]| Watched { database, key: Box::from(*key), version: 0 };
+        let stays = |it: &Watched| it.database != database || !keys.contains(&&*it.key);
+        check_watched(transaction.watched.iter().filter(|it| stays(it)).count() + keys.len())?;
+        transaction.watched.retain(stays);
+        let watched =
+            |key: &&[u8]| Watched { database, key: Box::from(*key), version: NO_VERSION, map: spread.map };
         transaction.watched.extend(keys.iter().map(watched));
         Ok(())
     }
@@ -295,14 +323,11 @@ impl Session {
         let at = transaction.watched.len().saturating_sub(count);
         let versions = match Reply::parse(reply, &ReplyLimits::default()) {
             Ok(Some((Reply::Array(versions), _))) if versions.len() == count => versions,
-            _ => {
-                transaction.watched.truncate(at);
-                return reply.to_vec();
-            }
+            _ => return reply.to_vec(),
         };
         for (watched, version) in transaction.watched[at..].iter_mut().zip(versions) {
             let Reply::Integer(version) = version else { continue };
-            watched.version = version as u64;
+            watched.version = Version(version as u64);
         }
         b"+OK\r\n".to_vec()
     }

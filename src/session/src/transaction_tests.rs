@@ -390,11 +390,11 @@ fn watch_completes_before_later_commands_begin() {
     connection.receive(b"WATCH k\r\nSET k v\r\nMULTI\r\nGET k\r\nEXEC\r\nGET k\r\n", &mut node);
     assert_eq!(node.waiting.len(), 1);
     assert_eq!(finish(&mut node, &mut connection), "+OK +OK +OK +QUEUED *-1 $1 v");
-    // A key whose partition can't be reached is not watched.
+    // A key whose partition can't be reached counts as changed.
     connection.receive(b"WATCH k\r\nMULTI\r\nEXEC\r\n", &mut node);
     let (op_id, _) = node.waiting.pop_front().expect("it asks");
     connection.complete(op_id, b"-CLUSTERDOWN\r\n", &mut node);
-    assert_eq!(finish(&mut node, &mut connection), "-CLUSTERDOWN +OK *0");
+    assert_eq!(finish(&mut node, &mut connection), "-CLUSTERDOWN +OK *-1");
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl Shard {
     fn evictable(&self, policy: EvictionPolicy) -> u64 {
         match policy {
             EvictionPolicy::NoEviction => 0,
-            _ if policy.evicts_any_key() => self.len() as u64,
+            _ if policy.evicts_any_key() => self.key_count() as u64,
             _ => self.expiring() as u64,
         }
     }
@@ -70,6 +70,10 @@ impl Shard {
             _ => self.index().random_expiring(entropy),
         };
         let (prefix, id) = self.index().get(position?)?;
+        // The entries of transactions are never used, so they would crowd the keys out of every sample.
+        if self.len_of(MapId::TRANSACTIONS) > 0 && arena.view(id).map == MapId::TRANSACTIONS {
+            return None;
+        }
         let bytes = arena.bytes(id);
         let usage = entry::usage(bytes).assumed(now_ms, self.usage_known_since_ms());
         let salt = mix(entropy, 0) as u32;

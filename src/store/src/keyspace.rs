@@ -491,12 +491,12 @@ impl<'a> Keyspace<'a> {
             deleted += 1;
             from = position;
         }
-        deleted + self.sweep_idle(budget - deleted)
+        deleted + self.sweep_idle(budget - deleted, &|_| false)
     }
 
     /// Deletes entries that have exceeded their map's idle timeout, and returns how many. Each call checks the next
     /// entries in hash order, and continues as long as it finds many idle ones.
-    fn sweep_idle(&mut self, budget: usize) -> usize {
+    pub(crate) fn sweep_idle(&mut self, budget: usize, is_spared: &dyn Fn(&[u8]) -> bool) -> usize {
         const STEP: usize = 128;
         const IDLE_MIN: usize = 8;
         let has_idle = |map| self.context.map_defaults(map).idle_ms > 0;
@@ -510,7 +510,7 @@ impl<'a> Keyspace<'a> {
             let mut keys = Vec::new();
             for (_, id) in positions {
                 let view = self.arena.view(id);
-                if self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage) {
+                if self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage) && !is_spared(view.key) {
                     keys.push((view.map, view.key.to_vec()));
                 }
             }

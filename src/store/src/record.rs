@@ -212,12 +212,14 @@ pub struct Limits {
     pub key_bytes_max: u32,
     /// The longest value; [`VALUE_BYTES_MAX`] at most.
     pub value_bytes_max: u32,
+    /// The steps of work that every command may take, whatever its data. The default is about half a second.
+    pub steps_max: u32,
 }
 
 impl Default for Limits {
     /// 64 KiB keys and 64 MiB values.
     fn default() -> Limits {
-        Limits { key_bytes_max: KEY_BYTES_MAX, value_bytes_max: VALUE_BYTES_MAX }
+        Limits { key_bytes_max: KEY_BYTES_MAX, value_bytes_max: VALUE_BYTES_MAX, steps_max: 1 << 29 }
     }
 }
 

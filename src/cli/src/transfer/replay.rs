@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_key_stays_skipped_until_the_source_replaces_it() {
-        let limits = Limits { key_bytes_max: 10, value_bytes_max: 20 };
+        let limits = Limits { key_bytes_max: 10, value_bytes_max: 20, ..Limits::default() };
         let capabilities = Capabilities { limits, is_upgraded: true };
         let mut replay = Replay { database: 0, skipped: Skipped::default(), capabilities };
         for (command, expected) in [

@@ -52,7 +52,7 @@ impl Capabilities {
     pub async fn of(client: &Client) -> Result<Capabilities, Failure> {
         let limits = match with_retries(async || client.command(&[b"RD.LIMITS", b""]).await).await {
             Ok(Reply::Array(limits)) if let [Reply::Integer(key), Reply::Integer(value)] = limits[..] => {
-                Limits { key_bytes_max: key as u32, value_bytes_max: value as u32 }
+                Limits { key_bytes_max: key as u32, value_bytes_max: value as u32, ..Limits::default() }
             }
             Err(error) if !needs_upgrade(&error) => return Err(error.into()),
             _ => Limits::default(),

@@ -11,7 +11,7 @@
 //!
 //! A command that counts steps or reserves memory has [`Flags::METERED`]. If its work can exceed one pass, it calls
 //! [`Execution::spend`] before that work and before any write. Otherwise it calls [`Budget::add`] afterwards, which
-//! matters when a transaction repeats the command. `budget_tests.rs` makes sure that no command is forgotten.
+//! matters when a transaction repeats the command. A test of the session crate makes sure that no command is forgotten.
 
 use super::error::CommandError;
 use super::execution::Execution;
@@ -22,15 +22,13 @@ use ringdove_store::Value;
 use std::cell::Cell;
 use std::collections::HashSet;
 
-/// The steps that every operation may take: about half a second. Tests have a lower limit, to take less time.
-const STEPS_MAX: u64 = if cfg!(test) { 1 << 25 } else { 1 << 29 };
 /// The steps for visiting the next element of a collection. Reading or writing a byte takes one step.
 pub(super) const VISIT_STEPS: u64 = 8;
 /// The steps for finding, inserting or sorting one element, or for finding a key.
 pub(super) const LOOKUP_STEPS: u64 = 128;
 /// The steps that a command may take for each key that exists, however small its value is.
 pub(super) const KEY_STEPS: u64 = 1 << 14;
-/// The number of passes over its data that an operation may make in addition to [`STEPS_MAX`].
+/// The number of passes over its data that an operation may make in addition to `Limits::steps_max`.
 const PASSES: u64 = 8;
 
 /// The maximum bytes of values that a result may repeat.
@@ -67,7 +65,7 @@ pub(super) struct Budget<'a> {
     /// The arguments of `RD.EXEC`, if the budget belongs to a transaction.
     transaction: &'a [&'a [u8]],
     spent: Cell<u64>,
-    /// The steps that are allowed beyond [`STEPS_MAX`]. Most operations never need to calculate them.
+    /// The steps that are allowed beyond `Limits::steps_max`. Most operations never need to calculate them.
     credit: Cell<u64>,
     exceeded: Cell<Option<Limit>>,
 }
@@ -93,8 +91,8 @@ impl<'a> Budget<'a> {
         self.credit.set(self.credit.get().max(credit));
     }
 
-    fn is_overdrawn(&self) -> bool {
-        self.spent.get().saturating_sub(self.credit.get()) > STEPS_MAX
+    fn is_overdrawn(&self, steps_max: u32) -> bool {
+        self.spent.get().saturating_sub(self.credit.get()) > steps_max.into()
     }
 
     /// Records the error of a command, if that error reports a limit.
@@ -123,7 +121,7 @@ impl Execution<'_, '_> {
 
     /// Refuses if the operation has taken more steps than `budget` allows.
     pub(super) fn check_work(&self, budget: &Budget<'_>) -> Result<(), CommandError> {
-        if budget.is_overdrawn() {
+        if budget.is_overdrawn(self.keys.context().limits.steps_max) {
             let (mut seen, mut credit) = (HashSet::new(), 0);
             for key in self.spec.keys.of(self.args).chain(transaction::keys_of(budget.transaction)) {
                 // Counting this work too bounds how often it can be repeated.
@@ -136,7 +134,11 @@ impl Execution<'_, '_> {
             }
             budget.allow(credit);
         }
-        if budget.is_overdrawn() { Err(CommandError::TooMuchWork) } else { Ok(()) }
+        if budget.is_overdrawn(self.keys.context().limits.steps_max) {
+            Err(CommandError::TooMuchWork)
+        } else {
+            Ok(())
+        }
     }
 
     /// Counts a whole pass for each key that the command has named before. Refuses like [`Execution::spend`].

@@ -25,14 +25,15 @@ use std::collections::HashSet;
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots")
+        .with_flags(Flags::LENDS)
         .with_work(estimates::UP_TO_BYTES),
 ];
 
 /// The maximum total size of the values that one command may copy, in bytes.
-const BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
+const BYTES_MAX: usize = 128 << 20;
 /// The maximum size of a small value, as decimal text. Larger values are copied one at a time, so that only one of them
 /// is in flight.
-const SMALL_BYTES_MAX: &str = if cfg!(test) { "4096" } else { "1048576" };
+const SMALL_BYTES_MAX: &str = "1048576";
 /// Values of more bytes than this in total are long work to decode.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 /// A command on the copies that takes more steps than this is long work.

@@ -5,9 +5,8 @@ use ringdove_core::ids::Level;
 use ringdove_core::pubsub::SubscribeError;
 use thiserror::Error;
 
-/// The maximum bytes of a reply that consists of many values. Tests have a lower limit, to use less
-/// memory.
-pub const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 << 20 };
+/// The maximum bytes of a reply that consists of many values.
+pub const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// A command that was refused *before* it changed anything. Its `Display` is the RESP error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

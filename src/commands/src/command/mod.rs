@@ -90,6 +90,7 @@ pub use stream::waiting::check_stream_read;
 pub use table::is_secret;
 pub use table::{all, lookup, resolve};
 pub use transaction::{
-    CommandList, Locality, has_unnamed_keys, keys_of as transaction_keys, locality_of, needs_script_run,
+    CommandList, Locality, NO_VERSION, has_unnamed_keys, keys_of as transaction_keys, locality_of,
+    needs_script_run,
 };
 pub use work::Stored;

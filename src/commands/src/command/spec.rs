@@ -162,6 +162,10 @@ impl Flags {
     pub const DISTRIBUTED: Flags = Flags(1 << 21);
     /// Counts or lists the keys of a database. A node with a local keyspace only looks at the partitions that it leads.
     pub const LISTING: Flags = Flags(1 << 22);
+    /// The reply depends on the current time, even if no key expires.
+    pub const READS_CLOCK: Flags = Flags(1 << 23);
+    /// Reads a value for a command that runs in another partition.
+    pub const LENDS: Flags = Flags(1 << 24);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -567,6 +571,11 @@ impl CommandSpec {
 
     pub(super) const fn with_categories(mut self, names: &[&str]) -> CommandSpec {
         self.categories = Some(Categories::all_named(names));
+        self
+    }
+
+    pub(super) const fn with_flags(mut self, flags: Flags) -> CommandSpec {
+        self.flags = self.flags.and(flags);
         self
     }
 

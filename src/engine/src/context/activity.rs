@@ -2,6 +2,7 @@
 
 use super::Outbox;
 use crate::waiting::ReplyTo;
+use ringdove_commands::command::distributed::Writer;
 use ringdove_core::ids::{Epoch, PartitionId};
 use ringdove_store::record::{self, Effect, RecordLog};
 
@@ -16,6 +17,15 @@ pub enum Activity {
         key: Box<[u8]>,
         /// The receiver of the write's reply.
         by: ReplyTo,
+    },
+    /// Like [`Activity::Written`], for a distributed transaction whose client learns of its own writes from its reply.
+    Committed {
+        /// The key's partition.
+        partition: PartitionId,
+        /// The key.
+        key: Box<[u8]>,
+        /// The client.
+        writer: Writer,
     },
     /// The scripts of an operation have ended.
     Read {
@@ -35,6 +45,15 @@ pub enum Activity {
 }
 
 impl Outbox {
+    /// Attributes the writes that have been reported since there were `first` activities to `writer`.
+    pub(crate) fn attribute_writes(&mut self, first: usize, writer: Writer) {
+        for activity in &mut self.activities[first..] {
+            if let Activity::Written { partition, key, .. } = activity {
+                *activity = Activity::Committed { partition: *partition, key: std::mem::take(key), writer };
+            }
+        }
+    }
+
     /// Reports the keys of the last `logged` records of `log`.
     #[cold]
     pub(crate) fn report_writes(

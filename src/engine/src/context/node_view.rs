@@ -212,8 +212,11 @@ impl NodeView {
 
     /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0
     /// for other code. A node that had lost its majority may have missed an acknowledged change when it made that choice.
+    /// Changes are acknowledged without a member that knows that it is down, so such a member runs no code from the catalog.
     pub fn lacks_catalog(&self, required: TableVersion) -> bool {
-        required > TableVersion(0) && self.table.version < required.max(self.missed_version)
+        required > TableVersion(0)
+            && (self.table.version < required.max(self.missed_version)
+                || (self.table.requires_majority() && !self.table.is_live(self.me)))
     }
 
     /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change,

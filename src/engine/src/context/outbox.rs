@@ -4,7 +4,7 @@ use super::Activity;
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records, forward_reply};
 use crate::peers::{Mark, ToPeer};
-use crate::waiting::{CallId, Parked};
+use crate::waiting::{Parked, StepId};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::frame::empty;
@@ -44,7 +44,7 @@ pub struct ForNode {
     /// The steps of distributed transactions that are to be sent.
     pub steps: VecDeque<Parked>,
     /// The answers to such steps.
-    pub answers: VecDeque<(CallId, ReplyBytes)>,
+    pub answers: VecDeque<(StepId, ReplyBytes)>,
     /// Partitions whose parked operations may run now.
     pub runnable: BTreeSet<PartitionId>,
     /// Reports to the controller.
@@ -148,7 +148,7 @@ impl Outbox {
 
     /// Hands a reply to a local client.
     pub fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
-        match CallId::of(request_id) {
+        match StepId::of(request_id) {
             None => self.completions.push_back((request_id, reply)),
             Some(call) => self.for_node().answers.push_back((call, reply)),
         }
@@ -177,6 +177,11 @@ impl Outbox {
     /// Queues an operation for a retry, because its primary's term ended before it was answered.
     pub fn to_retry(&mut self, parked: Parked) {
         self.for_node().to_retry.push_back(parked);
+    }
+
+    /// Like [`Outbox::to_retry`], for an operation that has run before those that are queued already.
+    pub fn retry_first(&mut self, parked: Parked) {
+        self.for_node().to_retry.push_front(parked);
     }
 
     /// Publishes a keyspace notification or a message of a script.

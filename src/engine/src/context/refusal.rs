@@ -2,8 +2,8 @@
 
 use super::{LaneState, NodeView};
 use crate::message::ForwardOutcome;
-use crate::waiting::{CallId, ReplyTo, WaitReason};
-use ringdove_commands::op::{IN_DOUBT, ReplyBytes};
+use crate::waiting::{ReplyTo, StepId, WaitReason};
+use ringdove_commands::op::{EncodedOp, IN_DOUBT, ReplyBytes};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 
@@ -22,9 +22,15 @@ impl Refusal {
         if may_have_run { Refusal::InDoubt } else { Refusal::NotRun(reason) }
     }
 
+    /// Like [`Refusal::of`], for the receiver `reply_to`. A node that has forwarded an operation knows its earlier attempts
+    /// itself, and would send the operation again if it were told that this attempt is in doubt.
+    pub(crate) fn to(reply_to: ReplyTo, op: EncodedOp<'_>, reason: WaitReason) -> Refusal {
+        Refusal::of(op.may_have_run() && !matches!(reply_to, ReplyTo::Node(..)), reason)
+    }
+
     /// The reply for a local requester. The step of a transaction receives the reason in the form that nodes use.
     pub(crate) fn reply(self, view: &NodeView, request_id: RequestId, partition: PartitionId) -> ReplyBytes {
-        match (self, CallId::of(request_id)) {
+        match (self, StepId::of(request_id)) {
             (Refusal::InDoubt, _) => IN_DOUBT.into(),
             (Refusal::NotRun(reason), None) => view.refusal(partition, reason).into(),
             (Refusal::NotRun(reason), Some(_)) => {

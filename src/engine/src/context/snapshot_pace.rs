@@ -77,7 +77,7 @@ impl SnapshotPace {
         }
     }
 
-    /// Whether a snapshot may send a chunk now. Otherwise it waits for a [turn](Lane::send_chunk).
+    /// Whether a snapshot may send a chunk now. Otherwise it waits for a [turn](crate::lane::Lane::send_chunk).
     pub fn may_send(&mut self, node: NodeId, partition: PartitionId) -> bool {
         if !self.is_turn {
             let queue = self.waiting.entry(node).or_default();

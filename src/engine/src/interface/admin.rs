@@ -207,7 +207,7 @@ impl Admin<'_> {
     }
 
     /// Sets the users of this node's ACL file, ordered by name. The node applies them to each cluster that it enters, and
-    /// does not [know its users](Engine::users_state) before that.
+    /// does not [know its users](super::EngineView::users_state) before that.
     pub fn set_acl_file(&mut self, users: Vec<Arc<User>>) {
         self.engine.node.catalog.set_acl_file(&self.engine.node.view.table, users);
     }

@@ -231,7 +231,7 @@ impl Engine {
             LaneInput::LinkUp(peer) => lane.each(|partition, state| partition.relinked(state, peer)),
             LaneInput::LinkDown => lane.each(|partition, state| partition.check_links(state)),
             LaneInput::Unblock(gone) => {
-                lane.each(|partition, state| partition.unblock(state, &|reply_to| gone.includes(reply_to)));
+                lane.each(|partition, state| partition.unblock(state, &gone));
             }
             LaneInput::StepAnswered(call, reply) => {
                 if let Some((partition, state)) = lane.enter(call.partition()) {

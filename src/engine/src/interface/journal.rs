@@ -20,7 +20,7 @@ use ringdove_core::time::Now;
 /// milliseconds.
 const TIME_MS_MIN: u64 = 100;
 
-/// Access to the journal of an engine. [`Engine::journal`] returns it.
+/// Access to the journal of an engine. [`Engine::journal`](super::Engine::journal) returns it.
 pub struct JournalHandle<'a> {
     pub(super) node: &'a mut Node,
     pub(super) lanes: &'a mut Lanes,

@@ -1,10 +1,11 @@
 //! The inputs about other nodes: links, gossip, seeds and clocks.
 
 use super::Engine;
-use crate::lane::{Gone, LaneInput};
+use crate::lane::LaneInput;
 use crate::membership::GossipId;
 use crate::node::bootstrap::BootstrapStep;
 use crate::node::{Seeds, send_build};
+use crate::waiting::Gone;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::table::ClusterSettings;
 use ringdove_core::time::Now;

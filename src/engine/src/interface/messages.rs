@@ -1,11 +1,11 @@
 //! Dispatches each message from another node to the partition or to the part of the node that handles it.
 
 use super::Engine;
-use crate::lane::{Gone, LaneInput, Lanes};
+use crate::lane::{LaneInput, Lanes};
 use crate::message::{Ack, Message};
 use crate::node::Answer;
 use crate::peers::{AckFault, Arrival, Mark};
-use crate::waiting::ReplyTo;
+use crate::waiting::{Gone, ReplyTo};
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
 use ringdove_core::ids::NodeId;

@@ -67,11 +67,10 @@ pub struct ReadJournal {
 
 /// The node has begun to return to its cluster, or to look for one.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Resumed {
     /// Whether the journal records a cluster that this node belongs to.
     pub is_member: bool,
-    /// Keeps drivers from creating this value.
-    _private: (),
 }
 
 impl Replay {
@@ -133,7 +132,7 @@ impl ReadJournal {
     /// Lets the node continue or rejoin the cluster that the journal records, or else look for a cluster as usual. `log`
     /// is the Raft log, if the directory has a readable one.
     pub fn resume(self, engine: &mut Engine, now: Now, log: Option<StoredLog>) -> Resumed {
-        Resumed { is_member: engine.resume(now, self, log), _private: () }
+        Resumed { is_member: engine.resume(now, self, log) }
     }
 }
 

@@ -67,7 +67,7 @@ impl Summary {
         is_led.then(|| LaneId((partition.0 % self.config.lanes as u16) as u8))
     }
 
-    /// See [`Engine::users_state`].
+    /// See [`EngineView::users_state`](super::EngineView::users_state).
     pub fn users_state(&self) -> UsersState {
         self.users_state
     }
@@ -84,7 +84,7 @@ impl Summary {
         !self.no_touch.is_empty() && self.no_touch.contains(&connection)
     }
 
-    /// See [`Engine::cluster_now`].
+    /// See [`EngineView::cluster_now`](super::EngineView::cluster_now).
     #[inline]
     pub fn cluster_now(&self, reading: Now) -> Now {
         self.time.read(reading)

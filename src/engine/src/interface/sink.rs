@@ -120,6 +120,7 @@ impl Backend for EngineSink<'_> {
             }
             ClientRequest::TrackScripts { number } => node.clients.track_scripts(connection, number),
             ClientRequest::UnreportedReads { number } => node.clients.miss_reads(connection, number),
+            ClientRequest::Wrote(key) => node.invalidate_own(connection, key),
             ClientRequest::StopTracking => node.stop_tracking(connection),
             ClientRequest::NoTouch(is_on) => engine.set_no_touch(connection, is_on),
             ClientRequest::StopMonitoring => node.stop_monitoring(connection),

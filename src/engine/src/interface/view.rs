@@ -28,7 +28,7 @@ use ringdove_core::time::Now;
 use ringdove_session::{ScriptCache, UsersState};
 use std::sync::Arc;
 
-/// Read-only access to an engine. [`Engine::view`] returns it.
+/// Read-only access to an engine. [`Engine::view`](super::Engine::view) returns it.
 #[derive(Clone, Copy)]
 pub struct EngineView<'a> {
     pub(super) node: &'a Node,
@@ -97,7 +97,7 @@ impl<'a> EngineView<'a> {
     }
     /// The lanes, which hold this node's partitions.
     pub fn partitions(&self) -> &'a Lanes {
-        &self.lanes
+        self.lanes
     }
     /// Entry memory in bytes.
     pub fn bytes_used(&self) -> u64 {
@@ -210,7 +210,7 @@ impl<'a> EngineView<'a> {
     /// The data that would be lost with this node, because no other member that is up and not leaving has a complete
     /// replica.
     pub fn unreplicated(&self) -> UnreplicatedData {
-        unreplicated(&self.node.view, &self.node.peers, &self.node.membership, &self.lanes)
+        unreplicated(&self.node.view, &self.node.peers, &self.node.membership, self.lanes)
     }
 
     /// Whether every replica that this node should hold is in sync. Just after a cluster has restarted, this is also

@@ -148,13 +148,18 @@ impl Engine {
     /// Parks the operations that have to be routed again, and marks their partitions as runnable.
     #[inline]
     pub(super) fn requeue(&mut self) {
-        let Node { router, waiting, queues, .. } = &mut self.node;
-        waiting.park_recalled(|partition| queues.mark_runnable(partition));
+        let node: &mut Node = &mut self.node;
+        node.waiting.park_recalled(|partition| node.queues.mark_runnable(partition));
+        let keeps_order: bool = !node.view.config.mutation.is(Mutant::RepeatOvertaken);
         // Returned operations were sent before the recalled ones, so they end up ahead of them.
-        for (partition, should_pause) in router.routes.reopen() {
-            waiting.park_returned(partition);
+        for (partition, should_pause) in node.router.routes.reopen() {
+            for Parked { reply_to, op, .. } in
+                node.waiting.park_returned(partition, node.view.me, keeps_order)
+            {
+                node.expire(reply_to, op.encoded(), WaitReason::Overtaken);
+            }
             if !should_pause {
-                queues.mark_runnable(partition);
+                node.queues.mark_runnable(partition);
             }
         }
     }

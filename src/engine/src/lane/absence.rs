@@ -7,12 +7,11 @@ use crate::message::AppendError;
 use crate::partition::Partition;
 use crate::peers::Mark;
 use crate::stats::Stats;
-use crate::waiting::ReplyTo;
+use crate::waiting::Gone;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_script::KillSwitch;
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
 
 /// The most bytes of messages that wait for one lane. Further messages are dropped, as if the network had lost them.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -45,30 +44,6 @@ impl Figures {
     }
 }
 
-/// Selects the blocked operations (such as `BLPOP`) whose requesters are gone.
-#[derive(Clone, Debug)]
-pub(crate) enum Gone {
-    /// The operations with these numbers of a local connection.
-    Local { sink: u64, numbers: Range<u64> },
-    /// All operations that a node has forwarded.
-    Node(NodeId),
-    /// One operation that a node has forwarded.
-    Forwarded(NodeId, u64),
-}
-
-impl Gone {
-    pub(crate) fn includes(&self, reply_to: ReplyTo) -> bool {
-        match (self, reply_to) {
-            (Gone::Local { sink, numbers }, ReplyTo::Local(id)) => {
-                id.sink == *sink && numbers.contains(&id.number)
-            }
-            (Gone::Node(gone), ReplyTo::Node(node, _)) => node == *gone,
-            (&Gone::Forwarded(node, id), _) => reply_to == ReplyTo::Node(node, id),
-            _ => false,
-        }
-    }
-}
-
 /// An event that concerns a lane, and that must wait if the lane is busy.
 #[derive(Clone, Debug)]
 pub(crate) enum LaneInput {
@@ -89,7 +64,7 @@ pub(crate) enum LaneInput {
     /// A client has sent SCRIPT KILL.
     KillScripts,
     /// A step of a distributed transaction has been answered.
-    StepAnswered(crate::waiting::CallId, ringdove_commands::op::ReplyBytes),
+    StepAnswered(crate::waiting::StepId, ringdove_commands::op::ReplyBytes),
 }
 
 /// A lane that is lent to a job.

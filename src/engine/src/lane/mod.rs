@@ -23,7 +23,7 @@ mod set;
 mod timers;
 mod victims;
 
-pub(crate) use absence::{Absence, Gone, LaneInput};
+pub(crate) use absence::{Absence, LaneInput};
 pub use absence::{BusyLane, Figures};
 pub(crate) use direct::Gate;
 pub use job::Job;

@@ -12,7 +12,7 @@ use ringdove_store::{Arena, prefetch_entry};
 
 type Found<'a> = Option<(&'a Partition, &'a LaneState)>;
 
-/// As [`Engine::prefetch`](crate::interface::Engine::prefetch), for a thread that has entered some lanes itself.
+/// As [`EngineView::prefetch`](crate::interface::EngineView::prefetch), for a thread that has entered some lanes itself.
 pub fn prefetch<'a>(
     lane_of: impl Fn(PartitionId) -> Option<&'a Lane>,
     keys: &[(PartitionId, u64)],
@@ -22,12 +22,12 @@ pub fn prefetch<'a>(
 }
 
 impl Lane {
-    /// As [`Engine::find_hints`](crate::interface::Engine::find_hints), for the partitions of this lane.
+    /// As [`EngineView::find_hints`](crate::interface::EngineView::find_hints), for the partitions of this lane.
     pub fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
         find_hints(|id| self.get_with_state(id), lookups);
     }
 
-    /// As [`Engine::use_hints`](crate::interface::Engine::use_hints), for the partitions of this lane.
+    /// As [`EngineView::use_hints`](crate::interface::EngineView::use_hints), for the partitions of this lane.
     pub fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
         use_hints(|id| self.get_with_state(id), next, later);
     }

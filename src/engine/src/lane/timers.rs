@@ -150,6 +150,7 @@ impl Lane {
                 // Later partitions may use the part of the work limit that earlier ones leave unused.
                 left = left.saturating_sub(partition.sweep(state, left / (slice - turn)));
                 partition.clear_destroyed_maps(state);
+                partition.forget_flush(state);
                 if maps_bounded {
                     partition.trim_maps(state);
                 }

@@ -12,6 +12,9 @@
 //! A primary reports a write when it executes the write, before the commit. That is safe, because a client that reads the
 //! key again waits for the commit. The report therefore precedes the write's reply on the same link.
 //!
+//! A distributed transaction is applied after its reply. Its own client therefore takes its invalidations from that reply,
+//! and is left out when the primaries report the writes.
+//!
 //! The keys that a script reads are only known at its primary, which reports them before the script's reply. If that
 //! report is missing, the client's whole cache is invalidated after the reply.
 //!
@@ -122,12 +125,19 @@ impl Clients {
 impl Node {
     /// Passes the writes and commands of this node to its own clients, and to the nodes that subscribe to its feed.
     pub(crate) fn report_activity(&mut self, activities: &[Activity]) {
-        let Node { clients, queues, .. } = self;
+        let Node { view, clients, queues, .. } = self;
         for activity in activities {
             match activity {
                 Activity::Written { partition, key, by } => {
                     let writer = local_connection(*by);
                     clients.tracking.invalidate(*partition, key, writer);
+                }
+                Activity::Committed { partition, key, writer } => {
+                    clients.tracking.invalidate_except(
+                        *partition,
+                        key,
+                        (writer.node == view.me).then_some(writer.connection),
+                    );
                 }
                 Activity::Read { partition, epoch, keys, by } => match (local_command(*by), keys) {
                     (Some(command), Some(keys)) => {
@@ -168,6 +178,12 @@ impl Node {
         self.clients.tracking.end_reads(connection, if is_early { u64::MAX } else { replied_before });
         self.deliver_invalidations();
         self.clients.inboxes.take(connection)
+    }
+
+    /// See [`ClientRequest::Wrote`](ringdove_session::ClientRequest::Wrote).
+    pub(crate) fn invalidate_own(&mut self, connection: ConnectionId, key: Option<(PartitionId, &[u8])>) {
+        self.clients.tracking.invalidate_own(connection, key);
+        self.deliver_invalidations();
     }
 
     /// Starts tracking or MONITOR once all nodes have answered. `found_at` has the connection to redirect to.
@@ -260,6 +276,9 @@ impl Node {
                             script.is_awaited = false;
                         }
                     }
+                }
+                Item::Committed { partition, key, writer } => {
+                    clients.tracking.invalidate_except(partition, key, Some(writer))
                 }
                 Item::Cleared => clients.tracking.invalidate_all(),
                 Item::Command(line) => clients.show_command(queues, line),

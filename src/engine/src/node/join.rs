@@ -699,7 +699,7 @@ impl Node {
     /// have answered. Until then, this node abandons the cluster for any other cluster that it meets.
     ///
     /// A cluster that needs only one node serves at once, but may remain provisional. See
-    /// [`Engine::form`](super::Engine::form).
+    /// [`Engine::form`](crate::interface::Engine::form).
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.view.set_now(now);
         self.clock.start_cluster(&mut self.view, incarnation);

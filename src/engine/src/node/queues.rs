@@ -12,7 +12,7 @@ use super::Output;
 use crate::context::{ForNode, Outbox};
 use crate::controller::Report;
 use crate::peers::Peers;
-use crate::waiting::CallId;
+use crate::waiting::StepId;
 use ringdove_commands::op::{Failure, ReplyBytes};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
@@ -31,7 +31,7 @@ pub(crate) struct WorkQueues {
     /// Partitions whose parked (queued) operations may run now.
     runnable: BTreeSet<PartitionId>,
     /// The answers to the steps of distributed transactions, for the partitions that have sent those steps.
-    answers: VecDeque<(CallId, ReplyBytes)>,
+    answers: VecDeque<(StepId, ReplyBytes)>,
     /// Reports for the controller.
     reports: Vec<Report>,
     /// Nodes to ask for their partition table.
@@ -85,7 +85,7 @@ impl WorkQueues {
     }
 
     /// Takes the answers to the steps of distributed transactions.
-    pub(crate) fn take_answers(&mut self) -> VecDeque<(CallId, ReplyBytes)> {
+    pub(crate) fn take_answers(&mut self) -> VecDeque<(StepId, ReplyBytes)> {
         std::mem::take(&mut self.answers)
     }
 
@@ -131,7 +131,7 @@ impl WorkQueues {
 
     /// Hands a reply to a local client.
     pub(crate) fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
-        match CallId::of(request_id) {
+        match StepId::of(request_id) {
             None => self.completions.push_back((request_id, reply)),
             Some(call) => self.answers.push_back((call, reply)),
         }

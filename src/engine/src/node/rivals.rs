@@ -59,6 +59,8 @@ pub(crate) struct Rivals {
     notices: BTreeMap<NodeId, (RivalNotice, u64)>,
     /// This node's latest notice, and when it was sent.
     sent: (RivalNotice, u64),
+    /// The rival for which this node was ready to leave, and until when that promise holds.
+    promise: Option<(Rival, u64)>,
     /// When the rival is logged next; `None` while there is none.
     log_at_us: Option<u64>,
 }
@@ -93,6 +95,7 @@ impl Rivals {
 
     fn expire(&mut self, now_us: u64) {
         self.refused_us.retain(|_, at_us| now_us < *at_us + REFUSAL_VALID_US);
+        self.promise.take_if(|(_, until_us)| now_us >= *until_us);
         self.notices.retain(|_, (_, at_us)| now_us < *at_us + NOTICE_VALID_US);
     }
 
@@ -193,8 +196,11 @@ impl Node {
     pub(crate) fn tick_rivals(&mut self, has_records: bool) -> Option<SocketAddr> {
         let met = self.met_rivals().max();
         let seed = met.into_iter().chain(self.rivals.reported()).filter(|rival| rival.is_seed).max();
+        // Another member may leave on this node's word, so that word outlasts the rival.
+        let promised: Option<Rival> = self.rivals.promise.map(|(rival, _)| rival);
         let table = self.established_table().cloned();
-        let yields_to = table.zip(seed).filter(|(table, _)| self.may_give_way(table, has_records));
+        let yields_to =
+            table.zip(seed.or(promised)).filter(|(table, _)| self.may_give_way(table, has_records));
         let (stance, leaves) = match &yields_to {
             None => (Stance::Staying, false),
             Some((table, seed)) if self.recovery.is_returning() => {
@@ -207,6 +213,9 @@ impl Node {
         };
         let holds = stance == Stance::Ready && !leaves;
         self.view.hold_operations(&self.peers, holds);
+        if let Some(seed) = seed.filter(|_| holds) {
+            self.rivals.promise = Some((seed, self.view.now.mono_us + NOTICE_VALID_US));
+        }
         if leaves {
             return yields_to.map(|(_, seed)| seed.address);
         }

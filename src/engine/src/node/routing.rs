@@ -5,15 +5,16 @@ use super::Node;
 use crate::context::Refusal;
 use crate::message::{ForwardOutcome, Message};
 use crate::partition::primary::Executed;
-use crate::router::Forwarded;
-use crate::router::script_tags::own_number;
+use crate::router::{Claim, Forwarded};
 use crate::waiting::{Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
+use ringdove_commands::command::distributed::Request;
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp, ReplyBytes, append_error};
-use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
+use ringdove_core::ids::{Epoch, Level, MapId, NodeId, PartitionId, TableVersion};
+use ringdove_core::key::KeyRef;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::Assignment;
+use ringdove_core::table::{Assignment, Table};
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
 pub(crate) const MISDIRECTED: &[u8] =
@@ -32,6 +33,23 @@ pub(crate) const NO_LINK: TableVersion = TableVersion(0);
 const NEEDS_UPGRADE: &[u8] =
     b"-ERR This command is not available until all nodes of the cluster run ringdove 0.2.0 or later\r\n";
 
+/// The claim of a relayed operation of the connection `sink`.
+fn claim_of(op: &Op<'_>, sink: u64) -> Claim {
+    let mut keys = op
+        .spec
+        .keys
+        .of(op.args)
+        .filter(|_| !op.spec.flags.has(Flags::ANY_KEY) && op.spec.target_database(op.args).is_none());
+    (sink, keys.next().filter(|_| keys.next().is_none()).map(|key| KeyRef::new(MapId(0), key).hash))
+}
+
+/// Whether an operation is a client's distributed transaction that runs scripts.
+#[inline]
+fn has_distributed_scripts(op: &Op<'_>, table: &Table) -> bool {
+    op.spec.flags.has(Flags::DISTRIBUTED)
+        && matches!(op.args, [_, b"RUN", _, words @ ..] if Request::parse(words, table).is_ok_and(|request| request.has_scripts()))
+}
+
 impl Node {
     /// Sends an operation of a local client to its primary.
     #[inline(never)]
@@ -48,10 +66,11 @@ impl Node {
         };
         // The node's table may still name the local node as primary, although the partition has already received a
         // newer table and stepped down.
-        let is_here = primary == self.view.me;
-        if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.view.table.is_live(primary) {
+        let (ReplyTo::Local(request_id), true) =
+            (reply_to, primary != self.view.me && self.view.table.is_live(primary))
+        else {
             return Executed::NotNow(WaitReason::NoPrimary);
-        }
+        };
         let Some(to) = self.next_hop(primary, op.partition) else {
             return Executed::NotNow(WaitReason::NoPrimary);
         };
@@ -63,7 +82,16 @@ impl Node {
         if is_ordered && self.router.routes.is_closed(partition) {
             return Executed::NotNow(WaitReason::Rerouting);
         }
-        let mut op = if op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) && op.exactly_once.is_none() {
+        let claim: Option<Claim> =
+            (to != primary && !op.spec.flags.has(Flags::DISTRIBUTED)).then(|| claim_of(op, request_id.sink));
+        if claim.is_some_and(|claim| self.router.is_claimed(partition, claim)) {
+            self.router.routes.drain(partition);
+            return Executed::NotNow(WaitReason::Order);
+        }
+        let mut op = if op.spec.is_write()
+            && op.exactly_once.is_none()
+            && (runs_scripts || has_distributed_scripts(op, &self.view.table))
+        {
             let exactly_once = Some(self.router.script_tags.issue(&self.view, op.partition, deadline_us));
             OwnedOp::new(&Op { exactly_once, ..*op }, &self.view.table.places)
         } else {
@@ -93,6 +121,8 @@ impl Node {
             extension_us: 0,
             is_cancelled: false,
             ticket,
+            // Nothing follows a blocking operation.
+            claim: claim.filter(|_| is_ordered),
         });
         Executed::Waiting(0)
     }
@@ -154,6 +184,7 @@ impl Node {
             extension_us: 0,
             is_cancelled: false,
             ticket: None,
+            claim: None,
         });
         None
     }
@@ -205,8 +236,8 @@ impl Node {
         for (to, id) in self.router.cancel_waiting(is_gone) {
             self.peers.send(to, &Message::Cancel { id });
         }
-        for Parked { reply_to, op, reason, .. } in self.waiting.take_cancelled(is_gone) {
-            self.expire(reply_to, op.encoded(), reason);
+        for Parked { reply_to, op, .. } in self.waiting.take_cancelled(is_gone) {
+            self.expire(reply_to, op.encoded(), WaitReason::Cancelled);
         }
     }
 
@@ -243,7 +274,7 @@ impl Node {
     pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: WaitReason) {
         // A transaction counts a step that could not run as a conflict, and tries again.
         self.stats.expired_patience += u64::from(!op.is_transaction_step());
-        self.refuse(reply_to, op.partition(), Refusal::of(op.may_have_run(), reason));
+        self.refuse(reply_to, op.partition(), Refusal::to(reply_to, op, reason));
     }
 
     pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
@@ -258,20 +289,34 @@ impl Node {
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
     /// writes fail with an unknown outcome.
     pub(crate) fn abort_forwarded_to(&mut self, node: NodeId) {
-        for (forwarded, keeps_order) in self.router.lost(self.view.me, node, &self.waiting) {
-            self.abort_forwarded(forwarded, keeps_order);
+        self.router.lost(node).into_iter().for_each(|forwarded| self.abort_forwarded(forwarded));
+    }
+
+    /// Keeps the earlier operations of a write's connection from being repeated, because the write may have run.
+    fn note_write(&mut self, write: &Forwarded) {
+        if let ReplyTo::Local(request_id) = write.reply_to {
+            self.router.routes.drain(write.partition());
+            self.waiting.note_write(write.partition(), request_id.sink, write.ticket.unwrap_or(Ticket::LAST));
         }
     }
 
-    fn abort_forwarded(&mut self, mut forwarded: Forwarded, keeps_order: bool) {
+    /// Tells a local client that the outcome of its forwarded write is unknown.
+    pub(super) fn leave_in_doubt(&mut self, write: &Forwarded) {
+        if !write.op.encoded().is_distributed() {
+            self.note_write(write);
+        }
+        self.refuse(write.reply_to, write.partition(), Refusal::InDoubt);
+    }
+
+    fn abort_forwarded(&mut self, mut forwarded: Forwarded) {
         let writes = forwarded.op.encoded().writes();
         let ReplyTo::Local(_) = forwarded.reply_to else {
             let stale = ForwardOutcome::Stale(self.view.table.version);
             let outcome = if writes { ForwardOutcome::InDoubt } else { stale };
             return self.answer(forwarded.reply_to, outcome, &[]);
         };
-        if writes && (forwarded.is_cancelled || !keeps_order || !forwarded.op.encoded().may_repeat()) {
-            self.refuse(forwarded.reply_to, forwarded.partition(), Refusal::InDoubt);
+        if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
+            self.leave_in_doubt(&forwarded);
         } else if forwarded.is_cancelled {
             self.refuse(forwarded.reply_to, forwarded.partition(), forwarded.refusal(WaitReason::Cancelled));
         } else {
@@ -282,7 +327,7 @@ impl Node {
             let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::NoPrimary };
             match ticket {
                 Some(ticket) => self.give_back(ticket, parked, false),
-                None => self.waiting.recall([parked]),
+                None => self.waiting.recall(parked),
             }
         }
     }
@@ -311,6 +356,13 @@ impl Node {
             ForwardOutcome::Done => {
                 if forwarded.ticket.is_some() {
                     self.router.routes.confirm(forwarded.partition());
+                    // A primary that lacks replicas returns the reads that it has held back, and remains the primary.
+                    if self.router.routes.is_closed(forwarded.partition())
+                        && from == forwarded.primary
+                        && forwarded.op.encoded().writes()
+                    {
+                        self.note_write(&forwarded);
+                    }
                 }
                 self.router.script_tags.close(self.view.me, &forwarded.op);
                 // A release before this level calls an operation malformed if it does not know the command.
@@ -352,11 +404,7 @@ impl Node {
                     forwarded.refusal(WaitReason::decode(kind, reply)),
                 );
             }
-            ForwardOutcome::InDoubt => {
-                // Later commands of a script's connection may already have run.
-                let keeps_order = own_number(self.view.me, &forwarded.op).is_none();
-                self.abort_forwarded(forwarded, keeps_order);
-            }
+            ForwardOutcome::InDoubt => self.abort_forwarded(forwarded),
         }
     }
 }

@@ -124,7 +124,9 @@ impl Node {
             asked.extend(is_asked.then_some(node));
             // A joining node can have subscribers before the local partition table lists it. It gets the message, but
             // is only awaited if it is known to have some.
-            if is_asked && (expected.is_some() || view.table.members.contains_key(&node)) && self.hears(peer)
+            if is_asked
+                && (expected.is_some() || view.table.members.contains_key(&node))
+                && self.awaits(peer, &purpose)
             {
                 awaited.push(node);
             } else {
@@ -150,8 +152,10 @@ impl Node {
         )
     }
 
-    fn hears(&self, peer: &Peer) -> bool {
-        peer.linked && self.view.now.mono_us < peer.heard_us + SILENCE_US
+    fn awaits(&self, peer: &Peer, purpose: &Purpose) -> bool {
+        // A slow disk can keep a node silent while it syncs.
+        let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
+        peer.linked && (is_patient || self.view.now.mono_us < peer.heard_us + SILENCE_US)
     }
 
     /// Sends a message that nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
@@ -237,14 +241,14 @@ impl Node {
     /// Stops waiting for nodes that are gone or silent, or whose time is up.
     pub(crate) fn tick_surveys(&mut self) {
         let (mut surveys, now_us) = (std::mem::take(&mut self.surveys), self.view.now.mono_us);
-        let may_answer = |node: NodeId| {
+        let may_answer = |node: NodeId, purpose: &Purpose| {
             node == self.view.me
                 || (self.view.table.members.contains_key(&node)
-                    && self.peers.get(node).is_some_and(|peer| self.hears(peer)))
+                    && self.peers.get(node).is_some_and(|peer| self.awaits(peer, purpose)))
         };
         let ended = surveys.0.extract_if(.., |_, survey| {
             let before: usize = survey.awaited.len();
-            survey.awaited.retain(|node| now_us < survey.deadline_us && may_answer(*node));
+            survey.awaited.retain(|node| now_us < survey.deadline_us && may_answer(*node, &survey.purpose));
             survey.is_incomplete |= survey.awaited.len() < before;
             survey.awaited.is_empty()
         });

@@ -78,8 +78,14 @@ impl Node {
         for forwarded in self.router.expired(now.mono_us) {
             if let ReplyTo::Local(_) = forwarded.reply_to {
                 self.stats.expired_patience += 1;
-                let refusal = Refusal::of(forwarded.op.encoded().writes(), WaitReason::NoPrimary);
-                self.refuse(forwarded.reply_to, forwarded.partition(), refusal);
+                match forwarded.op.encoded().writes() {
+                    true => self.leave_in_doubt(&forwarded),
+                    false => self.refuse(
+                        forwarded.reply_to,
+                        forwarded.partition(),
+                        Refusal::NotRun(WaitReason::NoPrimary),
+                    ),
+                }
             }
         }
     }

@@ -8,7 +8,7 @@
 //! - `stall.rs`: serving reads while there are too few replicas to commit.
 //! - `fencing.rs`: the leases that rule out a recovery from an eligible replica.
 //! - `blocked.rs`: operations that wait for a key.
-//! - `eviction.rs`: deleting the entries that eviction has chosen.
+//! - `eviction.rs`: deleting expired entries, and those that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `transactions/`: transactions on several partitions, and their locks.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
@@ -38,7 +38,7 @@ use crate::context::{LaneState, Queue, Release, ReleaseCondition};
 use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
 use pending::Pending;
-use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources, Stored};
+use ringdove_commands::command::{self, CollectionRead, Flags, Request, Route, Sources, Stored};
 use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
@@ -49,7 +49,7 @@ use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
-use ringdove_store::{Keyspace, KeyspaceContext, TimelySweep};
+use ringdove_store::{Keyspace, KeyspaceContext};
 pub(crate) use script::ScriptJob;
 use script::{PausedScript, SnapshotShare};
 use smallvec::SmallVec;
@@ -102,6 +102,8 @@ pub struct Primary {
     snapshot_share: SnapshotShare,
     /// The distributed transactions that this primary coordinates.
     coordinator: Option<Box<transactions::Coordinator>>,
+    /// The numbers of the transactions that this primary has begun in its current term.
+    begun: std::ops::Range<u64>,
     /// The last record that another primary is known to have had too.
     inherited: Sequence,
     /// The last record at the handover to this primary. The previous primary had committed it, but may not have said so.
@@ -250,44 +252,8 @@ impl Partition {
         executed
     }
 
-    /// Removes up to about `budget` expired entries and elements. Returns the amount of work done.
-    pub fn sweep(&mut self, lane: &mut LaneState, budget: usize) -> usize {
-        let Some((primary, mut cx)) = self.as_sweeping_primary(lane) else { return 0 };
-        let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| {
-            let entries = keys.sweep_expired(budget);
-            (entries, keys.sweep_elements(budget.saturating_sub(entries)))
-        });
-        cx.lane.stats.expired += entries as u64;
-        cx.lane.stats.fields_expired += elements.elements as u64;
-        primary.account_as_housekeeping(&mut cx, logged);
-        primary.serve(&mut cx);
-        entries + elements.work
-    }
-
-    /// Continues the timely sweep in this partition. Returns false if this node may not expire its entries now.
-    pub fn sweep_timely(&mut self, lane: &mut LaneState, sweep: &mut TimelySweep) -> bool {
-        let Some((primary, mut cx)) = self.as_sweeping_primary(lane) else { return false };
-        let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| keys.sweep_timely(sweep));
-        cx.lane.stats.expired += entries as u64;
-        cx.lane.stats.fields_expired += elements as u64;
-        primary.account_as_housekeeping(&mut cx, logged);
-        primary.serve(&mut cx);
-        true
-    }
-
-    /// The primary and its context, if it may delete all expired entries now.
-    fn as_sweeping_primary<'a>(
-        &'a mut self,
-        lane: &'a mut LaneState,
-    ) -> Option<(&'a mut Primary, Context<'a>)> {
-        self.as_writable_primary(lane).filter(|(primary, cx)| {
-            primary.locks.as_ref().is_none_or(|locks| !locks.may_expire(cx))
-                || cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys)
-        })
-    }
-
     /// Loads the fields that an operation needs into the CPU cache, except for the replica's index. Used by
-    /// [`Engine::prefetch`](crate::interface::Engine::prefetch).
+    /// [`EngineView::prefetch`](crate::interface::EngineView::prefetch).
     #[inline]
     pub fn prefetch_role(&self) -> u64 {
         let Role::Primary(primary) = &self.role else { return 0 };
@@ -798,14 +764,30 @@ impl Primary {
         if self.pending.is_empty() {
             return replica.commit;
         }
+        let hash = |key: &[u8]| KeyRef::new(op.map, key).hash;
         let mut keys = op.spec.keys.of(op.args).peekable();
-        if keys.peek().is_none() || op.spec.flags.has(Flags::ANY_KEY) {
-            // A command over the whole partition may see every pending key.
-            return self.stall.as_ref().map_or(replica.last, |stall| stall.written);
+        if keys.peek().is_some() && !op.spec.flags.has(Flags::ANY_KEY) {
+            return self.pending_of(Some(keys.map(hash)), replica);
         }
-        keys.map(|key| KeyRef::new(op.map, key).hash)
-            .chain([WHOLE_PARTITION])
-            .filter_map(|hash| self.pending.get(hash))
-            .fold(replica.commit, Sequence::max)
+        // Naming the keys of a transaction only pays if the other writes may never be committed.
+        let names_keys: bool = self.stall.is_some()
+            && op.spec.route == Route::Slot
+            && op.spec.flags.has(Flags::TRANSACTION)
+            && !op.spec.flags.has(Flags::SCRIPT)
+            && !command::has_unnamed_keys(op.args);
+        self.pending_of(names_keys.then(|| command::transaction_keys(op.args).map(hash)), replica)
+    }
+
+    /// Like [`Primary::pending_sequence`], for the keys with these hashes, or else for all keys.
+    #[inline]
+    fn pending_of(&self, hashes: Option<impl Iterator<Item = u64>>, replica: &Replica) -> Sequence {
+        match hashes {
+            _ if self.pending.is_empty() => replica.commit,
+            Some(hashes) => hashes
+                .chain([WHOLE_PARTITION])
+                .filter_map(|hash| self.pending.get(hash))
+                .fold(replica.commit, Sequence::max),
+            None => self.stall.as_ref().map_or(replica.last, |stall| stall.written),
+        }
     }
 }

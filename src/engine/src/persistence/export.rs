@@ -92,7 +92,7 @@ impl ExportBuilder {
                 let in_sync = table.assignment(id).map(|assignment| &assignment.isr[..]).unwrap_or_default();
                 coverage.held += 1;
                 coverage.stale += usize::from(!in_sync.iter().any(|node| processes.contains(node)));
-                coverage.unfinished += usize::from(replica.shard.len_of(MapId::TRANSACTIONS) > 0);
+                coverage.unfinished += usize::from(replica.transaction_entries(lanes.arena_of(id)) > 0);
                 shards.push((id, replica.shard));
             } else {
                 coverage.incomplete += usize::from(!replica.shard.is_empty());

@@ -587,7 +587,7 @@ impl ReplayState {
         is_complete.then_some((rewrite, replica))
     }
 
-    /// See [`Engine::continue_interrupted_rewrite`](crate::interface::Engine::continue_interrupted_rewrite).
+    /// See [`Resumed::continue_rewrite`](crate::interface::Resumed::continue_rewrite).
     pub(crate) fn continue_rewrite(
         &mut self,
         lanes: &mut Lanes,

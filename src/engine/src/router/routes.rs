@@ -9,8 +9,8 @@
 //! returned operations then go first. A closed route never delays the operations of other nodes, so routes cannot deadlock.
 //!
 //! Blocking operations and distributed transactions are not counted. They can stay in flight for long, and their
-//! connections send nothing before the reply. A relay chooses the primary by its own table, so relayed operations can still
-//! overtake each other.
+//! connections send nothing before the reply. A relay chooses the primary by its own table, so relayed operations also need
+//! a [`Claim`](super::Claim).
 
 use crate::waiting::Ticket;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
@@ -89,6 +89,12 @@ impl Routes {
     pub fn close(&mut self, partition: PartitionId, should_pause: bool) {
         self.route(partition).target = None;
         self.closed.insert(partition, should_pause);
+    }
+
+    /// Closes a route until the operations in flight have been answered.
+    pub fn drain(&mut self, partition: PartitionId) {
+        self.route(partition);
+        self.closed.entry(partition).or_default();
     }
 
     /// Closes the routes on which operations are in flight to another epoch than that of `table`. Call this before any

@@ -71,6 +71,8 @@ reasons! {
     Order "order" "Earlier commands on the partition are still waiting",
     Cancelled "cancelled" "The command was cancelled",
     StuckLock "stuck_lock" "A transaction on several slots has locked a key, and waits for a partition that is unavailable",
+    Overtaken "overtaken" "A failover has interrupted the command, and a later write of its connection may have run",
+    Flush "flush" "A FLUSHALL or FLUSHDB has reached only some partitions of the transaction",
 }
 
 impl WaitReason {

@@ -2,6 +2,7 @@
 
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
+use std::ops::Range;
 
 /// The receiver of the reply to an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,32 +17,56 @@ pub enum ReplyTo {
 
 /// Identifies a step that a partition has sent. The number is unique within the lane, and includes the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CallId(u64);
+pub struct StepId(u64);
 
-impl CallId {
+impl StepId {
     /// The sink of all steps, which no connection has.
     const SINK: u64 = u64::MAX;
     const PARTITION_SHIFT: u32 = 48;
 
     /// The id of the steps whose answers are ignored.
-    pub(crate) const IGNORED: CallId = CallId(0);
+    pub(crate) const IGNORED: StepId = StepId(0);
 
-    pub(crate) fn new(partition: PartitionId, number: u64) -> CallId {
-        CallId(u64::from(partition.0) << CallId::PARTITION_SHIFT | (number % (1 << CallId::PARTITION_SHIFT)))
+    pub(crate) fn new(partition: PartitionId, number: u64) -> StepId {
+        StepId(u64::from(partition.0) << StepId::PARTITION_SHIFT | (number % (1 << StepId::PARTITION_SHIFT)))
     }
 
     /// The step that a reply answers; `None` if the reply is for a client.
     #[inline(always)]
-    pub fn of(request_id: RequestId) -> Option<CallId> {
-        (request_id.sink == CallId::SINK).then_some(CallId(request_id.number))
+    pub fn of(request_id: RequestId) -> Option<StepId> {
+        (request_id.sink == StepId::SINK).then_some(StepId(request_id.number))
     }
 
     /// The partition that has sent the step.
     pub fn partition(self) -> PartitionId {
-        PartitionId((self.0 >> CallId::PARTITION_SHIFT) as u16)
+        PartitionId((self.0 >> StepId::PARTITION_SHIFT) as u16)
     }
 
     pub(crate) fn reply_to(self) -> ReplyTo {
-        ReplyTo::Local(RequestId { sink: CallId::SINK, number: self.0 })
+        ReplyTo::Local(RequestId { sink: StepId::SINK, number: self.0 })
+    }
+}
+
+/// Selects the blocked operations (such as `BLPOP`) whose requesters are gone.
+#[derive(Clone, Debug)]
+pub(crate) enum Gone {
+    /// The operations with these numbers of a local connection.
+    Local { sink: u64, numbers: Range<u64> },
+    /// All operations that a node has forwarded.
+    Node(NodeId),
+    /// One operation that a node has forwarded.
+    Forwarded(NodeId, u64),
+}
+
+impl Gone {
+    pub(crate) fn includes(&self, reply_to: ReplyTo) -> bool {
+        match (self, reply_to) {
+            (Gone::Local { sink, numbers }, ReplyTo::Local(id)) => {
+                id.sink == *sink && numbers.contains(&id.number)
+            }
+            (Gone::Node(gone), ReplyTo::Node(node, _)) => node == *gone,
+            (&Gone::Forwarded(node, id), _) => reply_to == ReplyTo::Node(node, id),
+            _ => false,
+        }
     }
 }

@@ -191,7 +191,7 @@ impl NodeCore {
             next_sink: AtomicU64::new(ConnectionId::first_of(engine.me()).0),
             log_orders,
             queries,
-            inquiries: surveys::Inquiries::new(),
+            inquiries: surveys::Inquiries::default(),
             tables: watch::Sender::new(engine.table().clone()),
             left: watch::Sender::default(),
             leave_waiters: watch::Sender::default(),

@@ -28,6 +28,7 @@ use crate::config::{NodeConfig, Password};
 use crate::handoff::{Cached, Published, Wake};
 use crate::log_throttle::LogThrottle;
 use crate::process;
+use crate::quic::Mesh;
 use host::RespHost;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
@@ -141,7 +142,7 @@ struct RespThread {
 
 impl RespServer {
     /// Prepares all threads for the clients of a RESP listener at `local`. Must be called on the links thread.
-    pub fn start(core: NodeCore, config: NodeConfig, local: SocketAddr) -> Arc<RespServer> {
+    pub fn start(core: NodeCore, mesh: Mesh, config: NodeConfig, local: SocketAddr) -> Arc<RespServer> {
         let clients_max = process::clients_max(config.limits.clients_max);
         if clients_max < config.limits.clients_max {
             tracing::warn!(
@@ -183,7 +184,8 @@ impl RespServer {
         for (id, queue) in threads.ids().zip(queues) {
             let shared = server.clone();
             if id == ThreadId::LINKS {
-                let thread = RespThread::new(shared.clone(), id, Some(tasks::Tasks::new(shared)));
+                let thread =
+                    RespThread::new(shared.clone(), id, Some(tasks::Tasks::new(shared, mesh.clone())));
                 tokio::task::spawn_local(thread.clone().supervise());
                 tokio::task::spawn_local(thread.follow_orders(queue));
             } else {

@@ -225,7 +225,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
         tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
     ];
-    let front = RespServer::start(core.clone(), config.clone(), resp);
+    let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
     tasks.push(tokio::task::spawn_local(front.clone().watch_users()));
@@ -320,6 +320,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         limits: record::Limits {
             key_bytes_max: config.limits.key_bytes_max,
             value_bytes_max: config.limits.value_bytes_max,
+            ..record::Limits::default()
         },
         bytes_max: config.memory_bytes_max,
         eviction: config.eviction_policy(),

@@ -1,41 +1,58 @@
-//! Lets the server's tasks wait for the engine's surveys, and exchanges queries with nodes of level 4.
+//! Lets the server's tasks wait for the engine's surveys, exchanges queries with nodes of level 4, and probes members.
 //!
-//! Such a node counts its keys and syncs its journal only when it receives a request of the mesh, which is how the
-//! messages of Raft travel too.
+//! A node of level 4 counts its keys and syncs its journal only when it receives a request of the mesh, which is how the
+//! messages of Raft travel too. A probe is such a request at every level, because the engine's messages may wait for a disk.
 
 use super::NodeCore;
 use crate::quic::Mesh;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ringdove_core::clients::{Query, Question, Tally};
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_engine::node::{Finding, Inquiry, InquiryId};
 use ringdove_session::KeyCounts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// The requests of level 4. No request of Raft begins with their first byte.
 const COUNT_KEYS: &[u8] = &[0x85, 1];
 const SYNC_JOURNAL: &[u8] = &[0x85, 2];
 const PROBE: &[u8] = &[0x85, 3];
-/// No survey waits for longer.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The most requests at a time, so that clients cannot crowd Raft out.
-const REQUESTS_MAX: usize = 8;
+/// How long a member may take to sync its journal.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout of a probe or a count. Clients ask for both when they connect, with short timeouts.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// The inquiries that tasks are waiting for.
+/// The result of the latest survey of one kind, and the time at which that survey began.
+#[derive(Default)]
+struct Shared<T>(tokio::sync::Mutex<Option<(Instant, T)>>);
+
+impl<T: Clone> Shared<T> {
+    /// Returns the result of a survey that began after this call. Runs `survey` unless another caller has run one.
+    async fn fresh(&self, survey: impl Future<Output = T>) -> T {
+        let asked_at = Instant::now();
+        let mut latest = self.0.lock().await;
+        match &*latest {
+            Some((began_at, result)) if *began_at > asked_at => result.clone(),
+            _ => latest.insert((Instant::now(), survey.await)).1.clone(),
+        }
+    }
+}
+
+/// The inquiries that tasks are waiting for. At most one of each kind is in progress, so that clients cannot crowd Raft out.
+#[derive(Default)]
 pub(super) struct Inquiries {
     waiting: Mutex<(InquiryId, BTreeMap<InquiryId, oneshot::Sender<Finding>>)>,
-    requests: Semaphore,
+    counts: Shared<Finding>,
+    syncs: Shared<Finding>,
+    /// The member that has answered the latest probe.
+    probes: Shared<Option<NodeId>>,
 }
 
 impl Inquiries {
-    pub(super) fn new() -> Inquiries {
-        Inquiries { waiting: Mutex::default(), requests: Semaphore::new(REQUESTS_MAX) }
-    }
-
     /// Passes a result to its task.
     pub(super) fn finish(&self, id: InquiryId, finding: Finding) {
         if let Some(task) = self.waiting.lock().1.remove(&id) {
@@ -65,6 +82,22 @@ pub async fn answer(core: &NodeCore, question: &[u8]) -> Bytes {
 impl NodeCore {
     /// Asks other members, and waits for the result.
     pub(super) async fn inquire(&self, inquiry: Inquiry) -> Finding {
+        let Inquiries { counts, syncs, .. } = &self.0.inquiries;
+        (if inquiry == Inquiry::CountKeys { counts } else { syncs }).fresh(self.run_inquiry(inquiry)).await
+    }
+
+    /// Whether `node` has answered a request that was sent after this call.
+    pub(super) async fn probe(&self, mesh: &Mesh, node: NodeId) -> bool {
+        let probe = async {
+            let understands: bool =
+                self.inspect(|engine, _| engine.peers().builds.level(node) >= Level::SCRIPTS);
+            (understands && mesh.request(node, Bytes::from_static(PROBE), SHORT_TIMEOUT).await.is_ok())
+                .then_some(node)
+        };
+        self.0.inquiries.probes.fresh(probe).await == Some(node)
+    }
+
+    async fn run_inquiry(&self, inquiry: Inquiry) -> Finding {
         let (task, finding) = oneshot::channel();
         let id: InquiryId = {
             let (last, tasks) = &mut *self.0.inquiries.waiting.lock();
@@ -88,16 +121,16 @@ impl NodeCore {
     pub(super) async fn ask_earlier_build(self, mesh: Mesh, node: NodeId, query: Arc<Query>) {
         let counts: bool = query.question == Question::CountKeys;
         let ask = async {
-            let _permit = self.0.inquiries.requests.acquire().await.ok()?;
-            let request = Bytes::from_static(if counts { COUNT_KEYS } else { SYNC_JOURNAL });
-            let answer = mesh.request(node, request, REQUEST_TIMEOUT).await.ok()?;
+            let (request, timeout) =
+                if counts { (COUNT_KEYS, SHORT_TIMEOUT) } else { (SYNC_JOURNAL, SYNC_TIMEOUT) };
+            let answer = mesh.request(node, Bytes::from_static(request), timeout).await.ok()?;
             if !counts {
                 return Some(Tally::of(postcard::from_bytes::<bool>(&answer).ok()?.into()));
             }
             let [keys, expiring, subexpiring] = postcard::from_bytes(&answer).ok()?;
             Some(KeyCounts { keys, expiring, subexpiring }.to_tally())
         };
-        let tally: Option<Tally> = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.ok().flatten();
+        let tally: Option<Tally> = ask.await;
         self.with(|engine, now| engine.query_answered(now, node, &query, tally));
     }
 }

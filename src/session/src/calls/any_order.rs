@@ -11,7 +11,7 @@ use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{Proto, ReplyWriter};
 
@@ -74,14 +74,16 @@ impl Calls {
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
             Dispatch::Distributed => {
-                FanOut::distributed(&command, first, None, exactly_once, backend)?.resume(backend, out)
+                FanOut::distributed(&command, first, (None, None), exactly_once, backend)?
+                    .resume(backend, out)
             }
             dispatch => dispatch,
         };
         let outcome = match dispatch {
             Dispatch::Distributed => unreachable!("the command has just been started"),
             Dispatch::Session(SessionOp::Distributed) => {
-                return Ok(super::distributed::submit(op_id, args, PROTO, exactly_once, backend, out));
+                let op = Op { exactly_once, ..Op::new(spec, PartitionId(0), map, PROTO, args) };
+                return Ok(super::distributed::submit(op_id, op, false, backend, out));
             }
             Dispatch::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());

@@ -3,13 +3,16 @@
 use super::Command;
 use super::scripts::{locate, with_body};
 use crate::acl::RunAs;
-use crate::backend::Backend;
+use crate::backend::{Backend, ClientRequest};
 use crate::host::OpId;
-use ringdove_commands::command::distributed::{self, Form, Request, RequestWriter};
+use ringdove_commands::command::distributed::{
+    self, Form, READ_SPEC, Request, RequestWriter, SPEC, Writer, WrittenKeys,
+};
 use ringdove_commands::command::{CommandError, CommandSpec};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// A distributed transaction that is being built or sent.
@@ -20,6 +23,10 @@ pub(crate) struct Distributed {
     proto: Proto,
     /// The tag of an exactly-once write.
     pub exactly_once: Option<RequestTag>,
+    /// Whether the transaction is the try of a blocking command.
+    pub is_cancellable: bool,
+    /// Whether the request names its writer.
+    pub is_tracked: bool,
 }
 
 impl Distributed {
@@ -28,7 +35,7 @@ impl Distributed {
         let request = user.map_or_else(RequestWriter::default, |it| {
             RequestWriter::new(it.version, it.user.name.as_bytes())
         });
-        Distributed { request, form, proto, exactly_once: None }
+        Distributed { request, form, proto, exactly_once: None, is_cancellable: false, is_tracked: false }
     }
 
     /// Creates the transaction for a single command.
@@ -65,39 +72,86 @@ impl Distributed {
 
     /// Submits the transaction as one operation.
     pub fn submit(&self, op_id: OpId, backend: &mut impl Backend, out: &mut Vec<u8>) -> Submitted {
-        self.request.with_words(&[b"RD.TX", b"RUN", self.form.word()], |args| {
-            submit(op_id, args, self.proto, self.exactly_once, backend, out)
-        })
+        let start: usize = out.len();
+        let submitted: Submitted = self.request.with_words(&[b"RD.TX", b"RUN", self.form.word()], |args| {
+            let op = Op {
+                exactly_once: self.exactly_once,
+                is_cancellable: self.is_cancellable,
+                ..Op::new(SPEC, PartitionId(0), MapId(0), self.proto, args)
+            };
+            submit(op_id, op, self.is_tracked, backend, out)
+        });
+        if let Some(outcome) = submitted.outcome() {
+            let hidden: usize =
+                out.len() - start - take_written(self.is_tracked, outcome, &out[start..], backend).len();
+            out.drain(start..start + hidden);
+        }
+        submitted
+    }
+
+    /// Makes the transaction report its writes to its client, which tracks keys. Does nothing in a cluster that cannot.
+    pub fn track(&mut self, writer: Option<Writer>, backend: &impl Backend) {
+        if let Some(writer) = writer.filter(|_| backend.level() >= Level::TRANSACTION_TERMS) {
+            self.request.writer(writer);
+            self.is_tracked = true;
+        }
     }
 }
 
-/// Submits `RD.TX RUN`, whose arguments may come from a QUIC client or an embedding program.
+/// Sends `RD.TX RUN` to its coordinator, as a read if it only reads. The arguments of `op` may come from a QUIC client or an
+/// embedding program, which may not name a writer.
 pub(super) fn submit(
     op_id: OpId,
-    args: &[&[u8]],
-    proto: Proto,
-    exactly_once: Option<RequestTag>,
+    op: Op<'_>,
+    has_writer: bool,
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Submitted {
-    let home = match args {
-        _ if args.iter().map(|arg| arg.len()).sum::<usize>() > distributed::BYTES_MAX => {
+    let request: Result<Request<'_>, CommandError> = match op.args {
+        args if args.iter().map(|arg| arg.len()).sum::<usize>() > distributed::BYTES_MAX => {
             Err(distributed::too_large())
         }
-        [_, b"RUN", _, words @ ..] => {
-            Request::parse(words, backend.partition_table()).map(|request| request.home())
-        }
+        [_, b"RUN", _, words @ ..] => Request::parse(words, backend.partition_table()),
         _ => Err(CommandError::Syntax),
     };
-    match home {
-        Ok((map, partition)) => backend.submit(
-            op_id,
-            Op { exactly_once, ..Op::new(distributed::SPEC, partition, map, proto, args) },
-            out,
-        ),
+    let request: Request<'_> = match request
+        .and_then(|it| if it.writer.is_some() == has_writer { Ok(it) } else { Err(CommandError::Syntax) })
+    {
+        Ok(request) => request,
         Err(error) => {
-            ReplyWriter::new(out, proto).error(&error.to_string());
-            Submitted::Done
+            ReplyWriter::new(out, op.proto).error(&error.to_string());
+            return Submitted::Done;
         }
+    };
+    let ((map, partition), is_read) =
+        (request.home(), !request.has_effects() && backend.level() >= Level::TRANSACTION_TERMS);
+    let spec: &'static CommandSpec = if is_read { READ_SPEC } else { SPEC };
+    let args: &[&[u8]] = &[&[spec.name.as_bytes()], &op.args[1..]].concat();
+    backend.submit(
+        op_id,
+        Op { spec, partition, map, args, exactly_once: op.exactly_once.filter(|_| !is_read), ..op },
+        out,
+    )
+}
+
+/// Invalidates the keys that a tracking client has written, and returns the reply for that client.
+pub(crate) fn take_written<'r>(
+    is_tracked: bool,
+    outcome: OpOutcome,
+    reply: &'r [u8],
+    backend: &mut impl Backend,
+) -> &'r [u8] {
+    if !is_tracked {
+        return reply;
     }
+    let Some((written, reply)) = WrittenKeys::unwrap(reply) else {
+        if matches!(outcome, OpOutcome::InDoubt | OpOutcome::Forgotten) {
+            backend.request(ClientRequest::Wrote(None));
+        }
+        return reply;
+    };
+    written
+        .iter()
+        .for_each(|(partition, key)| backend.request(ClientRequest::Wrote(key.map(|key| (partition, key)))));
+    reply
 }

@@ -4,10 +4,11 @@ use super::distributed::Distributed;
 use super::pop::Pop;
 use super::scatter::Scatter;
 use super::stream_read::StreamRead;
-use super::{Command, Dispatch};
+use super::{Command, Dispatch, take_written};
 use crate::acl::RunAs;
 use crate::backend::Backend;
 use crate::host::OpId;
+use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::{CommandError, PopWait};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::outcome::OpOutcome;
@@ -31,15 +32,16 @@ impl FanOut {
     pub(crate) fn distributed(
         command: &Command<'_>,
         first: OpId,
-        user: Option<&RunAs>,
+        (user, writer): (Option<&RunAs>, Option<Writer>),
         exactly_once: Option<RequestTag>,
         backend: &mut impl Backend,
     ) -> Result<FanOut, CommandError> {
         if let Some(wait) = PopWait::of(command.spec) {
-            return Ok(FanOut::Pop(Box::new(Pop::new(command, wait, first, backend)?)));
+            return Ok(FanOut::Pop(Box::new(Pop::new(command, (wait, writer), first, backend)?)));
         }
         let mut transaction = Box::new(Distributed::of_command(command, user, backend)?);
         transaction.exactly_once = exactly_once;
+        transaction.track(writer, backend);
         Ok(FanOut::Distributed(transaction, first))
     }
 
@@ -93,11 +95,11 @@ impl FanOut {
         match self {
             FanOut::Scatter(scatter) => scatter.take(op_id, outcome, reply, backend, out),
             FanOut::Pop(pop) => {
-                pop.take(op_id, outcome, reply);
+                pop.take(op_id, outcome, reply, backend);
                 pop.advance(backend, out)
             }
-            FanOut::Distributed(..) => {
-                out.extend_from_slice(reply);
+            FanOut::Distributed(transaction, _) => {
+                out.extend_from_slice(take_written(transaction.is_tracked, outcome, reply, backend));
                 Some(outcome)
             }
             FanOut::StreamRead(read) => {

@@ -2,12 +2,13 @@
 //!
 //! The pop *tries* its keys in order, without blocking. If all are empty, it *waits* at each key with a command that
 //! consumes nothing, and tries all keys again when a wait ends. Only a try takes an element, and the client's own node
-//! sends each try, so nothing is popped for a client that has gone. The try of a move is a distributed transaction.
+//! sends each try and cancels it if the client goes, so nothing is popped for a client that has gone. The try of a move is a distributed transaction.
 
-use super::Command;
 use super::distributed::Distributed;
+use super::{Command, take_written};
 use crate::backend::Backend;
 use crate::host::OpId;
+use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::{CommandError, PopWait, resolve, wait_ms};
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::database::Spread;
@@ -68,7 +69,7 @@ impl Pop {
     /// If the command exceeds a limit.
     pub(super) fn new(
         command: &Command<'_>,
-        wait: PopWait,
+        (wait, writer): (PopWait, Option<Writer>),
         first: OpId,
         backend: &mut impl Backend,
     ) -> Result<Pop, CommandError> {
@@ -90,7 +91,12 @@ impl Pop {
             )));
         }
         let attempt: Attempt = match wait.moves {
-            true => Attempt::Move(Distributed::of_command(command, None, backend)?),
+            true => {
+                let mut transaction = Distributed::of_command(command, None, backend)?;
+                transaction.is_cancellable = true;
+                transaction.track(writer, backend);
+                Attempt::Move(transaction)
+            }
             false => Attempt::EachKey { before, after: owned(after) },
         };
         let mut seen: HashSet<&[u8]> = HashSet::new();
@@ -118,8 +124,13 @@ impl Pop {
     }
 
     /// Handles the reply to an operation. Call [`Pop::advance`] afterwards.
-    pub(super) fn take(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8]) {
+    pub(super) fn take(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], backend: &mut impl Backend) {
         let Some(index) = (op_id.0 - self.first.0).checked_sub(1) else {
+            let reply: &[u8] = if let Attempt::Move(transaction) = &self.attempt {
+                take_written(transaction.is_tracked, outcome, reply, backend)
+            } else {
+                reply
+            };
             return self.take_try(outcome, reply);
         };
         let Some(source) = self.sources.get_mut(index as usize) else { return };
@@ -216,7 +227,7 @@ impl Pop {
             (OpId(self.first.0 + 1 + index as u64), [self.wait_command, key, timeout.as_bytes()]);
         let outcome = self.run(op_id, &args, (spread.map, spread.partition(key)), backend, &mut reply);
         self.sources[index].is_awaited = true;
-        outcome.into_iter().for_each(|outcome| self.take(op_id, outcome, &reply));
+        outcome.into_iter().for_each(|outcome| self.take(op_id, outcome, &reply, backend));
     }
 
     fn run(
@@ -228,6 +239,12 @@ impl Pop {
         reply: &mut Vec<u8>,
     ) -> Option<OpOutcome> {
         let spec = resolve(args).expect("the command table has the commands of a pop");
-        backend.submit(op_id, Op::new(spec, partition, map, self.proto, args), reply).outcome()
+        backend
+            .submit(
+                op_id,
+                Op { is_cancellable: true, ..Op::new(spec, partition, map, self.proto, args) },
+                reply,
+            )
+            .outcome()
     }
 }

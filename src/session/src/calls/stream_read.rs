@@ -219,7 +219,10 @@ impl StreamRead {
             Ok(spec) => spec,
             Err(error) => return self.fail(error_reply(&error)),
         };
-        let op = Op::new(spec, self.spread.partition(&keys[0]), self.spread.map, self.proto, &args);
+        let op = Op {
+            is_cancellable: self.blocks(),
+            ..Op::new(spec, self.spread.partition(&keys[0]), self.spread.map, self.proto, &args)
+        };
         let (op_id, mut reply) = (OpId(self.first.0 + index as u64), Vec::new());
         self.parts[index].in_progress = Some(stage);
         self.unanswered += usize::from(stage != Stage::Wait);

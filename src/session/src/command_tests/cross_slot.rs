@@ -40,30 +40,31 @@ fn reads_take_keys_of_several_slots() {
     );
 }
 
-/// Adds `members` members of 100 bytes each to a set, and returns them as they appear in a reply.
+/// Adds `members` members of 60,000 bytes each to a set, and returns the first as it appears in a reply.
 fn add(node: &mut TestNode, key: &str, members: usize) -> String {
     let mut connection = node.connect();
-    let members: Vec<String> = (0..members).map(|number| format!("{key}{number:0>99}")).collect();
+    let members: Vec<String> =
+        (0..members).map(|number| format!("{key}{number:0>9}").repeat(6_000)).collect();
     let mut args = vec![&b"SADD"[..], key.as_bytes()];
     args.extend(members.iter().map(|member| member.as_bytes()));
     connection.receive(&command(&args), node);
     assert_eq!(sent(&mut connection), format!(":{}", members.len()));
-    members.iter().map(|member| format!(" $100 {member}")).collect()
+    format!(" $60000 {}", members[0])
 }
 
 #[test]
 fn large_values_are_copied_one_at_a_time_within_a_limit() {
     let mut node = TestNode::new(16);
-    let short = add(&mut node, "a", 2);
+    let short = add(&mut node, "a", 1);
     for key in ["b", "c"] {
-        add(&mut node, key, 250);
+        add(&mut node, key, 800);
     }
-    add(&mut node, "d", 200);
+    add(&mut node, "d", 700);
     let mut connection = node.connect();
     let text = "
         SINTERCARD 3 a b c => :0
-        SDIFF a b c => *2SHORT
-        SINTERCARD 4 a b c d => -CROSSSLOT Keys in request don't hash to the same slot, and their values exceed 65536 bytes: give them a common {tag}, or use a database from 1 to 15
+        SDIFF a b c => *1SHORT
+        SINTERCARD 4 a b c d => -CROSSSLOT Keys in request don't hash to the same slot, and their values exceed 134217728 bytes: give them a common {tag}, or use a database from 1 to 15
         SINTERCARD 2 c d => :0
         ";
     script_on(&mut node, &mut connection, &text.replace("SHORT", &short));
@@ -77,7 +78,7 @@ fn large_values_are_copied_one_at_a_time_within_a_limit() {
         assert_eq!(node.waiting.len(), 1);
         node.release(0, &mut connection);
     }
-    assert_eq!(sent(&mut connection), format!("*2{short}"));
+    assert_eq!(sent(&mut connection), format!("*1{short}"));
     connection.process(&mut node);
     node.release(0, &mut connection);
     assert_eq!(sent(&mut connection), ":1");

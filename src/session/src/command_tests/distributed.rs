@@ -2,7 +2,7 @@
 
 use crate::testing::{TestNode, script, script_on};
 use ringdove_commands::command::distributed::{
-    Changes, Form, Layout, Plan, Request, TrialError, TrialLimits,
+    Changes, Executor, Form, Layout, Plan, Request, TrialError, TrialLimits,
 };
 use ringdove_commands::op::Op;
 use ringdove_core::ids::PartitionId;
@@ -21,11 +21,13 @@ pub(crate) fn run_without_faults(node: &mut TestNode, op: &Op<'_>, out: &mut Vec
 
 fn try_run(node: &mut TestNode, op: &Op<'_>) -> Result<Vec<u8>, TrialError> {
     let table = node.table.clone();
-    let plan = Plan::of(&Request::parse(&op.args[3..], &table)?, &table.places)?;
+    let plan = Plan::of(&Request::parse(&op.args[3..], &table)?, &table.places, Executor::HIGHEST)?;
     let (mut borrowed, mut replies, mut changes) =
-        (Vec::new(), Vec::new(), Vec::<(PartitionId, Changes)>::new());
-    for (index, fragment) in plan.fragments.iter().enumerate() {
-        let given = if index + 1 == plan.fragments.len() { &borrowed[..] } else { &[] };
+        (Vec::new(), vec![Vec::new(); plan.fragments.len()], Vec::<(PartitionId, Changes)>::new());
+    let lenders = (0..plan.fragments.len()).filter(|&index| index != plan.executor);
+    for index in lenders.chain([plan.executor]) {
+        let fragment = &plan.fragments[index];
+        let given = if index == plan.executor { &borrowed[..] } else { &[] };
         let trial = fragment.request.with_words(&[], |words| {
             let request = Request::parse(words, &table)?;
             node.with_keys(fragment.partition, |keys, env| {
@@ -33,8 +35,10 @@ fn try_run(node: &mut TestNode, op: &Op<'_>) -> Result<Vec<u8>, TrialError> {
             })
         })?;
         let mut rest = &trial.replies[..];
-        Layout::take_lent(&mut rest, fragment.lent, &mut borrowed)?;
-        replies.push(rest.to_vec());
+        if Layout::take_lent(&mut rest, fragment.lent, &mut borrowed)? > 0 {
+            return Err(ringdove_commands::command::distributed::too_large().into());
+        }
+        replies[index] = rest.to_vec();
         changes.push((fragment.partition, trial.own));
         changes.extend(trial.foreign);
     }

@@ -1,7 +1,7 @@
 //! The behaviour of streams that the differential test cannot compare with Redis: times, limits and levels.
 
 use crate::testing::{START_MS, TestNode, run_in_map, script, script_on};
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::{Level, MapId, PartitionId};
 
 fn run(node: &mut TestNode, command: &str) -> String {
     run_in_map(node, MapId(0), &command.split(' ').collect::<Vec<_>>())
@@ -50,27 +50,31 @@ fn idle_times_decide_what_is_claimed() {
 fn a_long_pending_list_is_indexed_in_steps_and_freed_with_its_group() {
     let node = &mut TestNode::new(1);
     let usage = |node: &mut TestNode| run(node, "MEMORY USAGE s")[1..].parse::<u64>().expect("a number");
-    (1..=250).for_each(|ms| drop(run(node, &format!("XADD s {ms} f item"))));
+    (1..=10_050).for_each(|ms| drop(run(node, &format!("XADD s {ms} f item"))));
     let without_group = usage(node);
     run(node, "XGROUP CREATE s g 0");
     run(node, "XREADGROUP GROUP g ann STREAMS s >");
     node.advance_ms(10);
-    for expected in [100, 100, 50, 0] {
+    for expected in [10_000, 50, 0] {
         assert_eq!(
             run(node, "XREADGROUP GROUP g bob CLAIM 10 STREAMS s >").matches("item").count(),
             expected
         );
     }
-    assert_eq!(run(node, "XPENDING s g"), "*4 :250 $3 1-0 $5 250-0 *1 *2 $3 bob $3 250");
+    assert_eq!(run(node, "XPENDING s g"), "*4 :10050 $3 1-0 $7 10050-0 *1 *2 $3 bob $5 10050");
     assert!(usage(node) > without_group + 10_000);
     assert_eq!(run(node, "XGROUP DESTROY s g"), ":1");
-    assert!(usage(node) < without_group + 1_000);
-    assert_eq!(run(node, "XLEN s"), ":250");
+    // A long pending list is freed in steps.
+    node.advance_ms(2_000);
+    node.with_keys(PartitionId(0), |keys, _| while keys.sweep_elements(1_000).work > 0 {});
+    assert!(usage(node) < without_group + 5_000);
+    assert_eq!(run(node, "XLEN s"), ":10050");
 }
 
 #[test]
 fn only_entries_that_fit_into_the_reply_are_delivered() {
-    let (node, value) = (&mut TestNode::new(1), "v".repeat(1 << 20));
+    let (node, value) = (&mut TestNode::new(1), "v".repeat(17 << 20));
+    node.limits.value_bytes_max = 17 << 20;
     for id in ["1", "2", "3", "4", "5"] {
         run_in_map(node, MapId(0), &["XADD", "s", id, "f", &value]);
     }
@@ -84,8 +88,8 @@ fn only_entries_that_fit_into_the_reply_are_delivered() {
     ] {
         assert!(run(node, command).starts_with(start), "{command}");
     }
-    let reply = run_in_map(node, MapId(0), &["XADD", "s", "*", &value, &value, "f", &value]);
-    assert_eq!(reply, "-ERR stream entry exceeds maximum allowed size (3145728 bytes)");
+    let reply = run_in_map(node, MapId(0), &["XADD", "s", "*", &value, &value, &value, &value]);
+    assert_eq!(reply, "-ERR stream entry exceeds maximum allowed size (66060288 bytes)");
     let reply = run_in_map(node, MapId(0), &["XGROUP", "CREATE", "s", &value, "0"]);
     assert_eq!(reply, "-ERR group or consumer name exceeds maximum allowed size (65536 bytes)");
 }

@@ -112,8 +112,8 @@ impl Pipeline {
             }
             Dispatch::Script(slot) => self.begin_script(spec, slot, args, wants_reply, host)?,
             Dispatch::Distributed => {
-                let user = self.session.login.restricted.as_ref();
-                let fan_out = FanOut::distributed(&command, first, user, None, host.backend())?;
+                let client = (self.session.login.restricted.as_ref(), self.session.as_writer(host.me()));
+                let fan_out = FanOut::distributed(&command, first, client, None, host.backend())?;
                 self.begin_task(Task::FanOut(fan_out), wants_reply, host);
             }
             Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,

@@ -5,10 +5,10 @@
 
 use super::blocked::Blocked;
 use super::olric::Translated;
-use super::steps::Steps;
+use super::stages::Stages;
 use super::{Pending, Pipeline, State, op_id};
 use crate::backend::{Backend, ClusterRequest};
-use crate::calls::FanOut;
+use crate::calls::{FanOut, take_written};
 use crate::host::{Host, OpId};
 use ringdove_commands::op::Submitted;
 use ringdove_core::mutants::Mutant;
@@ -29,8 +29,8 @@ pub(super) enum Task {
     Confirm(Vec<u8>),
     /// Waits for the answers of all nodes.
     Ask(ClusterRequest),
-    /// Runs a transaction, or a change of scripts, in steps.
-    Steps(Steps),
+    /// Runs a transaction, or a change of scripts, in stages.
+    Stages(Stages),
 }
 
 /// How a task is ordered among the commands of its connection.
@@ -48,7 +48,7 @@ impl Task {
     fn order(&self) -> Order {
         match self {
             // A distributed transaction reaches its partitions through its coordinator, not by the connection's routes.
-            Task::Steps(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_)) => Order::Alone,
+            Task::Stages(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_)) => Order::Alone,
             Task::FanOut(fan_out) if !fan_out.has_more() => Order::Free,
             Task::Olric(translated) if !translated.has_later_steps => Order::Free,
             Task::Confirm(_) => Order::Free,
@@ -158,7 +158,7 @@ impl Pipeline {
     ) -> Progress {
         let progress: Progress = match task {
             Task::FanOut(fan_out) => fan_out.start(host.backend(), out).into(),
-            Task::Steps(steps) => self.run_steps(steps, op_id, wants_reply, host, out),
+            Task::Stages(stages) => self.run_stages(stages, op_id, wants_reply, host, out),
             // The other tasks are created when their first operation has been submitted.
             _ => Progress::Waiting(0),
         };
@@ -192,9 +192,10 @@ impl Pipeline {
                 self.end_request(request, !reply.starts_with(b"-"));
                 out.extend_from_slice(reply);
             }
-            Task::Steps(steps) => {
-                self.end_step(steps, reply, host);
-                return self.run_steps(steps, op_id, self.pending[at].wants_reply, host, out);
+            Task::Stages(stages) => {
+                let is_tracked: bool = stages.awaits_distributed() && self.session.info.tracking.is_some();
+                self.end_stage(stages, take_written(is_tracked, outcome, reply, host.backend()), host);
+                return self.run_stages(stages, op_id, self.pending[at].wants_reply, host, out);
             }
         }
         Progress::Done(outcome)

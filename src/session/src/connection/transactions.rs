@@ -1,6 +1,6 @@
-//! EXEC and WATCH: the part of transactions that involves partitions.
+//! Checks and queues the commands of a transaction, and runs EXEC and WATCH, which involve partitions.
 
-use super::steps::{Steps, header_len};
+use super::stages::{Stages, header_len};
 use super::task::Task;
 use super::{Pipeline, op_id};
 use crate::calls::{Command, Dispatch, Distributed, ScriptRequest};
@@ -17,8 +17,9 @@ use ringdove_commands::command::{
 };
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{Level, MapId, Slot, Version};
+use ringdove_core::ids::{Level, MapId, Slot};
 use ringdove_core::resp::{ReplyWriter, reply_len};
+use ringdove_core::table::Table;
 use ringdove_core::timeout::with_block_option;
 
 /// The error for a transaction with keys in several slots. Its text suggests ways to avoid the error.
@@ -77,19 +78,18 @@ fn without_publications(commands: &CommandList) -> CommandList {
     kept
 }
 
-/// Calls `with` with the number of watched keys, followed by each key and its version.
-fn with_watched<T>(transaction: &Transaction, with: impl FnOnce(&[&[u8]]) -> T) -> T {
-    let watched = &transaction.watched;
-    let count = watched.len().to_string();
-    let versions: Vec<String> = watched.iter().map(|watched| watched.version.to_string()).collect();
-    let pairs =
-        watched.iter().zip(&versions).flat_map(|(watched, version)| [&*watched.key, version.as_bytes()]);
-    with(&std::iter::once(count.as_bytes()).chain(pairs).collect::<Vec<_>>())
+/// The number of watched keys, followed by each key and its version.
+fn watched_words(transaction: &Transaction, table: &Table) -> Vec<Vec<u8>> {
+    let pairs = transaction
+        .watched
+        .iter()
+        .flat_map(|watched| [watched.key.to_vec(), watched.version_word(table).into_bytes()]);
+    std::iter::once(transaction.watched.len().to_string().into_bytes()).chain(pairs).collect()
 }
 
 /// Calls `with` with the arguments of the RD.EXEC that runs `commands` for a transaction without scripts.
 fn with_exec_args<T>(
-    transaction: &Transaction,
+    (transaction, watched): (&Transaction, &[Vec<u8>]),
     commands: &CommandList,
     slot: Slot,
     with: impl FnOnce(&[&[u8]]) -> T,
@@ -100,12 +100,10 @@ fn with_exec_args<T>(
         _ => b"READ",
     };
     let number = slot.0.to_string();
-    with_watched(transaction, |watched| {
-        let mut args: Vec<&[u8]> = vec![b"RD.EXEC", mode, number.as_bytes()];
-        args.extend(watched);
-        args.extend(commands.words());
-        with(&args)
-    })
+    let mut args: Vec<&[u8]> = vec![b"RD.EXEC", mode, number.as_bytes()];
+    args.extend(watched.iter().map(Vec::as_slice));
+    args.extend(commands.words());
+    with(&args)
 }
 
 impl Pipeline {
@@ -222,7 +220,7 @@ impl Pipeline {
             }
             Some(destination) => {
                 self.begin_task(
-                    Task::Steps(Steps::of_transaction(transaction, destination)?),
+                    Task::Stages(Stages::of_transaction(transaction, destination)?),
                     wants_reply,
                     host,
                 );
@@ -230,9 +228,12 @@ impl Pipeline {
             }
         };
         if let Some(slot) = slot.filter(|_| !runs_as_script) {
-            return with_exec_args(&transaction, &transaction.commands, slot, |args| {
-                self.begin_other(resolve(args)?, args, wants_reply, host)
-            });
+            return with_exec_args(
+                (&transaction, &watched_words(&transaction, host.table())),
+                &transaction.commands,
+                slot,
+                |args| self.begin_other(resolve(args)?, args, wants_reply, host),
+            );
         }
         let submitted =
             self.submit_transaction(op_id(self.next, 0), &transaction, Destination::Slot(slot), host)?;
@@ -240,7 +241,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Sends a transaction to its partition, without its messages. A reply that is available at once is put in `scratch`.
+    /// Sends a transaction to its partition or its coordinator, without its messages. A reply that is available at once is
+    /// put in `scratch`.
     pub(super) fn submit_transaction(
         &mut self,
         op_id: OpId,
@@ -253,21 +255,23 @@ impl Pipeline {
         let sent = without.as_ref().unwrap_or(&transaction.commands);
         let Destination::Slot(slot) = destination else {
             let distributed: Distributed = self.distribute(&transaction.watched, sent, host)?;
-            if self.session.info.tracking.is_some() {
+            if self.session.info.tracking.is_some() && !distributed.is_tracked {
                 host.backend().request(ClientRequest::UnreportedReads { number: op_id.command_number() });
             }
             return Ok(distributed.submit(op_id, host.backend(), &mut self.scratch));
         };
+        let watched: Vec<Vec<u8>> = watched_words(transaction, host.table());
         match slot.filter(|_| !transaction.runs_as_script) {
-            Some(slot) => with_exec_args(transaction, sent, slot, |args| {
+            Some(slot) => with_exec_args((transaction, &watched), sent, slot, |args| {
                 let Spread { map, partitions } = self.spread(host);
                 let op = Op::new(resolve(args)?, slot.partition(partitions), map, self.session.proto(), args);
                 Ok(host.backend().submit(op_id, op, &mut self.scratch))
             }),
-            None => with_watched(transaction, |watched| {
+            None => {
+                let watched: Vec<&[u8]> = watched.iter().map(Vec::as_slice).collect();
                 let request = ScriptRequest { op_id, ..self.script_request(slot) };
-                self.scripts.send_transaction(request, watched, sent, host.backend(), &mut self.scratch)
-            }),
+                self.scripts.send_transaction(request, &watched, sent, host.backend(), &mut self.scratch)
+            }
         }
     }
 
@@ -280,8 +284,13 @@ impl Pipeline {
     ) -> Result<Distributed, CommandError> {
         let mut distributed =
             Distributed::new(Form::All, self.session.proto(), self.session.login.restricted.as_ref());
-        for Watched { database, key, version } in watched {
-            distributed.request.watch(MapId::of_database(*database), key, Version(*version));
+        distributed.track(self.session.as_writer(host.me()), host.backend());
+        for watched in watched {
+            distributed.request.watch(
+                MapId::of_database(watched.database),
+                &watched.key,
+                watched.version_word(host.table()).as_bytes(),
+            );
         }
         let (mut database, mut at): (u16, usize) = (self.session.info.database, 0);
         while let Some(args) = commands.next(&mut at) {

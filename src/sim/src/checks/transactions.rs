@@ -1,14 +1,15 @@
 //! Liveness: once all partitions are served, distributed transactions leave no lock and no stored state behind.
 
 use crate::cluster::Cluster;
-use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
 
 /// Describes a lock or an entry of a distributed transaction at a live node, or returns `None` if there is none.
 pub fn unfinished_transaction(cluster: &Cluster) -> Option<String> {
     cluster.live().into_iter().find_map(|node: NodeId| {
         cluster.engine(node).partitions().iter().find_map(|partition| {
-            let entries: usize =
-                partition.replica.as_ref().map_or(0, |it| it.shard.len_of(MapId::TRANSACTIONS));
+            let entries: usize = partition.replica.as_ref().map_or(0, |it| {
+                it.transaction_entries(cluster.engine(node).partitions().arena_of(partition.id))
+            });
             let locks = partition.lock_figures();
             (entries > 0 || locks.is_some())
                 .then(|| format!("{} at {node} has {entries} entries, and the locks {locks:?}", partition.id))

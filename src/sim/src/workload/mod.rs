@@ -13,6 +13,7 @@
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
 //! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
 //! - Users who lose their permissions while they are blocked (`users.rs`).
+//! - Pipelines, whose commands must keep their order (`pipelines.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
@@ -28,6 +29,7 @@ mod front_ends;
 mod locks;
 mod multi_key;
 mod pairs;
+mod pipelines;
 mod redis;
 mod requests;
 mod staged_hash;
@@ -215,6 +217,7 @@ pub struct Workload {
     pub(crate) transactions: transactions::Transactions,
     pub(crate) subscribers: subscribers::Subscribers,
     pub(crate) users: users::Users,
+    pub(crate) pipelines: pipelines::Pipelines,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -266,6 +269,7 @@ impl Workload {
             transactions: transactions::Transactions::new(cluster, seed, config.splits || config.evicts_all),
             subscribers: subscribers::Subscribers::new(seed),
             users: users::Users::new(seed, config.splits),
+            pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -287,6 +291,7 @@ impl Workload {
         self.catalog.stop();
         self.caches.stop();
         self.users.stop();
+        self.pipelines.stop();
     }
 
     /// Records which side of a split each node is on, and which replicas are in sync.
@@ -389,12 +394,14 @@ impl Workload {
             self.catalog.take_replies(cluster)?;
             self.transactions.take_replies(cluster)?;
             self.users.take_replies(cluster);
+            self.pipelines.take_replies(cluster);
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
             let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
                 !CatalogWorkload::owns(request_id.sink)
                     && !self.transactions.owns(request_id.sink)
                     && !self.users.owns(request_id.sink)
+                    && !self.pipelines.owns(request_id.sink)
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {
                 if request_id.sink == subscribers::SINK {

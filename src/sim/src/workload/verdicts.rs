@@ -202,7 +202,9 @@ impl Workload {
 
     /// Adds a reply about a long string to the histories of its fields.
     fn check_text(&mut self, asked: &AnsweredOp<'_>, op: &TextOp, reply: &Reply) -> CheckResult {
-        for (offset, history_id) in op.fields.iter().filter(|_| *reply != Reply::InDoubt) {
+        for (offset, history_id) in
+            op.fields.iter().filter(|_| !matches!(reply, Reply::InDoubt | Reply::Forgotten))
+        {
             if *reply == Reply::Refused {
                 self.history.refused(history_id.clone());
                 continue;

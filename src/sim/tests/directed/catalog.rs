@@ -299,3 +299,26 @@ fn a_node_that_wakes_from_a_pause_runs_no_replaced_function() {
         );
     }
 }
+
+/// The node keeps its partitions, because they have no other replica, and a third node links it to the cluster.
+#[test]
+fn a_member_that_is_down_runs_no_replaced_function() {
+    let (mut cluster, mut nodes) = formed(1, *empty_cluster(0, 1, Mutation::default()).settings(), 3);
+    cluster.run(3 * SECOND_US);
+    nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
+    load(&mut cluster, nodes[0]);
+    let table = cluster.engine(nodes[0]).table().clone();
+    let is_there = |key: &String| {
+        table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary == nodes[2]
+    };
+    let key: String = (0..100).map(|number| number.to_string()).find(is_there).expect("a key");
+    sever(&mut cluster, &nodes[..1], &nodes[2..]);
+    cluster.pause(nodes[2], 10 * SECOND_US);
+    cluster.run(15 * SECOND_US);
+    assert!(!cluster.engine(nodes[2]).table().is_live(nodes[2]));
+    assert_eq!(
+        ask(&mut cluster, nodes[0], &["FUNCTION", "LOAD", "REPLACE", &library("f").replace('8', "9")]),
+        "$1 f"
+    );
+    assert_ne!(ask(&mut cluster, nodes[2], &["FCALL", "f", "1", &key]), ":8");
+}

@@ -171,10 +171,14 @@ fn a_script_whose_keys_are_not_reported_empties_the_cache_after_its_reply() {
         let script = "for--[[]]i=1,(20)do(redis.call)('get',KEYS[1]..('x'):rep(6e4+i))end";
         assert_eq!(output_of(&mut stage, &format!("EVAL {script} 1 {{{key}}}")), ["_", ALL]);
     }
-    for command in ["MULTI", &format!("GET {near}"), &format!("EVAL return(1) 1 {far}")] {
+    for command in [
+        "MULTI",
+        &format!("GET {near}"),
+        &format!("EVAL return(redis.call('exists',KEYS[1]..'x')) 1 {{{far}}}"),
+    ] {
         stage.ask(reader, command);
     }
-    assert_eq!(output_of(&mut stage, "EXEC"), ["*2 _ :1", ALL]);
+    assert_eq!(output_of(&mut stage, "EXEC"), ["*2 _ :0", ALL]);
     // The leader still reaches both nodes, so the primary stays, and the leader relays the script.
     let relayed = stage.client(2, &["CLIENT TRACKING ON"]);
     stage.cut(1, 2);

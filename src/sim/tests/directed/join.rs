@@ -193,14 +193,14 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
 #[test]
 fn a_cluster_exists_again_whatever_supervisors_do() {
     let mut counts = OperationCounts::default();
-    for seed in 0..40 {
+    for seed in 0..80 {
         match operations::run(seed, Mutation::default()) {
             Ok(one) => counts += one,
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
     }
     println!("{counts}");
-    assert!(counts.accepted < 10 && counts.kept > counts.lost, "{counts}");
+    assert!(counts.accepted < 20 && counts.kept > counts.lost, "{counts}");
 }
 
 /// Regression: the removed member kept asking to be admitted under its old id, which could never succeed.

@@ -47,6 +47,7 @@ mod stop;
 mod stream;
 mod subscribers;
 mod succession;
+mod surveys;
 mod takeover;
 mod transaction;
 mod users;

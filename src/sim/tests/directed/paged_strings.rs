@@ -137,7 +137,10 @@ fn strings_stay_whole_until_the_level_rises() {
     stage.restart_all();
     assert!(stage.cluster.run_until(60 * SECOND_US, |cluster| cluster.level() == Level::NEWEST));
     stage.settle();
-    assert!(stage.journaled_by("SETRANGE k 3 c") < 5_000);
+    // The new table is journaled too.
+    stage.cluster.run(10 * SECOND_US);
+    let journaled = stage.journaled_by("SETRANGE k 3 c");
+    assert!(journaled < 5_000, "{journaled}");
     stage.restart_all();
     assert_eq!(stage.ask("GETRANGE k 0 4"), "$5 xabcx");
 }

@@ -216,7 +216,12 @@ fn a_primary_dies_while_its_backup_is_away_and_writes_went_on() {
 
 #[test]
 fn an_accepted_loss_recovers_the_best_remaining_replica() {
-    let mut stage = Stage::new(3);
+    let shares_partition = |stage: &Stage| {
+        let (table, (away, dies)) =
+            (stage.cluster.agreed().expect("a table"), pairs(stage).expect("a bystander"));
+        table.partitions.iter().any(|held| held.isr.contains(&away) && held.isr.contains(&dies))
+    };
+    let mut stage = (3..20).map(Stage::new).find(shares_partition).expect("a suitable seed");
     let (away, dies) = pairs(&stage).expect("four nodes have a bystander");
     let at = stage.bystander(&[away, dies]);
     // The test destroys the records of the learners (the replicas being built) when the primary dies, so that recovery

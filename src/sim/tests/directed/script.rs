@@ -129,8 +129,8 @@ fn a_refusal_names_what_the_operation_has_waited_for_at_its_primary() {
     let mut stage = Stage::with(1, 3, EngineConfig { waiting_max: 3, ..EngineConfig::default() });
     let (primary, other) = (stage.primary(), stage.other());
     stage.pause(primary, ENDLESS);
-    let reads = [(); 3].map(|()| stage.send(other, &["GET", "{t}a"]));
-    assert_eq!(stage.wait(reads[2]), format!("-{}", WaitReason::Overload.resp_error()));
+    let reads = [(); 4].map(|()| stage.send(other, &["GET", "{t}a"]));
+    assert_eq!(stage.wait(reads[3]), format!("-{}", WaitReason::Overload.resp_error()));
     assert!(stage.cluster.engine(primary).waiting_by_reason().contains(&(WaitReason::Script, 3)));
 }
 
@@ -198,10 +198,25 @@ fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
         assert_eq!(replies_across_a_failover(seed, &[increment; 5]), [":1", ":2", ":3", ":4", ":5"]);
         for read in [read, &["GET", "{t}n"]] {
             let replies = replies_across_a_failover(seed, &[increment, read, increment, increment]);
-            let is_in_doubt = replies[1..3].iter().any(|reply| reply.starts_with("-INDOUBT"));
-            assert!(replies[1].ends_with('1') || is_in_doubt, "{replies:?}");
+            assert!(replies[1].ends_with('1') || replies[1].starts_with('-'), "{replies:?}");
         }
     }
+}
+
+/// A read waits for an earlier write, and a script of the same connection pauses. Then the primary is deposed.
+#[test]
+fn an_undone_script_does_not_overtake_an_earlier_read() {
+    let mut stage = Stage::new(1, 3, Mutation::default());
+    let primary = stage.primary();
+    let isr = stage.cluster.agreed().unwrap().partitions[stage.partition.index()].isr.clone();
+    isr.into_iter().for_each(|follower| stage.cluster.network.cut(follower, primary));
+    stage.send(primary, &["SET", "{t}b", "mid"]);
+    let read = stage.send(primary, &["GET", "{t}b"]);
+    let script = stage.pause(primary, "600");
+    stage.cluster.pause(primary, 5 * SECOND_US);
+    stage.cluster.run(5 * SECOND_US);
+    stage.cluster.network.heal();
+    assert_eq!((stage.wait(read), stage.wait(script)), ("$3 mid".into(), "+OK".into()));
 }
 
 fn seal(mutation: Mutation) {

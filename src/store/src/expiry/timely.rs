@@ -24,9 +24,22 @@ pub struct TimelySweep {
 }
 
 impl Keyspace<'_> {
+    /// Like [`Keyspace::sweep_expired`] and [`Keyspace::sweep_elements`] together, but leaves the keys alone for which
+    /// `is_spared` is true. Returns the numbers of removed entries and elements.
+    pub fn sweep_except(&mut self, budget: usize, is_spared: &dyn Fn(&[u8]) -> bool) -> (usize, usize) {
+        // The sweep also spends its budget on entries that are not due yet, so each call begins at another segment.
+        let segment: usize = self.next_entropy() as usize % self.shard.index().segments().len().max(1);
+        let (entries, elements) = self.sweep_timely(&mut TimelySweep { budget, segment }, is_spared);
+        (entries + self.sweep_idle(budget.saturating_sub(entries), is_spared), elements)
+    }
+
     /// Deletes expired entries and elements until the partition is finished or the budget is used up. Returns the
     /// numbers of entries and of elements that were deleted.
-    pub fn sweep_timely(&mut self, sweep: &mut TimelySweep) -> (usize, usize) {
+    pub fn sweep_timely(
+        &mut self,
+        sweep: &mut TimelySweep,
+        is_spared: &dyn Fn(&[u8]) -> bool,
+    ) -> (usize, usize) {
         debug_assert!(self.undo_log.is_none(), "no sweep may run during a transaction");
         self.shard.assert_not_paused();
         let (now_ms, soon_s) = (self.now_ms(), now_s(self.context.now).saturating_add(1));
@@ -43,6 +56,9 @@ impl Keyspace<'_> {
                     sweep.budget.saturating_sub(due.len() + segment.slot_count() / SLOTS_PER_ENTRY);
                 for (prefix, id) in due {
                     let Some(position) = self.shard.index().position_of(prefix, id) else { continue };
+                    if is_spared(self.arena.view(id).key) {
+                        continue;
+                    }
                     if what == Expiring::Elements {
                         let count_max = (sweep.budget + 1) * ELEMENTS_PER_ENTRY;
                         let Swept { elements: removed, work } = self.expire_elements(position, count_max);

@@ -399,7 +399,7 @@ pub fn gossip(input: &[u8]) {
 pub fn member(input: &[u8]) {
     let me = NodeId(1);
     let config = EngineConfig {
-        limits: Limits { key_bytes_max: 256, value_bytes_max: 4_096 },
+        limits: Limits { key_bytes_max: 256, value_bytes_max: 4_096, ..Limits::default() },
         bytes_max: 1 << 20,
         ..EngineConfig::default()
     };

@@ -7,21 +7,24 @@
 //! - `excerpt.rs`: the parts of a value that a partition lends to another.
 //! - `trial.rs`: runs a fragment without changing anything, and returns its replies and effects.
 //! - `replies.rs`: combines the replies of the fragments.
+//! - `flush_mark.rs`: orders transactions with FLUSHALL.
 //!
 //! Most commands run in the partition of their keys, so their cost does not depend on the size of the values. A command
-//! whose own keys are in several partitions, such as `RENAME`, runs in the transaction's highest partition, the
+//! whose own keys are in several partitions, such as `RENAME`, runs in one partition, the
 //! *executor*. The other partitions *lend* their values to the executor, and later receive the effects on those keys.
 //! Every command on a lent key runs at the executor, so the commands on each key keep their order.
 
 pub(super) mod excerpt;
+mod flush_mark;
 mod plan;
 mod replies;
 mod request;
 mod trial;
 
-pub use plan::{Fragment, Plan};
-pub use replies::Layout;
-pub use request::{Form, LockSet, Request, RequestWriter};
+pub use flush_mark::FlushMark;
+pub use plan::{Executor, Fragment, Plan};
+pub use replies::{Layout, WrittenKeys};
+pub use request::{Form, LockSet, Request, RequestWriter, Writer};
 pub use trial::{Changes, Trial, TrialError, TrialLimits};
 
 use super::error::CommandError;
@@ -34,6 +37,8 @@ pub const BYTES_MAX: usize = 16 << 20;
 
 /// The row of all steps of the protocol. The first argument names the step.
 pub const SPEC: &CommandSpec = &SPECS[0];
+/// The same for a transaction that only reads. Its steps are reads.
+pub const READ_SPEC: &CommandSpec = &SPECS[1];
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
@@ -41,6 +46,8 @@ pub(super) const SPECS: &[CommandSpec] = &[
         .with_level(Level::TRANSACTIONS, "Transactions on several partitions")
         // Each command of the transaction sends its own events.
         .with_events(Events::Silent),
+    CommandSpec::session(Group::RINGDOVE, "rd.tx_ro", -2, Flags::READONLY.and(Flags::DISTRIBUTED).and(Flags::NOSCRIPT), SessionOp::Distributed, "0.3.0", "As RD.TX, for a transaction that only reads")
+        .with_level(Level::TRANSACTION_TERMS, "Transactions without stored locks"),
 ];
 
 /// The error for a transaction that exceeds [`BYTES_MAX`].

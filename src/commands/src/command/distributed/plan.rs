@@ -25,10 +25,36 @@ pub struct Fragment {
 /// A transaction that is divided into fragments.
 #[derive(Debug)]
 pub struct Plan {
-    /// The fragments, in ascending order of partitions. The last one belongs to the executor.
+    /// The fragments, in ascending order of partitions.
     pub fragments: Vec<Fragment>,
+    /// The index of the executor's fragment.
+    pub executor: usize,
     /// Tells which fragment has which reply.
     pub layout: Layout,
+}
+
+/// The choice of the executor. The first choice is the highest partition, because the locks are taken in ascending order. If another
+/// partition has much to lend, it becomes the executor instead, so that the largest values are not copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Executor {
+    /// `None` for the highest partition.
+    partition: Option<PartitionId>,
+    /// The size above which a value is not lent.
+    lent_bytes_max: usize,
+}
+
+impl Executor {
+    /// The highest partition, unless another one has a value of more than 256 KiB to lend.
+    pub const FIRST_CHOICE: Executor = Executor { partition: None, lent_bytes_max: 256 << 10 };
+    /// The highest partition, whatever the others have to lend.
+    pub const HIGHEST: Executor = Executor { partition: None, lent_bytes_max: BYTES_MAX };
+
+    /// The next choice, after `partition` has not lent values of `bytes` in total. `None` if the present executor has at
+    /// least as much.
+    pub fn after_refusal(self, partition: PartitionId, bytes: usize) -> Option<Executor> {
+        (bytes > self.lent_bytes_max)
+            .then_some(Executor { partition: Some(partition), lent_bytes_max: bytes })
+    }
 }
 
 /// A command, or the part of a command such as MSET that concerns one key.
@@ -47,10 +73,19 @@ impl Plan {
     ///
     /// # Errors
     /// If a command that cannot run on copies of values, such as `KEYS`, would have to run at the executor.
-    pub fn of(request: &Request<'_>, places: &DatabaseMaps) -> Result<Plan, CommandError> {
+    pub fn of(request: &Request<'_>, places: &DatabaseMaps, choice: Executor) -> Result<Plan, CommandError> {
         let partitions: Vec<PartitionId> =
             BTreeSet::from_iter(request.used_partitions()).into_iter().collect();
-        let executor: PartitionId = partitions.last().copied().ok_or(CommandError::Syntax)?;
+        // A command that uses keys without naming them can only run where those keys are.
+        let pinned: Option<PartitionId> = request.commands.iter().find_map(|command| {
+            let open: PartitionId = command.open_slot?.partition(request.partitions);
+            request.partitions_of(command).any(|other| other != open).then_some(open)
+        });
+        let chosen: Option<PartitionId> = choice.partition.filter(|partition| partitions.contains(partition));
+        let executor: PartitionId =
+            pinned.or(chosen).or(partitions.last().copied()).ok_or(CommandError::Syntax)?;
+        let lent_bytes_max: usize =
+            if pinned.is_some() { BYTES_MAX } else { choice.lent_bytes_max.min(BYTES_MAX) };
         let mut pieces: Vec<Piece<'_>> = split(request, executor);
         let lent: BTreeMap<Key<'_>, Option<Excerpt<'_>>> = lend(request, &mut pieces, executor);
 
@@ -61,15 +96,18 @@ impl Plan {
             lent: 0,
         };
         let mut fragments: Vec<Fragment> = partitions.iter().map(empty).collect();
+        if let Some(writer) = request.writer {
+            fragments.iter_mut().for_each(|fragment| fragment.request.writer(writer));
+        }
         for &(key, version) in &request.watched {
             fragments[index_of(request.partition_of(key))].request.watch(
                 places.name_of(key.0),
                 key.1,
-                version,
+                itoa::Buffer::new().format(version.0).as_bytes(),
             );
         }
         for (&key, excerpt) in &lent {
-            fragments[index_of(request.partition_of(key))].lend(places, key, *excerpt);
+            fragments[index_of(request.partition_of(key))].lend(places, key, *excerpt, lent_bytes_max);
         }
         let mut layout = Layout::default();
         for Piece { position, command, part, partition } in pieces {
@@ -91,16 +129,22 @@ impl Plan {
             }
             layout.push(position, index, part.and(gathering_of(&command)));
         }
-        Ok(Plan { fragments, layout })
+        Ok(Plan { executor: index_of(executor), fragments, layout })
     }
 }
 
 impl Fragment {
     /// Adds the command that reads the value of a lent key.
-    fn lend(&mut self, places: &DatabaseMaps, (map, key): Key<'_>, excerpt: Option<Excerpt<'_>>) {
+    fn lend(
+        &mut self,
+        places: &DatabaseMaps,
+        (map, key): Key<'_>,
+        excerpt: Option<Excerpt<'_>>,
+        bytes_max: usize,
+    ) {
         let mut number = itoa::Buffer::new();
         let mut args: SmallVec<[&[u8]; 4]> = match excerpt {
-            None => smallvec![&b"RD.RECORDS"[..], key, number.format(BYTES_MAX).as_bytes()],
+            None => smallvec![&b"RD.RECORDS"[..], key, number.format(bytes_max).as_bytes()],
             Some(excerpt) => smallvec![&b"RD.EXCERPT"[..], key, number.format(excerpt.ends).as_bytes()],
         };
         args.extend(excerpt.and_then(|excerpt| excerpt.member));

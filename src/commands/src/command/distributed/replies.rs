@@ -5,7 +5,9 @@ use super::too_large;
 use crate::command::error::CommandError;
 use crate::command::gather::number_of;
 use crate::command::spec::Gathering;
+use ringdove_core::ids::PartitionId;
 use ringdove_core::resp::{Proto, ReplyWriter, reply_len};
+use ringdove_store::record;
 use smallvec::SmallVec;
 
 /// For each command of a transaction, the fragments that have its reply.
@@ -41,29 +43,37 @@ impl Layout {
     }
 
     /// Takes the values of `count` lent keys from the front of a fragment's replies, and appends them to `records`.
+    /// Returns the total size of the values that were too large to be lent.
     ///
     /// # Errors
     /// If the values exceed the size limit.
-    pub fn take_lent(replies: &mut &[u8], count: usize, records: &mut Vec<u8>) -> Result<(), CommandError> {
+    pub fn take_lent(
+        replies: &mut &[u8],
+        count: usize,
+        records: &mut Vec<u8>,
+    ) -> Result<usize, CommandError> {
+        let mut refused_bytes: usize = 0;
         for _ in 0..count {
             match take(replies)? {
                 b"_\r\n" | b"$-1\r\n" => {}
-                [b':', ..] => return Err(too_large()),
+                reply @ [b':', ..] => {
+                    refused_bytes = refused_bytes
+                        .saturating_add(number_of(reply, b':').map_or(1, |(bytes, _)| bytes.max(1) as usize))
+                }
                 [b'-', error @ ..] => {
                     return Err(CommandError::Text(
                         String::from_utf8_lossy(error.trim_ascii_end()).into_owned(),
                     ));
                 }
                 reply => {
-                    let value = number_of(reply, b'$').and_then(|(_, rest)| rest.strip_suffix(b"\r\n"));
-                    records.extend_from_slice(value.ok_or(CommandError::UnexpectedReply)?);
+                    records.extend_from_slice(bulk_of(reply).ok_or(CommandError::UnexpectedReply)?);
                 }
             }
             if records.len() > super::BYTES_MAX {
                 return Err(too_large());
             }
         }
-        Ok(())
+        Ok(refused_bytes)
     }
 
     /// Builds the reply of the transaction. `replies` has the remaining replies of each fragment.
@@ -98,4 +108,56 @@ impl Layout {
         }
         Ok(out)
     }
+}
+
+/// The keys that a transaction has changed, which precede the reply to a [`Writer`](super::Writer).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrittenKeys<'a>(pub &'a [u8]);
+
+impl<'a> WrittenKeys<'a> {
+    /// No reply begins with this byte.
+    const MARK: u8 = b'|';
+
+    /// Appends the keys of databases that the records in `records` change.
+    pub fn list(mut records: &[u8], partition: PartitionId, out: &mut Vec<u8>) {
+        let (mut writer, mut previous) = (ReplyWriter::new(out, Proto::Resp3), None);
+        while let Ok(effect) = record::decode(&mut records) {
+            if effect.map().database().is_some() && previous.replace(effect.key()) != Some(effect.key()) {
+                writer.count(partition.0.into());
+                match effect.key() {
+                    Some(key) => writer.bulk(key),
+                    None => writer.null(),
+                }
+            }
+        }
+    }
+
+    /// The list that stands for all keys.
+    pub const ALL: WrittenKeys<'static> = WrittenKeys(b":0\r\n_\r\n");
+
+    /// Puts the keys in front of a reply.
+    pub fn wrap(self, reply: &mut Vec<u8>) {
+        let mut head: Vec<u8> = vec![WrittenKeys::MARK];
+        ReplyWriter::new(&mut head, Proto::Resp3).bulk(self.0);
+        reply.splice(..0, head);
+    }
+
+    /// The inverse of [`WrittenKeys::wrap`]. Returns `None` for a plain reply.
+    pub fn unwrap(reply: &'a [u8]) -> Option<(WrittenKeys<'a>, &'a [u8])> {
+        let mut rest: &[u8] = reply.strip_prefix(&[WrittenKeys::MARK])?;
+        Some((WrittenKeys(bulk_of(take(&mut rest).ok()?)?), rest))
+    }
+
+    /// Each key with its partition. `None` stands for all keys.
+    pub fn iter(&self) -> impl Iterator<Item = (PartitionId, Option<&'a [u8]>)> {
+        let mut rest: &'a [u8] = self.0;
+        std::iter::from_fn(move || {
+            let (partition, _) = number_of(take(&mut rest).ok()?, b':')?;
+            Some((PartitionId(partition as u16), bulk_of(take(&mut rest).ok()?)))
+        })
+    }
+}
+
+fn bulk_of(reply: &[u8]) -> Option<&[u8]> {
+    number_of(reply, b'$')?.1.strip_suffix(b"\r\n")
 }

@@ -2,23 +2,37 @@
 //!
 //! A transaction is the operation `RD.TX RUN form version user item…`. The form is `ALL` for the array reply of EXEC,
 //! and `ONE` for the reply of a single command. `version` and `user` apply to scripts, as in `RD.EVAL`. Each item begins
-//! with the number of its remaining words, and is either `WATCH map key version` or `map command argument…`. A map is
+//! with the number of its remaining words, and is `WATCH map key version`, `WRITER node connection` or `map command argument…`.
+//! A map is
 //! given by its logical id, which SWAPDB does not change.
 
 use super::{BYTES_MAX, too_large};
 use crate::command::error::CommandError;
+use crate::command::permissions::unnamed_keys;
 use crate::command::script::ScriptCall;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use crate::command::table::resolve;
-use crate::command::transaction::{CommandList, next_command};
+use crate::command::transaction::{CommandList, expected_version, next_command};
+use ringdove_core::clients::ConnectionId;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, PartitionId, Slot, TableVersion, Version};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
 use ringdove_core::number::parse_integer;
 use ringdove_core::table::Table;
 use smallvec::SmallVec;
 
 const WATCH: &[u8] = b"WATCH";
+const WRITER: &[u8] = b"WRITER";
+
+/// A tracking client that has sent a transaction. It learns of its own writes from the reply, as
+/// [`WrittenKeys`](super::WrittenKeys), and not from the partitions, which apply those writes later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Writer {
+    /// The client's node.
+    pub node: NodeId,
+    /// The client's connection.
+    pub connection: ConnectionId,
+}
 
 /// A key, with the map that currently stores it.
 pub(super) type Key<'a> = (MapId, &'a [u8]);
@@ -63,10 +77,14 @@ impl RequestWriter {
         RequestWriter { version, user: user.to_vec(), items: CommandList::default() }
     }
 
-    /// Adds a key that must still have this version. `name` is the logical id of its map.
-    pub fn watch(&mut self, name: MapId, key: &[u8], version: Version) {
-        let (mut map, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
-        self.items.push(&[WATCH, map.format(name.0).as_bytes(), key, number.format(version.0).as_bytes()]);
+    /// Adds a key that must still have the version that this word states. `name` is the logical id of its map.
+    pub fn watch(&mut self, name: MapId, key: &[u8], version: &[u8]) {
+        self.items.push(&[WATCH, itoa::Buffer::new().format(name.0).as_bytes(), key, version]);
+    }
+
+    /// Names the tracking client that sends the transaction.
+    pub fn writer(&mut self, Writer { node, connection }: Writer) {
+        self.items.push(&[WRITER, &node.0.to_le_bytes(), &connection.0.to_le_bytes()]);
     }
 
     /// Adds a command on the map with the logical id `name`.
@@ -100,6 +118,8 @@ impl RequestWriter {
 pub struct Request<'a> {
     /// The partition table that a primary needs for the scripts and the user.
     pub version: TableVersion,
+    /// The client, if it tracks keys.
+    pub writer: Option<Writer>,
     pub(super) user: &'a [u8],
     pub(super) watched: Vec<(Key<'a>, Version)>,
     pub(super) commands: Vec<Command<'a>>,
@@ -139,7 +159,8 @@ impl<'a> Request<'a> {
     pub fn parse(words: &'a [&'a [u8]], table: &Table) -> Result<Request<'a>, CommandError> {
         let [version, user, rest @ ..] = words else { return Err(CommandError::Syntax) };
         let (version, partitions) = (TableVersion(number(version)?), table.settings.partitions);
-        let mut request = Request { version, user, watched: Vec::new(), commands: Vec::new(), partitions };
+        let mut request =
+            Request { version, writer: None, user, watched: Vec::new(), commands: Vec::new(), partitions };
         let map_of = |word: &[u8]| match table.places.named(MapId(number(word)?)) {
             map if table.is_destroyed(map) => Err(CommandError::Text(crate::op::MAP_DESTROYED.to_owned())),
             map if map.database().is_none() && map.slot().is_none() => Err(CommandError::err("no such map")),
@@ -149,7 +170,15 @@ impl<'a> Request<'a> {
         while let Some(item) = next_command(&mut rest)? {
             match *item {
                 [WATCH, map, key, version] => {
-                    request.watched.push(((map_of(map)?, key), Version(number(version)?)));
+                    let map: MapId = map_of(map)?;
+                    request.watched.push(((map, key), expected_version(version, map)?));
+                }
+                [WRITER, node, connection] => {
+                    let id = |word: &[u8]| {
+                        word.try_into().map(u64::from_le_bytes).map_err(|_| CommandError::Syntax)
+                    };
+                    request.writer =
+                        Some(Writer { node: NodeId(id(node)?), connection: ConnectionId(id(connection)?) });
                 }
                 [map, _, ..] => request.commands.push(Command::new(map_of(map)?, &item[1..], table)?),
                 _ => return Err(CommandError::Syntax),
@@ -190,9 +219,19 @@ impl<'a> Request<'a> {
         of_key.or_else(of_slot).unwrap_or((MapId(0), PartitionId(0)))
     }
 
-    fn keys(&self) -> impl Iterator<Item = Key<'a>> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key<'a>> {
         let named = self.commands.iter().flat_map(|command| command.keys.iter().copied());
         named.chain(self.watched.iter().map(|&(key, _)| key))
+    }
+
+    /// Whether a command may write or publish.
+    pub fn has_effects(&self) -> bool {
+        self.commands.iter().any(|command| command.spec.has_effects())
+    }
+
+    /// Whether a command reads a value for the executor, which may change that value.
+    pub fn lends(&self) -> bool {
+        self.commands.iter().any(|command| command.spec.flags.has(Flags::LENDS))
     }
 
     /// The locks that the request needs in `partition`.
@@ -236,7 +275,12 @@ impl<'a> Command<'a> {
                 Some(spread.together().filter(|_| is_local).ok_or_else(|| on_all_slots(spec))?)
             }
             Route::Script(_) => spread.together().or_else(|| command.common_slot(spread.partitions)),
-            _ if spec.flags.has(Flags::ANY_KEY) => command.common_slot(spread.partitions),
+            // The patterns of SORT name keys in the slot of the sorted key, wherever the result is stored.
+            _ if spec.flags.has(Flags::ANY_KEY) => command.common_slot(spread.partitions).or_else(|| {
+                let has_patterns: bool =
+                    table.level >= Level::TRANSACTION_TERMS && unnamed_keys(spec, args).is_some();
+                command.keys.first().filter(|_| has_patterns).map(|&(_, key)| spread.slot(key))
+            }),
             _ => None,
         };
         Ok(command)

@@ -7,15 +7,15 @@ use crate::command::error::CommandError;
 use crate::command::script::{Environment, ScriptRun};
 use crate::command::spec::{Flags, Route};
 use crate::op::Op;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::notifications::Notice;
 use ringdove_core::resp::{Proto, ReplyWriter};
-use ringdove_store::Keyspace;
 use ringdove_store::elements::{Change, packed};
 use ringdove_store::record::{self, Effect};
-use std::collections::BTreeMap;
+use ringdove_store::{EntryKind, Keyspace};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a transaction changes in one partition when it commits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +56,10 @@ pub struct Trial {
     pub foreign: BTreeMap<PartitionId, Changes>,
     /// The lines of MONITOR for the commands that scripts have called.
     pub monitored: Vec<Vec<u8>>,
+    /// The time from which the trial might have another result, although its keys are locked.
+    pub valid_until_ms: u64,
+    /// Whether a script of a tracking client may have read keys that the request does not name.
+    pub has_unnamed_reads: bool,
 }
 
 /// The state of the node that limits a trial.
@@ -118,7 +122,13 @@ impl Request<'_> {
         }
         let mut run = ScriptRun::of_trial(limits.out_of_memory.clone(), self.user, env);
         run.monitor(limits.is_monitored);
+        let is_tracked: bool = self.writer.is_some() && self.has_scripts();
+        if is_tracked {
+            run.collect_read_keys();
+        }
+        let expiries: BTreeSet<u64> = self.expiries(keys);
         let mut trial = Trial::default();
+        let mut uses_time: bool = self.commands.iter().any(Command::reads_clock);
         keys.begin_trial();
         let borrowing = keys.borrow(borrowed).map_err(|_| TrialError::Refused(CommandError::UnexpectedReply));
         let (first, mut reply) = (keys.logged(), ReplyWriter::new(&mut trial.replies, proto));
@@ -133,18 +143,35 @@ impl Request<'_> {
         let mut records: &[u8] = log.records_since(first);
         while let before @ [_, ..] = records {
             let effect: Effect<'_> = record::decode(&mut records).map_err(|_| too_large())?;
+            uses_time |= sets_expiry(&effect, &expiries);
             let partition = effect.key().map_or(here, |key| self.partition_of((effect.map(), key)));
             trial
                 .changes_of(partition, here)
                 .records
                 .extend_from_slice(&before[..before.len() - records.len()]);
         }
-        for notice in events.into_iter().chain(run.take_publications().into_iter().map(Notice::Publication)) {
+        // The commands on a lent key run at the executor, which reports their misses.
+        let lending = self.commands.iter().filter(|command| command.spec.flags.has(Flags::LENDS));
+        let lent: BTreeSet<(MapId, &[u8])> =
+            lending.flat_map(|command| command.keys.iter().copied()).collect();
+        let is_sent = |notice: &Notice| !matches!(notice, Notice::Event(it) if it.name == "keymiss" && lent.contains(&(it.map, &it.key[..])));
+        for notice in events
+            .into_iter()
+            .filter(is_sent)
+            .chain(run.take_publications().into_iter().map(Notice::Publication))
+        {
             let partition: PartitionId = match &notice {
                 Notice::Event(event) => self.partition_of((event.map, &event.key)),
                 Notice::Publication(_) => here,
             };
             trial.changes_of(partition, here).notices.push(notice);
+        }
+        trial.valid_until_ms =
+            if uses_time { keys.now_ms() + 1 } else { expiries.first().copied().unwrap_or(u64::MAX) };
+        if is_tracked {
+            let named: BTreeSet<&[u8]> = self.keys().map(|(_, key)| key).collect();
+            trial.has_unnamed_reads =
+                run.take_read_keys().is_none_or(|read| read.iter().any(|key| !named.contains(&**key)));
         }
         trial.monitored = run.monitor(false);
         match limits.out_of_memory {
@@ -154,6 +181,16 @@ impl Request<'_> {
             }
             _ => Ok(trial),
         }
+    }
+
+    /// The times at which the named keys of this partition, or their elements, may expire.
+    fn expiries(&self, keys: &Keyspace<'_>) -> BTreeSet<u64> {
+        let views = self.keys().filter_map(|(map, key)| keys.look(KeyRef::new(map, key)));
+        let expiries =
+            views.map(
+                |view| if view.value.has_expiring_elements() { keys.now_ms() + 1 } else { view.expire_at_ms },
+            );
+        expiries.filter(|&at_ms| at_ms != 0).collect()
     }
 
     fn run_commands(
@@ -174,7 +211,10 @@ impl Request<'_> {
             check_copied_bytes(command, spans_slots, keys)?;
             let op = Op::new(super::SPEC, here, command.map, reply.proto, command.args);
             let open_slot = command.open_slot.filter(|_| !is_foreign);
-            keys.spans_slots = spans_slots && !matches!(command.spec.route, Route::Script(_));
+            let has_unnamed_here: bool =
+                command.open_slot.is_some_and(|slot| slot.partition(self.partitions) == here);
+            keys.spans_slots =
+                spans_slots && !matches!(command.spec.route, Route::Script(_)) && !has_unnamed_here;
             let has_ended = run.run_in_trial(env, &op, command.spec, open_slot, keys, reply);
             keys.spans_slots = false;
             if !has_ended? {
@@ -200,6 +240,34 @@ impl Request<'_> {
                 keys.get(key);
             }
         }
+    }
+}
+
+impl Command<'_> {
+    /// Whether the command's result may depend on the time in other ways than through the expiry of its named keys.
+    fn reads_clock(&self) -> bool {
+        self.open_slot.is_some()
+            || matches!(self.spec.route, Route::Script(_))
+            || self.spec.flags.has(Flags::READS_CLOCK)
+            || self.spec.group.kinds.contains(&EntryKind::Stream)
+    }
+}
+
+/// Whether an effect gives a key or an element an expiry time that is not among the `known` ones.
+fn sets_expiry(effect: &Effect<'_>, known: &BTreeSet<u64>) -> bool {
+    let is_new = |at_ms: u64| at_ms != 0 && !known.contains(&at_ms);
+    let has_new = |kind: EntryKind, changes: &[u8]| {
+        kind == EntryKind::Hash
+            && packed::changes(changes)
+                .any(|change| matches!(change, Change::Put(element) if is_new(element.expire_at_ms)))
+    };
+    match *effect {
+        Effect::Put { kind, value: changes, expire_at_ms, .. }
+        | Effect::Change { kind, changes, expire_at_ms, .. } => {
+            is_new(expire_at_ms) || has_new(kind, changes)
+        }
+        Effect::Expire { expire_at_ms, .. } => is_new(expire_at_ms),
+        _ => false,
     }
 }
 

@@ -42,8 +42,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Changed("hpersist")),
-    CommandSpec::key(H, "httl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Get the time to live of hash fields in seconds"),
-    CommandSpec::key(H, "hpttl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| at_ms - now_ms), "7.4.0", "Get the time to live of hash fields in milliseconds"),
+    CommandSpec::key(H, "httl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Get the time to live of hash fields in seconds")
+        .with_flags(Flags::READS_CLOCK),
+    CommandSpec::key(H, "hpttl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| at_ms - now_ms), "7.4.0", "Get the time to live of hash fields in milliseconds")
+        .with_flags(Flags::READS_CLOCK),
     CommandSpec::key(H, "hexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| seconds(at_ms)), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp"),
     CommandSpec::key(H, "hpexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| at_ms), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp in milliseconds"),
     CommandSpec::key(H, "hgetdel", -5, WRITE.and(Flags::RETURNS_VALUES), hgetdel, "8.0.0", "Get the values of hash fields and delete them")

@@ -30,8 +30,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "pexpireat", -3, WRITE, pexpireat, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
-    CommandSpec::key(G, "ttl", 2, READ, ttl, "1.0.0", "Get the time to live for a key in seconds"),
-    CommandSpec::key(G, "pttl", 2, READ, pttl, "2.6.0", "Get the time to live for a key in milliseconds"),
+    CommandSpec::key(G, "ttl", 2, READ, ttl, "1.0.0", "Get the time to live for a key in seconds")
+        .with_flags(Flags::READS_CLOCK),
+    CommandSpec::key(G, "pttl", 2, READ, pttl, "2.6.0", "Get the time to live for a key in milliseconds")
+        .with_flags(Flags::READS_CLOCK),
     CommandSpec::key(G, "expiretime", 2, READ, expiretime, "7.0.0", "Get the expiration Unix timestamp for a key"),
     CommandSpec::key(G, "pexpiretime", 2, READ, pexpiretime, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
     CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Remove the expiration from a key")

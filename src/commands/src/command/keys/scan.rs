@@ -2,7 +2,9 @@
 //!
 //! These functions see one partition. [`Gather`](crate::command::Gather) combines their replies.
 
+use crate::command::blocking::Sources;
 use crate::command::budget::LOOKUP_STEPS;
+use crate::command::distributed::FlushMark;
 use crate::command::error::CommandError;
 use crate::command::events::Events;
 use crate::command::execution::Execution;
@@ -227,12 +229,17 @@ fn flush_all(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Result<(), CommandError> {
-    match &e.args[1..] {
+    // Only a node that splits a flush into parts can add a mark. A transaction or a script cannot.
+    let (args, mark) = if e.sources == Sources::All { FlushMark::split_off(e.args) } else { (e.args, None) };
+    match &args[1..] {
         [] => {}
         [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
         _ => return Err(CommandError::Syntax),
     }
+    // Without the earlier mark, the map may be the only one, which is much quicker to clear.
+    let earlier: Option<FlushMark> = mark.and_then(|_| FlushMark::remove(e.keys));
     maps.into_iter().for_each(|map| e.keys.clear(map));
+    mark.max(earlier).into_iter().for_each(|mark| mark.store(e.keys));
     e.reply.ok();
     Ok(())
 }

@@ -107,7 +107,7 @@ fn keys_of_sort(args: &[&[u8]]) -> Option<(Lack, KeyAccess)> {
 
 /// The access to all keys that a command needs, if it reaches keys that its arguments don't name. As in Redis, KEYS,
 /// SCAN and FLUSHALL need none.
-pub(super) fn unnamed_keys(spec: &CommandSpec, args: &[&[u8]]) -> Option<(Lack, KeyAccess)> {
+pub(in crate::command) fn unnamed_keys(spec: &CommandSpec, args: &[&[u8]]) -> Option<(Lack, KeyAccess)> {
     match spec.key_use.unnamed {
         Some(unnamed) => unnamed(args),
         None => spec.flags.has(Flags::ANY_KEY).then_some((Lack::Key, KeyAccess::BOTH)),

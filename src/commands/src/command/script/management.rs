@@ -1,4 +1,4 @@
-//! The rows of SCRIPT and FUNCTION. These commands use no partition; `session/catalog.rs` runs them.
+//! The rows of SCRIPT and FUNCTION. These commands use no partition; `src/session/src/catalog.rs` runs them.
 
 use super::GROUP;
 use crate::command::spec::{CommandSpec, Flags, SessionOp};

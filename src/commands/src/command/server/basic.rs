@@ -62,7 +62,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Get information and statistics about the server")
         .with_categories(&["dangerous"]),
     CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send"),
-    CommandSpec::session(S, "time", 1, STALE.and(FAST), Op::Time, "2.6.0", "Return the current server time"),
+    CommandSpec::session(S, "time", 1, STALE.and(FAST), Op::Time, "2.6.0", "Return the current server time")
+        .with_flags(Flags::READS_CLOCK),
     CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "Return the number of replicas, excluding the primary, that hold every acknowledged write")
         .with_categories(&["connection", "blocking"]),
     CommandSpec::session(K, "cluster", -2, Flags::NONE, Op::Help, "3.0.0", "A container for cluster commands").with_subcommands(CLUSTER),

@@ -1,5 +1,5 @@
 //! The rows of the command table for Olric clients. Connections translate Olric's map commands into commands that every
-//! build supports (`session/olric.rs`), so a partition never receives an Olric command.
+//! build supports (`src/session/src/olric.rs`), so a partition never receives an Olric command.
 
 use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Group, SessionOp as Op};

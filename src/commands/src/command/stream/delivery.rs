@@ -14,7 +14,7 @@ pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 /// every poll of an empty stream would be replicated.
 const SEEN_STEP_MS: u64 = 10;
 /// The most pending entries that one command adds to the index by delivery time.
-pub(super) const INDEXED_MAX: usize = if cfg!(test) { 100 } else { 10_000 };
+pub(super) const INDEXED_MAX: usize = 10_000;
 
 /// The names of a group and of one of its consumers.
 #[derive(Clone, Copy)]

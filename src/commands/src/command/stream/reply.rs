@@ -7,8 +7,8 @@ use ringdove_core::resp::ReplyWriter;
 use ringdove_store::value::stream::{Entry, StreamId};
 
 /// A command that delivers entries stops before its reply exceeds this size, so that the reply fits into one message
-/// between nodes. Tests have a lower limit, to use less memory.
-pub(super) const DELIVERY_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { VALUE_BYTES_MAX as usize };
+/// between nodes.
+pub(super) const DELIVERY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 
 pub(super) fn id(reply: &mut ReplyWriter<'_>, id: StreamId) {
     reply.bulk(&id.text());

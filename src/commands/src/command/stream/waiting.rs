@@ -1,5 +1,5 @@
 //! What blocking stream reads wait for, and two commands from which a node or a client can compose such a read (see
-//! `session/calls/stream_read.rs`).
+//! `src/session/src/calls/stream_read.rs`).
 
 use super::read::{Options, Source};
 use super::{G, args, stream_at};

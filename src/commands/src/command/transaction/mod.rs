@@ -30,7 +30,7 @@ use super::table::resolve;
 use super::work::{self, Work};
 use guard::Guard;
 use ringdove_core::database::{DatabaseMaps, Spread};
-use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::ids::{MapId, Slot, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
@@ -236,6 +236,19 @@ pub(super) fn validate<'a>(
     Ok(parts)
 }
 
+/// A version that no key has.
+pub const NO_VERSION: Version = Version(i64::MAX as u64);
+
+/// The version that a watched key in `map` must have. `word` is a version, which may be followed by `@` and the map in
+/// which it was read. The versions of different maps cannot be compared, and SWAPDB changes the map of a database.
+pub(super) fn expected_version(word: &[u8], map: MapId) -> Result<Version, CommandError> {
+    let mut numbers =
+        word.splitn(2, |&byte| byte == b'@').map(|text| parse_integer(text).ok_or(CommandError::NotInteger));
+    let (version, read_in) = (numbers.next().unwrap_or(Ok(0))?, numbers.next().transpose()?);
+    let is_comparable: bool = version == 0 || read_in.is_none_or(|read_in| read_in == i64::from(map.0));
+    Ok(u64::try_from(version).ok().filter(|_| is_comparable).map_or(NO_VERSION, Version))
+}
+
 /// Whether the version of any watched key differs from the expected one.
 pub(super) fn has_changed(
     watched: Words<'_>,
@@ -244,10 +257,10 @@ pub(super) fn has_changed(
 ) -> Result<bool, CommandError> {
     let counted = keys.lookups_and_hits();
     for pair in watched.chunks_exact(2) {
-        let expected = parse_integer(pair[1]).ok_or(CommandError::NotInteger)?;
+        let expected: Version = expected_version(pair[1], map)?;
         let version = keys.peek(KeyRef::new(map, pair[0])).map_or(0, |view| view.version.0);
         keys.set_lookups_and_hits(counted);
-        if u64::try_from(expected) != Ok(version) {
+        if expected.0 != version {
             return Ok(true);
         }
     }

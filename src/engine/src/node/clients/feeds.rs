@@ -33,6 +33,8 @@ pub(super) enum Item<'a> {
     /// The keys that the scripts of an operation have read. Only the node that has forwarded the operation receives this
     /// item, from [`Level::SCRIPT_READS`] on.
     Read { partition: PartitionId, epoch: Epoch, keys: Vec<&'a [u8]>, forward_id: u64 },
+    /// A key has changed, which this connection of the subscriber learns from the reply to its transaction.
+    Committed { partition: PartitionId, key: &'a [u8], writer: ConnectionId },
 }
 
 impl Item<'_> {
@@ -105,6 +107,13 @@ impl Feeds {
                             _ => None,
                         };
                         Item::Written { partition: *partition, key, forward_id }.append_to(&mut items);
+                    }
+                    &Activity::Committed { partition, ref key, writer } if writes => {
+                        match writer.node == node {
+                            true => Item::Committed { partition, key, writer: writer.connection }
+                                .append_to(&mut items),
+                            false => Item::Written { partition, key, forward_id: None }.append_to(&mut items),
+                        }
                     }
                     &Activity::Read {
                         partition,

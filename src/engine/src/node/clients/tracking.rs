@@ -165,6 +165,29 @@ impl Tracking {
     pub fn invalidate(&mut self, partition: PartitionId, key: &[u8], writer: Option<ConnectionId>) {
         let exempt =
             writer.filter(|writer| self.clients.get(writer).is_some_and(|client| client.options.no_loop));
+        self.invalidate_except(partition, key, exempt);
+    }
+
+    /// Tells a client of its own write to a key, or to any key. The other clients hear of it from the key's primary.
+    pub fn invalidate_own(&mut self, connection: ConnectionId, key: Option<(PartitionId, &[u8])>) {
+        let Some(client) = self.clients.get_mut(&connection) else { return };
+        let Some((partition, key)) = key else { return client.invalidate(None, &mut self.invalidations) };
+        if client.options.no_loop {
+            return;
+        }
+        let mut is_cached: bool = client.options.prefixes.iter().any(|prefix| key.starts_with(prefix));
+        if let Some((key, readers)) = self.keys.remove(partition, key) {
+            is_cached |= readers.contains(&connection);
+            let others = readers.into_iter().filter(|&reader| reader != connection);
+            others.for_each(|reader| self.keys.insert(partition, key.clone(), reader));
+        }
+        if is_cached {
+            client.invalidate(Some(key.into()), &mut self.invalidations);
+        }
+    }
+
+    /// Handles a write of which the connection `exempt` is not told.
+    pub fn invalidate_except(&mut self, partition: PartitionId, key: &[u8], exempt: Option<ConnectionId>) {
         if let Some((key, mut readers)) = self.keys.remove(partition, key) {
             if let Some(at) = readers.iter().position(|&reader| Some(reader) == exempt) {
                 // The writer may cache the value that it wrote, so it must hear of the next write.

@@ -1,5 +1,4 @@
-//! The surveys that a driver asks for: whether a member is alive, how many keys the cluster has, and whether the
-//! journals are synced.
+//! The surveys that a driver asks for: how many keys the cluster has, and whether the journals are synced.
 
 use super::{is_positive, sum};
 use crate::node::Node;
@@ -9,7 +8,7 @@ use ringdove_core::table::Table;
 use ringdove_session::KeyCounts;
 use std::collections::BTreeSet;
 
-/// How long INFO and SENTINEL wait for another member. Clients send both when they connect, with short timeouts.
+/// How long INFO waits for another member. Clients send it when they connect, with short timeouts.
 const SHORT_TIMEOUT_US: u64 = 150_000;
 /// How long a member may take to sync its journal.
 const SYNC_TIMEOUT_US: u64 = 30_000_000;
@@ -21,8 +20,6 @@ pub struct InquiryId(pub u64);
 /// What a driver wants to know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Inquiry {
-    /// Whether this member answers.
-    Probe(NodeId),
     /// The keys of the whole cluster. For a primary that doesn't answer in time, the count is the one that the primary
     /// reported last, which says nothing about expiry times.
     CountKeys,
@@ -34,8 +31,6 @@ pub enum Inquiry {
 /// The result of an [`Inquiry`]. Only the field for that kind of inquiry is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether the probed member has answered.
-    pub is_alive: bool,
     /// The keys of the cluster.
     pub keys: KeyCounts,
     /// The result of syncing the journals.
@@ -56,7 +51,6 @@ pub struct Durability {
 impl Inquiry {
     pub(crate) fn question(self) -> Question {
         match self {
-            Inquiry::Probe(_) => Question::Barrier,
             Inquiry::CountKeys => Question::CountKeys,
             Inquiry::SyncJournals => Question::SyncJournal,
         }
@@ -70,7 +64,6 @@ impl Inquiry {
     pub(super) fn nodes(self, table: &Table) -> BTreeSet<NodeId> {
         let assignments = table.partitions.iter();
         match self {
-            Inquiry::Probe(node) => BTreeSet::from([node]),
             Inquiry::CountKeys => {
                 assignments.map(|held| held.primary).filter(|&node| table.is_live(node)).collect()
             }
@@ -85,7 +78,6 @@ impl Node {
         let mut silent: BTreeSet<NodeId> = inquiry.nodes(&self.view.table);
         tallies.iter().for_each(|(node, _)| _ = silent.remove(node));
         match inquiry {
-            Inquiry::Probe(_) => Finding { is_alive: silent.is_empty(), ..Finding::default() },
             Inquiry::CountKeys => {
                 let mut keys: KeyCounts = KeyCounts::of_tally(&sum(tallies));
                 for load in

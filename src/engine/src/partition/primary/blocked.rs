@@ -12,11 +12,12 @@ mod wakeup;
 
 pub(super) use queue::Blocked;
 
+use super::replies::deliver;
 use super::{Context, Executed, Primary};
 use crate::context::{LaneState, Refusal};
 use crate::message::ForwardOutcome;
 use crate::partition::{Partition, Role};
-use crate::waiting::{Parked, ReplyTo, WaitReason};
+use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
 use queue::{BlockedOp, Position};
 use ringdove_commands::command::{self, Awaited, Sources};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
@@ -245,15 +246,6 @@ fn again_us(lane: &LaneState, deadline_us: u64, retry: Recheck) -> u64 {
     retry.at_us(lane).min(lane.view.waits_until_us(deadline_us))
 }
 
-/// Hands a reply to its receiver.
-pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes) {
-    match reply_to {
-        ReplyTo::Nobody => {}
-        ReplyTo::Local(request_id) => lane.outbox.complete(request_id, reply),
-        ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::Done, &reply),
-    }
-}
-
 impl Partition {
     /// Retries the blocked operations whose timers have expired.
     pub(super) fn tick_blocked(&mut self, lane: &mut LaneState) {
@@ -285,10 +277,13 @@ impl Partition {
     }
 
     /// Cancels the blocked operations whose requesters are gone, so that nothing is popped or locked for them.
-    pub fn unblock(&mut self, lane: &mut LaneState, is_gone: &dyn Fn(ReplyTo) -> bool) {
+    pub(crate) fn unblock(&mut self, lane: &mut LaneState, gone: &Gone) {
+        if let Some((primary, mut cx)) = self.as_primary(lane) {
+            primary.cancel_attempts(&mut cx, gone);
+        }
         let Role::Primary(primary) = &mut self.role else { return };
         let Some(blocked) = &mut primary.blocked else { return };
-        let gone = blocked.ops.iter().filter(|(_, blocked)| is_gone(blocked.reply_to));
+        let gone = blocked.ops.iter().filter(|(_, blocked)| gone.includes(blocked.reply_to));
         for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
             if let Some(ended) = blocked.remove(position) {
                 blocked.note_ended(&ended);

@@ -1,14 +1,58 @@
-//! Deletes entries that no client has deleted: the victims of eviction, and the entries of destroyed maps. Only the
-//! primary does this, and it replicates the deletes.
+//! Deletes entries that no client has deleted: those that have expired, the victims of eviction, and the entries of
+//! destroyed maps. Only the primary does this, and it replicates the deletes.
 
 use super::transactions::Locks;
+use super::{Context, Primary};
 use crate::context::LaneState;
 use crate::partition::Partition;
+use ringdove_commands::command::distributed::FlushMark;
 use ringdove_core::ids::MapId;
 use ringdove_core::mutants::Mutant;
-use ringdove_store::{Candidate, Keyspace};
+use ringdove_store::{Candidate, Keyspace, TimelySweep};
 
 impl Partition {
+    /// Removes up to about `budget` expired entries and elements. Returns the amount of work done.
+    pub fn sweep(&mut self, lane: &mut LaneState, budget: usize) -> usize {
+        let swept = self.sweep_with(lane, |keys, locks| match locks {
+            Some(locks) => {
+                let (entries, elements) = keys.sweep_except(budget, &|key| locks.keeps(key));
+                (entries, elements, entries + elements.min(budget))
+            }
+            None => {
+                let entries = keys.sweep_expired(budget);
+                let swept = keys.sweep_elements(budget.saturating_sub(entries));
+                (entries, swept.elements, entries + swept.work)
+            }
+        });
+        swept.unwrap_or(0)
+    }
+
+    /// Continues the timely sweep in this partition. Returns false if this node may not expire its entries now.
+    pub fn sweep_timely(&mut self, lane: &mut LaneState, sweep: &mut TimelySweep) -> bool {
+        let swept = self.sweep_with(lane, |keys, locks| {
+            let (entries, elements) =
+                keys.sweep_timely(sweep, &|key| locks.is_some_and(|locks| locks.keeps(key)));
+            (entries, elements, 0)
+        });
+        swept.is_some()
+    }
+
+    /// Runs `sweep`, which returns the numbers of the entries and elements that it has removed, and its work. Returns that
+    /// work, or `None` if this node may not expire its entries now.
+    fn sweep_with(
+        &mut self,
+        lane: &mut LaneState,
+        sweep: impl FnOnce(&mut Keyspace<'_>, Option<&Locks>) -> (usize, usize, usize),
+    ) -> Option<usize> {
+        let (primary, mut cx) = self.as_writable_primary(lane)?;
+        let (logged, (entries, elements, work)) = primary.with_locks(&mut cx, sweep);
+        cx.lane.stats.expired += entries as u64;
+        cx.lane.stats.fields_expired += elements as u64;
+        primary.account_as_housekeeping(&mut cx, logged);
+        primary.serve(&mut cx);
+        Some(work)
+    }
+
     /// The weight of this partition when candidates for eviction are drawn; 0 if it can evict nothing now.
     pub fn eviction_weight(&mut self, lane: &mut LaneState) -> u64 {
         let Some((_, cx)) = self.as_writable_primary(lane) else { return 0 };
@@ -25,14 +69,35 @@ impl Partition {
         self.evict_with(lane, |keys, is_locked| keys.trim_maps(is_locked));
     }
 
+    /// Deletes the mark of a flush once no transaction heeds it any more.
+    pub fn forget_flush(&mut self, lane: &mut LaneState) {
+        let has_entries: bool = self
+            .replica
+            .as_ref()
+            .is_some_and(|it| !it.shard.is_paused() && it.shard.len_of(MapId::TRANSACTIONS) > 0);
+        let Some((primary, mut cx)) = self.as_writable_primary(lane).filter(|_| has_entries) else { return };
+        let kept_ms: u64 = cx.lane.view.config.op_timeout_us / 1_000 + 1_000;
+        let (logged, _) = primary.with_keyspace(&mut cx, |keys| {
+            FlushMark::of(keys)
+                .filter(|mark| !mark.is_within(kept_ms, keys.now_ms()))
+                .and_then(|_| FlushMark::remove(keys))
+        });
+        primary.account_as_housekeeping(&mut cx, logged);
+    }
+
     /// Deletes the entries that were written to a map while it was being destroyed.
     pub fn clear_destroyed_maps(&mut self, lane: &mut LaneState) {
-        if lane.view.table.map_slots.is_empty() || self.lock_figures().is_some() {
+        if lane.view.table.map_slots.is_empty() {
             return;
         }
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return };
         let maps = cx.replica.shard.named_maps();
-        let destroyed: Vec<MapId> = maps.filter(|&map| cx.lane.view.table.is_destroyed(map)).collect();
+        let destroyed: Vec<MapId> = maps
+            .filter(|&map| {
+                cx.lane.view.table.is_destroyed(map)
+                    && primary.locks.as_ref().is_none_or(|locks| !locks.concern(map))
+            })
+            .collect();
         for map in destroyed {
             let (logged, ()) = primary.with_keyspace(&mut cx, |keys| keys.clear(map));
             primary.account(&mut cx, logged);
@@ -47,15 +112,28 @@ impl Partition {
         evict: impl FnOnce(&mut Keyspace<'_>, &dyn Fn(&[u8]) -> bool),
     ) -> usize {
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
-        let locks: Option<Box<Locks>> = primary.locks.take();
-        let respected: Option<&Locks> =
-            locks.as_deref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
-        let is_locked = |key: &[u8]| respected.is_some_and(|locks| locks.all.covers(key));
-        let (logged, ()) = primary.with_keyspace(&mut cx, |keys| evict(keys, &is_locked));
-        primary.locks = locks;
+        let (logged, ()) = primary.with_locks(&mut cx, |keys, locks| {
+            evict(keys, &|key| locks.is_some_and(|locks| locks.all.covers(key)))
+        });
         cx.lane.stats.evicted += logged as u64;
         primary.account(&mut cx, logged);
         primary.serve(&mut cx);
         logged
+    }
+}
+
+impl Primary {
+    /// Like [`Primary::with_keyspace`], for work that has to spare locked keys.
+    fn with_locks<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        run: impl FnOnce(&mut Keyspace<'_>, Option<&Locks>) -> R,
+    ) -> (usize, R) {
+        let locks: Option<Box<Locks>> = self.locks.take();
+        let respected: Option<&Locks> =
+            locks.as_deref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
+        let result: (usize, R) = self.with_keyspace(cx, |keys| run(keys, respected));
+        self.locks = locks;
+        result
     }
 }

@@ -86,7 +86,7 @@ impl Primary {
 /// Whether a read would log a record: the delete of an expired entry, or an access time that the other replicas need. A
 /// primary that is handing its role to another replica must not log one, because its successor's log would lack the
 /// record.
-fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>) -> bool {
+pub(super) fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>) -> bool {
     let expired = |key| {
         let entry = replica.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
         entry.is_some_and(|entry| entry.has_expired(lane.view.now.wall_ms))

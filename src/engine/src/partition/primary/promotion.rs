@@ -1,7 +1,7 @@
 //! The lifecycle of a primary: promotion, continuing in a later epoch, updating the ack set (the replicas that must
 //! acknowledge each write) from the partition table, and stepping down.
 
-use super::replies::{next_waiter, retry_waiter};
+use super::replies::retry_waiters;
 use super::sharing::Shared;
 use super::{Context, Follower, Primary, Stage};
 use crate::context::LaneState;
@@ -124,9 +124,7 @@ impl Partition {
         }
         primary.hand_over_blocked(lane);
         primary.hand_over_attempts(lane);
-        while let Some(waiter) = next_waiter(lane, &mut primary.waiters) {
-            retry_waiter(lane, self.id, waiter, WaitReason::Rerouting);
-        }
+        retry_waiters(lane, self.id, &mut primary.waiters, WaitReason::Rerouting);
         for follower in &primary.followers {
             follower.abandon_snapshot(lane);
         }

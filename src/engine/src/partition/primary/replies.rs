@@ -1,16 +1,25 @@
 //! Replies that are held back. The reply to a write waits for the commit. The reply to a read also needs valid leases,
 //! or a fence round, in which the followers confirm that the epoch is still current.
 
-use super::blocked::deliver;
 use super::{Context, Executed, Primary};
 use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
-use crate::waiting::{Parked, ReplyTo, WaitReason};
+use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::Route;
 use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
+use std::collections::BTreeMap;
+
+/// Hands a reply to its receiver.
+pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes) {
+    match reply_to {
+        ReplyTo::Nobody => {}
+        ReplyTo::Local(request_id) => lane.outbox.complete(request_id, reply),
+        ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::Done, &reply),
+    }
+}
 
 /// Takes the next reply that was held back.
 pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Waiter> {
@@ -21,21 +30,50 @@ pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Wai
     Some(waiter)
 }
 
-/// Lets a read whose reply cannot be released run again, here or at the next primary. The outcome of a write is unknown.
-pub(super) fn retry_waiter(lane: &mut LaneState, partition: PartitionId, waiter: Waiter, reason: WaitReason) {
-    let refusal: Refusal = waiter.refusal(reason);
-    match (waiter.reply_to, waiter.again) {
-        (reply_to @ ReplyTo::Local(_), Some(op)) => {
-            // A blocking read may have to wait again, because the entry that woke it was not committed.
-            let wait_us = op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
-            let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
-            lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
+/// Lets the reads whose replies cannot be released run again, here or at the next primary. The outcome of a write is
+/// unknown. A read of a local client is refused if a later write of its connection is among those writes, and other nodes
+/// apply the same rule (`waiting/returned.rs`).
+pub(super) fn retry_waiters(
+    lane: &mut LaneState,
+    partition: PartitionId,
+    queue: &mut Queue,
+    reason: WaitReason,
+) {
+    let waiters: Vec<Waiter> = std::iter::from_fn(|| next_waiter(lane, queue)).collect();
+    let writer_of = |waiter: &Waiter| match waiter.reply_to {
+        ReplyTo::Local(id)
+            if waiter.release.condition == ReleaseCondition::Commit && StepId::of(id).is_none() =>
+        {
+            Some(id.sink)
         }
-        (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
-            lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
+        _ => None,
+    };
+    let last_writes: BTreeMap<u64, usize> =
+        waiters.iter().enumerate().filter_map(|(at, waiter)| Some((writer_of(waiter)?, at))).collect();
+    let mut reads: Vec<Parked> = Vec::new();
+    for (at, waiter) in waiters.into_iter().enumerate() {
+        let refusal: Refusal = waiter.refusal(reason);
+        match (waiter.reply_to, waiter.again) {
+            (ReplyTo::Local(id), Some(_))
+                if last_writes.get(&id.sink) > Some(&at)
+                    && !lane.view.config.mutation.is(Mutant::RepeatOvertaken) =>
+            {
+                lane.refuse(waiter.reply_to, partition, Refusal::NotRun(WaitReason::Overtaken));
+            }
+            (reply_to @ ReplyTo::Local(_), Some(op)) => {
+                // A blocking read may have to wait again, because the entry that woke it was not committed.
+                let wait_us = op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
+                let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
+                reads.push(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
+            }
+            (ReplyTo::Node(node, id), _) if refusal != Refusal::InDoubt => {
+                lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
+            }
+            (reply_to, _) => lane.refuse(reply_to, partition, refusal),
         }
-        (reply_to, _) => lane.refuse(reply_to, partition, refusal),
     }
+    // These reads have run before an undone script, and before the blocked operations of their connections.
+    reads.into_iter().rev().for_each(|read| lane.outbox.retry_first(read));
 }
 
 impl Partition {

@@ -14,7 +14,7 @@
 //! Changes of the epoch, the role or the replicas never wait: they call [`Partition::undo_script`] first. The shard
 //! asserts the invariant in debug builds.
 
-use super::blocked::deliver;
+use super::replies::deliver;
 use super::{Context, Executed, Primary};
 use crate::context::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
@@ -73,7 +73,7 @@ pub(super) struct PausedScript {
 
 /// How a slice has ended.
 enum Sliced {
-    Paused(Script),
+    Paused(Box<Script>),
     Ended(Executed),
 }
 
@@ -180,7 +180,7 @@ impl Partition {
         let mut job: Option<ScriptJob> = None;
         match sliced {
             Sliced::Paused(script) => {
-                primary.script = Some(Box::new(PausedScript { script, op, description }));
+                primary.script = Some(Box::new(PausedScript { script: *script, op, description }));
                 return None;
             }
             Sliced::Ended(Executed::Done | Executed::Failed(_)) => deliver(cx.lane, reply_to, out.into()),
@@ -306,7 +306,7 @@ impl Primary {
             Sliced::Paused(script) => {
                 let description = ScriptInProgress::new(op, reply_to, started.mono_us);
                 let op = OwnedOp::new(op, &script.table.places);
-                self.script = Some(Box::new(PausedScript { script, op, description }));
+                self.script = Some(Box::new(PausedScript { script: *script, op, description }));
                 Executed::Waiting(0)
             }
         }
@@ -396,7 +396,7 @@ impl Primary {
                 script.is_long |=
                     script.used_us >= BEGINNING_US && cx.lane.view.config.short_steps_max != u64::MAX;
                 cx.lane.scripts.request_turn(cx.id);
-                return Sliced::Paused(script);
+                return Sliced::Paused(Box::new(script));
             }
             Slice::Aborted => {
                 script.run.take_cross_slot().into_iter().for_each(|failed| cx.lane.note_cross_slot(failed));

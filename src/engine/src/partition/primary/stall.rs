@@ -5,9 +5,10 @@
 //!
 //! Reads continue meanwhile. A read fails at once if an uncommitted write of a client affects it. *Housekeeping* affects
 //! no read: it consists of the records of expiry and of access times, the stored replies of exactly-once writes, and
-//! the locks of distributed transactions.
+//! the locks of distributed transactions. The effects of a `COMMIT` count as housekeeping too, because any other replica
+//! that becomes the primary applies them as well.
 
-use super::replies::{next_waiter, retry_waiter};
+use super::replies::retry_waiters;
 use super::{Context, Primary, WHOLE_PARTITION};
 use crate::context::LaneState;
 use crate::partition::Replica;
@@ -36,10 +37,7 @@ impl Primary {
         let written: Sequence = self.mark_pending(cx.replica);
         self.stall.iter_mut().for_each(|stall| stall.written = written);
         // Reads run again, because they may have waited only for housekeeping. No waiting write can be acknowledged.
-        let mut waiters = std::mem::take(&mut self.waiters);
-        while let Some(waiter) = next_waiter(cx.lane, &mut waiters) {
-            retry_waiter(cx.lane, cx.id, waiter, WaitReason::NoReplicas);
-        }
+        retry_waiters(cx.lane, cx.id, &mut self.waiters, WaitReason::NoReplicas);
     }
 
     /// Marks the keys of the uncommitted records as pending, except for the housekeeping of a stalled primary. Returns the

@@ -756,7 +756,7 @@ mod tests {
     #[test]
     fn replicas_take_what_their_primary_took_whatever_their_own_limits() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);
-        let limits = Limits { key_bytes_max: 1, value_bytes_max: 1 };
+        let limits = Limits { key_bytes_max: 1, value_bytes_max: 1, ..Limits::default() };
         let config = EngineConfig { limits, ..EngineConfig::default() };
         let (mut lane, mut partition) = learner(primary, epoch, attempt, config);
         let value = vec![7; VALUE_BYTES_MAX as usize];

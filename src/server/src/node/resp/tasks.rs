@@ -5,6 +5,7 @@ use super::RespServer;
 use super::sink::{Client, RespSink};
 use crate::node::threads::ThreadId;
 use crate::node::{NodeCore, ReplySink};
+use crate::quic::Mesh;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::NodeId;
 use ringdove_engine::node::{Durability, Inquiry};
@@ -37,13 +38,14 @@ pub(super) async fn submit(server: Arc<RespServer>, client: Rc<Client>, op_id: O
 /// The state that the tasks of all connections share. It belongs to the links thread.
 pub(super) struct Tasks {
     server: Arc<RespServer>,
+    mesh: Mesh,
     /// The master in whose place this node has named itself, until that master answers again or is replaced.
     stands_in_for: Cell<Option<NodeId>>,
 }
 
 impl Tasks {
-    pub(super) fn new(server: Arc<RespServer>) -> Rc<Tasks> {
-        Rc::new(Tasks { server, stands_in_for: Cell::new(None) })
+    pub(super) fn new(server: Arc<RespServer>, mesh: Mesh) -> Rc<Tasks> {
+        Rc::new(Tasks { server, mesh, stands_in_for: Cell::new(None) })
     }
 
     /// Performs `task`, and completes the operation.
@@ -51,17 +53,15 @@ impl Tasks {
         let core = self.server.core.clone();
         let reply = match task {
             NodeTask::FinishInfo(info) => info.finish(&core.inquire(Inquiry::CountKeys).await.keys),
-            NodeTask::Probe { node, if_alive, otherwise } => {
-                match core.inquire(Inquiry::Probe(node)).await.is_alive {
-                    true => if_alive,
-                    false => {
-                        if self.stands_in_for.replace(Some(node)) != Some(node) {
-                            tokio::task::spawn_local(self.hand_clients_back(node));
-                        }
-                        otherwise
+            NodeTask::Probe { node, if_alive, otherwise } => match core.probe(&self.mesh, node).await {
+                true => if_alive,
+                false => {
+                    if self.stands_in_for.replace(Some(node)) != Some(node) {
+                        tokio::task::spawn_local(self.hand_clients_back(node));
                     }
+                    otherwise
                 }
-            }
+            },
             NodeTask::Save => match self.save(&core).await {
                 Ok(()) => b"+OK\r\n".into(),
                 Err(reason) => format!("-ERR {reason}\r\n").into(),
@@ -73,7 +73,10 @@ impl Tasks {
             },
             NodeTask::WaitForDisks { timeout_ms, .. } => {
                 let timeout = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms) };
-                let result = tokio::time::timeout(timeout, core.inquire(Inquiry::SyncJournals)).await;
+                // Other clients may share the inquiry, so it continues after the timeout.
+                let inquiry =
+                    tokio::task::spawn_local(async move { core.inquire(Inquiry::SyncJournals).await });
+                let result = tokio::time::timeout(timeout, inquiry).await.ok().and_then(Result::ok);
                 let Durability { on_primaries, replicas, .. } = result.unwrap_or_default().durability;
                 format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(on_primaries)).into()
             }
@@ -87,7 +90,7 @@ impl Tasks {
         let (server, core) = (&self.server, &self.server.core);
         while self.stands_in_for.get() == Some(master) {
             tokio::time::sleep(PROBE_PERIOD).await;
-            let answers = core.inquire(Inquiry::Probe(master)).await.is_alive;
+            let answers = core.probe(&self.mesh, master).await;
             let is_over = core.inspect(|engine, _| {
                 // A node that names no master closes its connections, and a new master has its own announcement.
                 let Some(named) = server.master(engine).filter(|named| named.node == master) else {

@@ -12,7 +12,7 @@ const HELD_US: u64 = 4 * SECOND_US;
 
 impl Stage {
     /// Begins a transaction, and pauses the replicas of the coordinator's partition once the decision is written.
-    fn hold(&mut self, transaction: &str) {
+    pub(super) fn hold(&mut self, transaction: &str) {
         self.hold_for(transaction, HELD_US);
     }
 
@@ -34,7 +34,7 @@ impl Stage {
         self.cluster.pause(self.a.follower, held_us);
     }
 
-    fn is_locked(&self) -> bool {
+    pub(super) fn is_locked(&self) -> bool {
         self.cluster.engine(self.b.primary).partitions()[self.b.partition.index()].lock_figures().is_some()
     }
 }

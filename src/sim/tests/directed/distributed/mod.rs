@@ -1,7 +1,10 @@
 //! Tests transactions and commands on keys of several partitions.
 
+mod differential;
+mod edges;
 mod failures;
 mod locks;
+mod order;
 mod pops;
 
 use crate::disks::node_spec;
@@ -135,7 +138,9 @@ fn place_of(cluster: &Cluster, key: String) -> Place {
 fn the_tests_of_transactions_catch_their_mutants() {
     use failures::{Fault, Victim, sweep};
     use ringdove_core::mutants::Mutant;
-    let tests: [(Mutant, fn(Mutation)); 8] = [
+    let tests: [(Mutant, fn(Mutation)); 10] = [
+        (Mutant::TrustReadLocks, edges::read_across_failover),
+        (Mutant::RepeatOvertaken, order::interrupt_pipelines),
         (Mutant::VoteUncommitted, |mutation| sweep(mutation, Victim::Participant, Fault::KillUnreplicated)),
         (Mutant::CommitUnconfirmed, |mutation| sweep(mutation, Victim::Coordinator, Fault::KillUnreplicated)),
         (Mutant::AbortWithoutWrite, failures::ask_isolated_coordinator),

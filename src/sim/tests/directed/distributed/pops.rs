@@ -53,13 +53,13 @@ fn a_pop_is_served_as_soon_as_its_key_is_unlocked() {
 }
 
 /// For some delay, a transaction locks the key after the push and before the pop's node has confirmed that its client
-/// still waits. The transaction only reads, so it ends with ABORT.
+/// still waits. The transaction has no effects, so it ends with ABORT or RELEASE.
 pub(super) fn pop_locked_key(mutation: Mutation) {
     let mut stage = Stage::new(mutation);
-    for delay in 0..10 {
+    for (delay, command) in (0..10).flat_map(|delay| [(delay, "LPOP"), (delay, "LLEN")]) {
         let client: ConnectionId = stage.send(stage.entry, "BLPOP $b 0");
         stage.pass(SECOND_US);
-        stage.send(stage.entry, "MULTI; LLEN $a; LLEN $b; EXEC");
+        stage.send(stage.entry, &format!("MULTI; {command} $a; LLEN $b; EXEC"));
         stage.pass(delay * HOP_US / 2);
         stage.send(stage.b.primary, "RPUSH $b x");
         stage.pass(30 * HOP_US);

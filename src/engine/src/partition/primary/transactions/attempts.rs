@@ -4,27 +4,26 @@
 //! instead. After such a conflict, the next attempt asks one participant after the other in ascending order, and each may
 //! wait. An attempt that fails for any other reason releases its locks, and the next one begins once the partition that
 //! failed has answered a probe. An unavailable partition therefore does not keep keys of other partitions locked.
+//!
+//! An attempt also fails if its executor turns out to be a bad choice, or if a flush has reached only some of its partitions.
 
 use super::entries::Participants;
-use super::step::{self, TransactionId, Vote};
-use super::{Awaited, refuse};
+use super::rounds::{Round, Rounds};
+use super::step::{self, Pass, Sender, Step, Terms, TransactionId, Vote};
+use super::{AGAIN_US, Awaited, PATIENCE_US, refuse};
 use crate::context::{LaneState, Refusal};
-use crate::partition::primary::blocked::deliver;
+use crate::partition::primary::replies::deliver;
 use crate::partition::primary::{Context, Executed, Primary};
-use crate::waiting::{Parked, ReplyTo, WaitReason};
+use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::CommandError;
-use ringdove_commands::command::distributed::{Form, Layout, Plan, Request, too_large};
+use ringdove_commands::command::distributed::{Executor, Form, Plan, Request, too_large};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{MapId, PartitionId};
-use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{Proto, ReplyWriter};
-
-/// How long a participant waits for locks while the transaction holds locks in other partitions.
-const PATIENCE_US: u64 = 1_000_000;
 
 /// An undecided transaction.
 pub(super) struct Attempt {
@@ -34,91 +33,57 @@ pub(super) struct Attempt {
     form: Form,
     proto: Proto,
     places: DatabaseMaps,
+    /// Whether the cluster had reached [`Level::TRANSACTION_TERMS`] when the transaction arrived.
+    has_terms: bool,
+    executor: Executor,
     plan: Plan,
     /// Whether the participants are asked one after the other.
     is_sequential: bool,
-    /// The number of participants that have been asked, which are the lowest ones.
-    asked: usize,
-    /// The yes of each participant that has voted.
-    votes: Vec<Option<Ballot>>,
-    unanswered: usize,
-    vote_bytes: usize,
-    /// The values that the participants have lent so far, as records.
-    borrowed: Vec<u8>,
-}
-
-/// A participant's yes.
-struct Ballot {
-    has_changes: bool,
-    out_of_memory: Option<String>,
-    /// For each partition whose lent keys change: whether that needs memory, and the encoded changes.
-    foreign: Vec<(PartitionId, bool, Vec<u8>)>,
-    /// The replies of the client's commands.
-    replies: Vec<u8>,
+    rounds: Rounds,
+    /// When the attempt begins, if it waits for a flush to reach all partitions.
+    begins_us: Option<u64>,
+    /// How long the next attempt waits in that case.
+    pause_us: u64,
+    /// The reply to a transaction that only reads, while its participants confirm their locks.
+    reply: Vec<u8>,
 }
 
 impl Attempt {
+    fn is_read(&self) -> bool {
+        !self.client.op.encoded().writes()
+    }
+
+    fn sender(&self, id: TransactionId, index: usize) -> Sender {
+        Sender { id, is_read: self.is_read(), to: self.plan.fragments[index].partition }
+    }
+
     /// Releases the locks of the attempt, and forgets its votes.
-    fn abort(&mut self, lane: &mut LaneState, id: TransactionId, spared: Option<usize>) {
-        for (index, fragment) in self.plan.fragments[..self.asked].iter().enumerate() {
-            if Some(index) != spared {
-                step::send_abort(lane, fragment.partition, id);
-            }
-        }
-        self.votes.fill_with(|| None);
-        (self.asked, self.unanswered, self.vote_bytes, self.borrowed) = (0, 0, 0, Vec::new());
+    fn abort(&mut self, lane: &mut LaneState, id: TransactionId) {
+        (0..std::mem::take(&mut self.rounds).asked).for_each(|index| self.sender(id, index).abort(lane));
     }
 
-    /// The number of participants that have been asked after the next round.
-    fn next_round_end(&self) -> usize {
-        let count: usize = self.plan.fragments.len();
-        let awaits_values: bool =
-            self.asked + 1 < count && self.plan.fragments.iter().any(|fragment| fragment.lent > 0);
-        if self.is_sequential { self.asked + 1 } else { count - usize::from(awaits_values) }
-    }
-
-    /// Stores a yes. `rest` holds the bytes that follow the vote.
-    fn note_yes(&mut self, index: usize, vote: Vote, mut rest: &[u8]) -> Result<(), CommandError> {
-        let Vote::Yes { has_changes, out_of_memory, foreign } = vote else {
-            return Err(CommandError::UnexpectedReply);
+    /// Plans the transaction again, because the participant with this index has values of `bytes` that it does not lend.
+    fn choose_executor(&mut self, lane: &LaneState, index: usize, bytes: usize) -> Result<(), CommandError> {
+        let opened =
+            self.client.op.encoded().open(&self.places).filter(|_| self.has_terms).ok_or_else(too_large)?;
+        let Some(Step::Run { words, .. }) = Step::parse(opened.as_op().args) else {
+            return Err(CommandError::Syntax);
         };
-        self.vote_bytes += rest.len();
-        if self.vote_bytes > OPERATION_BYTES_MAX {
-            return Err(too_large());
-        }
-        let foreign =
-            foreign.into_iter().map(|(to, adds, len)| Some((to, adds, rest.split_off(..len)?.to_vec())));
-        let foreign = foreign.collect::<Option<Vec<_>>>().ok_or(CommandError::UnexpectedReply)?;
-        Layout::take_lent(&mut rest, self.plan.fragments[index].lent, &mut self.borrowed)?;
-        self.votes[index] = Some(Ballot { has_changes, out_of_memory, foreign, replies: rest.to_vec() });
-        self.unanswered -= 1;
+        let request: Request<'_> = Request::parse(words, &lane.view.table)?;
+        let larger: Option<Executor> = self
+            .executor
+            .after_refusal(self.plan.fragments[index].partition, bytes)
+            .filter(|_| self.executor != Executor::HIGHEST);
+        // Some commands cannot run on copies. They may still run in the highest partition.
+        let fallback: Option<Executor> = Some(Executor::HIGHEST).filter(|&highest| highest != self.executor);
+        let plan_with =
+            |executor: Executor| Some((executor, Plan::of(&request, &self.places, executor).ok()?));
+        let planned = larger
+            .and_then(plan_with)
+            .filter(|(_, plan)| plan.executor == index)
+            .or_else(|| plan_with(fallback?));
+        (self.executor, self.plan) = planned.ok_or_else(too_large)?;
         Ok(())
-    }
-
-    /// Evaluates the votes once all are yes. Returns the client's reply, and the participants unless nothing changes.
-    fn tally(&mut self) -> Result<(Vec<u8>, Option<Participants>), CommandError> {
-        let partitions: Vec<PartitionId> =
-            self.plan.fragments.iter().map(|fragment| fragment.partition).collect();
-        let mut participants: Participants =
-            partitions.iter().map(|&partition| (partition, Vec::new())).collect();
-        let foreign: Vec<_> =
-            self.votes.iter_mut().flatten().flat_map(|ballot| ballot.foreign.drain(..)).collect();
-        let has_changes: bool =
-            !foreign.is_empty() || self.votes.iter().flatten().any(|ballot| ballot.has_changes);
-        for (to, adds_data, changes) in foreign {
-            let index: usize = partitions.binary_search(&to).map_err(|_| CommandError::UnexpectedReply)?;
-            if let Some(error) =
-                self.votes[index].as_mut().and_then(|it| it.out_of_memory.take_if(|_| adds_data))
-            {
-                return Err(CommandError::Text(error));
-            }
-            participants.insert(to, changes);
-        }
-        let mut replies: Vec<&[u8]> = self.votes.iter().flatten().map(|ballot| &ballot.replies[..]).collect();
-        Ok((
-            self.plan.layout.combine(self.form, self.proto, &mut replies)?,
-            has_changes.then_some(participants),
-        ))
     }
 
     /// An operation that stands for the client's when the reply is released or remembered.
@@ -163,7 +128,11 @@ impl Primary {
             cx.lane.refuse(earlier.reply_to, cx.id, Refusal::InDoubt);
             return Executed::Waiting(0);
         }
-        let plan: Plan = match Plan::of(&request, &table.places) {
+        // The client's node may have learned of that level first.
+        let has_terms: bool =
+            table.level >= Level::TRANSACTION_TERMS || !op.spec.is_write() || request.writer.is_some();
+        let executor: Executor = if has_terms { Executor::FIRST_CHOICE } else { Executor::HIGHEST };
+        let plan: Plan = match Plan::of(&request, &table.places, executor) {
             Ok(plan) => plan,
             Err(error) => return refuse(op, &error, out),
         };
@@ -173,17 +142,17 @@ impl Primary {
             form,
             proto: op.proto,
             places: table.places,
-            votes: plan.fragments.iter().map(|_| None).collect(),
+            has_terms,
+            executor,
             plan,
             is_sequential: false,
-            asked: 0,
-            unanswered: 0,
-            vote_bytes: 0,
-            borrowed: Vec::new(),
+            rounds: Rounds::default(),
+            begins_us: None,
+            pause_us: AGAIN_US / 64,
+            reply: Vec::new(),
         };
         cx.lane.mark_for_tick(cx.id);
-        let id = TransactionId::new(cx);
-        self.ask_participants(cx, id, attempt);
+        self.start_attempt(cx, attempt);
         Executed::Waiting(0)
     }
 
@@ -198,86 +167,156 @@ impl Primary {
             .find(|attempt| attempt.exactly_once.map(number) == Some(wanted))
     }
 
-    /// Sends the next round of `PREPARE`, and keeps the attempt until the votes arrive.
-    fn ask_participants(&mut self, cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
-        let (end, count) = (attempt.next_round_end(), attempt.plan.fragments.len());
-        for index in attempt.asked..end {
-            let fragment = &attempt.plan.fragments[index];
-            let may_wait: bool = index + 1 == end || cx.lane.view.config.mutation.is(Mutant::LockInAnyOrder);
-            let patience_us: u64 = match may_wait {
+    /// Begins an attempt under a new id, so that the late steps of earlier attempts cannot affect it.
+    fn start_attempt(&mut self, cx: &mut Context<'_>, mut attempt: Attempt) {
+        let id: TransactionId = self.new_transaction(cx);
+        attempt.rounds = Rounds::new(&attempt.plan, attempt.is_sequential, cx.lane.view.now.wall_ms);
+        let first: Round = attempt.rounds.next(&attempt.plan).unwrap_or_default();
+        self.ask_participants(cx, id, attempt, first);
+    }
+
+    /// Sends a round of `PREPARE`, and keeps the attempt until the votes arrive.
+    fn ask_participants(&mut self, cx: &mut Context<'_>, id: TransactionId, attempt: Attempt, round: Round) {
+        let Attempt { plan, rounds, .. } = &attempt;
+        for (index, pass) in round {
+            // A repetition has its locks already, so it only waits for other causes, such as a busy lane.
+            let may_wait: bool =
+                index + 1 == rounds.asked || cx.lane.view.config.mutation.is(Mutant::LockInAnyOrder);
+            let patience_us: u64 = match may_wait || pass == Pass::Repeat {
                 // The transaction holds no locks yet.
-                true if index == 0 => attempt.time_left_us(cx.lane),
+                true if index == 0 && pass != Pass::Repeat => attempt.time_left_us(cx.lane),
                 true => attempt.time_left_us(cx.lane).min(PATIENCE_US),
                 false => 0,
             };
-            let borrowed: &[u8] = if index + 1 == count { &attempt.borrowed } else { &[] };
-            let to = (fragment.partition, &fragment.request);
-            let call =
-                step::send_prepare(cx, to, (id, attempt.places), (borrowed, attempt.proto), patience_us);
-            self.coordinator().calls.insert(call, (id, Awaited::Vote(fragment.partition, index)));
+            let borrowed: &[u8] =
+                if index == plan.executor && pass != Pass::LockOnly { &rounds.borrowed } else { &[] };
+            let (sender, terms) = (
+                attempt.sender(id, index),
+                attempt.has_terms.then_some(Terms { pass, time_ms: rounds.time_ms }),
+            );
+            let call = sender.prepare(
+                cx,
+                &plan.fragments[index].request,
+                (attempt.places, terms, borrowed),
+                attempt.proto,
+                patience_us,
+            );
+            self.coordinator().calls.insert(call, (id, Awaited::Vote(sender.to, index, sender.is_read)));
         }
-        (attempt.unanswered, attempt.asked) = (end - attempt.asked, end);
+        self.keep(id, attempt);
+    }
+
+    fn keep(&mut self, id: TransactionId, attempt: Attempt) {
         self.coordinator().attempts.insert(id, attempt);
     }
 
-    /// Handles the answer of the participant with this index to `PREPARE`.
+    /// Handles the answer to `PREPARE` of the participant with this index.
     pub(super) fn count_vote(
         &mut self,
         cx: &mut Context<'_>,
-        id: TransactionId,
-        (from, index): (PartitionId, usize),
+        from: Sender,
+        index: usize,
         reply: &ReplyBytes,
         is_sealed: bool,
     ) {
+        let id: TransactionId = from.id;
         let Some(mut attempt) = self.coordinator().attempts.remove(&id) else {
             // The attempt has aborted. Its ABORT may have overtaken this PREPARE while the PREPARE was parked.
-            if matches!(Vote::parse(reply), Some((Vote::Yes { .. }, _))) {
-                step::send_abort(cx.lane, from, id);
+            if matches!(Vote::parse(reply), Some((Vote::Yes { .. } | Vote::Facts(_), _))) {
+                from.abort(cx.lane);
             }
             return;
         };
-        if reply.outcome() != OpOutcome::Answered {
-            return self.retry(cx, (id, attempt), index, reply);
-        }
-        let (mut out, mut participants) = (Vec::new(), None);
+        let mut out: Vec<u8> = Vec::new();
         let counted: Result<(), CommandError> = match Vote::parse(reply) {
-            None => {
-                out.extend_from_slice(reply);
-                Ok(())
+            _ if reply.outcome() != OpOutcome::Answered => {
+                return self.retry(cx, (id, attempt), index, reply);
             }
+            Some((Vote::Lost, _)) => return self.retry(cx, (id, attempt), index, reply),
+            Some((Vote::Swapped, _)) => return hand_over(cx.lane, id, attempt),
+            Some((Vote::Stuck, _)) => return give_up(cx, id, attempt, WaitReason::StuckLock),
             Some((Vote::Changed, _)) => {
                 ReplyWriter::new(&mut out, attempt.proto).null_array();
                 Ok(())
             }
-            Some((Vote::Stuck, _)) => return give_up(cx, id, attempt),
-            Some((Vote::Swapped, _)) => return hand_over(cx.lane, id, attempt),
-            Some((yes, rest)) => match attempt.note_yes(index, yes, rest) {
-                Ok(()) if attempt.unanswered > 0 => {
-                    return drop(self.coordinator().attempts.insert(id, attempt));
+            None => {
+                out.extend_from_slice(reply);
+                Ok(())
+            }
+            Some((yes, rest)) => match attempt.rounds.note_yes(&attempt.plan, index, yes, rest) {
+                Ok(0) => return self.continue_attempt(cx, id, attempt, is_sealed),
+                Ok(refused_bytes) => {
+                    attempt.abort(cx.lane, id);
+                    match attempt.choose_executor(cx.lane, index, refused_bytes) {
+                        Ok(()) => return self.start_attempt(cx, attempt),
+                        Err(error) => Err(error),
+                    }
                 }
-                Ok(()) if attempt.asked < attempt.votes.len() => {
-                    return self.ask_participants(cx, id, attempt);
-                }
-                Ok(()) => attempt.tally().map(|tally| (out, participants) = tally),
                 Err(error) => Err(error),
             },
         };
-        if let Err(error) = counted {
-            ReplyWriter::new(&mut out, attempt.proto).error(&error.to_string());
+        counted.unwrap_or_else(|error| ReplyWriter::new(&mut out, attempt.proto).error(&error.to_string()));
+        cx.lane.stats.transactions_aborted += 1;
+        attempt.abort(cx.lane, id);
+        // A vote that ends a transaction has waited like the reply to a read, so it holds by itself.
+        deliver(cx.lane, attempt.client.reply_to, out.into());
+    }
+
+    /// Takes the next step after a yes.
+    fn continue_attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: TransactionId,
+        mut attempt: Attempt,
+        is_sealed: bool,
+    ) {
+        if attempt.rounds.unanswered > 0 {
+            return self.keep(id, attempt);
+        }
+        if attempt.rounds.straddles_flush(cx.lane.view.config.op_timeout_us / 1_000) {
+            attempt.abort(cx.lane, id);
+            attempt.client.reason = WaitReason::Flush;
+            attempt.begins_us = Some(cx.lane.view.now.mono_us + attempt.pause_us);
+            attempt.pause_us = (2 * attempt.pause_us).min(AGAIN_US);
+            let id: TransactionId = self.new_transaction(cx);
+            return self.keep(id, attempt);
+        }
+        if let Some(round) = attempt.rounds.next(&attempt.plan) {
+            return self.ask_participants(cx, id, attempt, round);
+        }
+        let mut out: Vec<u8> = Vec::new();
+        let participants: Option<Participants> =
+            match attempt.rounds.tally(&attempt.plan, attempt.form, attempt.proto) {
+                Ok((reply, participants)) => {
+                    out = reply;
+                    participants
+                }
+                Err(error) => {
+                    ReplyWriter::new(&mut out, attempt.proto).error(&error.to_string());
+                    None
+                }
+            };
+        if attempt.is_read() {
+            for (index, token) in attempt.rounds.tokens().into_iter().enumerate() {
+                let call = attempt.sender(id, index).release(cx, token);
+                self.coordinator().calls.insert(call, (id, Awaited::Release(index)));
+            }
+            (attempt.rounds.unanswered, attempt.reply) = (attempt.plan.fragments.len(), out);
+            return self.keep(id, attempt);
         }
         if is_sealed || !self.may_write(cx) {
             return hand_over(cx.lane, id, attempt);
         }
         let (op, reply_to) = (attempt.as_op(cx.id), attempt.client.reply_to);
-        let is_complete: bool = attempt.votes.iter().all(Option::is_some) && !out.starts_with(b"-");
-        cx.lane.stats.transactions += u64::from(is_complete || participants.is_some());
-        cx.lane.stats.transactions_aborted += u64::from(!is_complete && participants.is_none());
+        let is_complete: bool = participants.is_some() || !out.starts_with(b"-");
+        cx.lane.stats.transactions += u64::from(is_complete);
+        cx.lane.stats.transactions_aborted += u64::from(!is_complete);
         let executed: Executed = match participants {
             Some(participants) => self.decide(cx, &op, (id, participants), reply_to, &mut out),
             // Nothing changes. The reply waits for this primary's leases, which prove that no successor has released the
             // locks earlier.
             None => {
-                attempt.abort(cx.lane, id, None);
+                attempt.abort(cx.lane, id);
                 self.conclude(cx, &op, reply_to, 0, &mut out, 0)
             }
         };
@@ -286,7 +325,28 @@ impl Primary {
         }
     }
 
-    /// Aborts an attempt because the participant with this index has not voted, and prepares the next attempt.
+    /// Handles the answer to `RELEASE` of the participant with this index.
+    pub(super) fn release_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: TransactionId,
+        index: usize,
+        reply: &ReplyBytes,
+    ) {
+        let Some(mut attempt) = self.coordinator().attempts.remove(&id) else { return };
+        if **reply != *step::DONE {
+            return self.retry(cx, (id, attempt), index, reply);
+        }
+        attempt.rounds.unanswered -= 1;
+        if attempt.rounds.unanswered > 0 {
+            return self.keep(id, attempt);
+        }
+        cx.lane.stats.transactions += 1;
+        deliver(cx.lane, attempt.client.reply_to, attempt.reply.into());
+    }
+
+    /// Aborts an attempt because the participant with this index has not voted or has lost its locks, and prepares the
+    /// next attempt.
     fn retry(
         &mut self,
         cx: &mut Context<'_>,
@@ -294,43 +354,62 @@ impl Primary {
         index: usize,
         reply: &ReplyBytes,
     ) {
-        let outcome: OpOutcome = reply.outcome();
         cx.lane.stats.transaction_conflicts += 1;
-        let has_not_run: bool = matches!(outcome, OpOutcome::NotRun(_));
-        attempt.abort(cx.lane, id, has_not_run.then_some(index));
+        attempt.abort(cx.lane, id);
         let was_parallel: bool = !std::mem::replace(&mut attempt.is_sequential, true);
-        let id = TransactionId::new(cx);
-        if was_parallel && outcome == OpOutcome::NotRun(Unavailable::TryAgain) {
-            return self.ask_participants(cx, id, attempt);
+        match reply.outcome() {
+            OpOutcome::NotRun(Unavailable::TryAgain) if was_parallel => {
+                return self.start_attempt(cx, attempt);
+            }
+            // The partition has waited for replicas already, or a write that it cannot commit affects the keys.
+            OpOutcome::NotRun(Unavailable::NoReplicas) if attempt.is_read() => {
+                return give_up(cx, id, attempt, WaitReason::NoReplicas);
+            }
+            OpOutcome::NotRun(kind) => attempt.client.reason = WaitReason::decode(kind, reply),
+            _ => {}
         }
-        if let OpOutcome::NotRun(kind) = outcome {
-            attempt.client.reason = WaitReason::decode(kind, reply);
-        }
-        let call =
-            step::send_probe(cx, attempt.plan.fragments[index].partition, attempt.time_left_us(cx.lane));
+        let id: TransactionId = self.new_transaction(cx);
+        let call = attempt.sender(id, index).probe(cx, attempt.time_left_us(cx.lane));
         self.coordinator().calls.insert(call, (id, Awaited::Probe));
-        self.coordinator().attempts.insert(id, attempt);
+        self.keep(id, attempt);
     }
 
     /// Begins the next attempt, unless the partition that made the last one fail is still unavailable.
     pub(super) fn probe_answered(&mut self, cx: &mut Context<'_>, id: TransactionId, reply: &ReplyBytes) {
-        let Some(mut attempt) = self.coordinator().attempts.remove(&id) else { return };
-        if let OpOutcome::NotRun(kind) = reply.outcome() {
-            attempt.client.reason = WaitReason::decode(kind, reply);
-        }
-        match matches!(reply.outcome(), OpOutcome::NotRun(_)) || attempt.time_left_us(cx.lane) == 0 {
-            true => give_up(cx, id, attempt),
-            false => self.ask_participants(cx, id, attempt),
+        let Some(attempt) = self.coordinator().attempts.remove(&id) else { return };
+        match (reply.outcome(), attempt.client.reason) {
+            (OpOutcome::NotRun(kind), _) => give_up(cx, id, attempt, WaitReason::decode(kind, reply)),
+            (_, reason) if attempt.time_left_us(cx.lane) == 0 => give_up(cx, id, attempt, reason),
+            _ => self.start_attempt(cx, attempt),
         }
     }
 
-    /// Aborts the transactions whose clients have waited too long.
-    pub(super) fn expire_attempts(&mut self, cx: &mut Context<'_>) {
-        let (Some(coordinator), now_us) = (&mut self.coordinator, cx.lane.view.now.mono_us) else { return };
-        for (id, attempt) in
-            coordinator.attempts.extract_if(.., |_, attempt| now_us >= attempt.client.deadline_us)
-        {
-            give_up(cx, id, attempt);
+    fn take_attempts(&mut self, is_taken: impl Fn(&Attempt) -> bool) -> Vec<(TransactionId, Attempt)> {
+        let attempts = self.coordinator.iter_mut().map(|coordinator| &mut coordinator.attempts);
+        attempts.flat_map(|attempts| attempts.extract_if(.., |_, attempt| is_taken(attempt))).collect()
+    }
+
+    /// Aborts the transactions whose clients have waited too long, and begins the attempts whose pause has ended.
+    pub(super) fn tick_attempts(&mut self, cx: &mut Context<'_>) {
+        let now_us: u64 = cx.lane.view.now.mono_us;
+        for (id, mut attempt) in self.take_attempts(|attempt| {
+            now_us >= attempt.client.deadline_us.min(attempt.begins_us.unwrap_or(u64::MAX))
+        }) {
+            match (attempt.begins_us.take(), attempt.client.reason) {
+                (Some(_), _) if attempt.time_left_us(cx.lane) > 0 => self.start_attempt(cx, attempt),
+                (_, reason) => give_up(cx, id, attempt, reason),
+            }
+        }
+    }
+
+    /// Aborts the tries of blocking commands whose clients are gone. If a link is gone, its other transactions abort too:
+    /// their clients are told that the outcome is unknown, and their later commands must not be overtaken.
+    pub(in crate::partition::primary) fn cancel_attempts(&mut self, cx: &mut Context<'_>, gone: &Gone) {
+        let is_cancelled = |Attempt { client, .. }: &Attempt| {
+            gone.includes(client.reply_to) && (client.op.encoded().waits() || matches!(gone, Gone::Node(_)))
+        };
+        for (id, attempt) in self.take_attempts(is_cancelled) {
+            give_up(cx, id, attempt, WaitReason::Cancelled);
         }
     }
 
@@ -346,14 +425,17 @@ impl Primary {
 
 /// Aborts an attempt, and routes the client's operation again.
 fn hand_over(lane: &mut LaneState, id: TransactionId, mut attempt: Attempt) {
-    attempt.abort(lane, id, None);
+    attempt.abort(lane, id);
     lane.outbox.to_retry(attempt.client);
 }
 
 /// Aborts an attempt, and tells the client that its transaction has not run.
-fn give_up(cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
-    attempt.abort(cx.lane, id, None);
+fn give_up(cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt, reason: WaitReason) {
+    attempt.abort(cx.lane, id);
     cx.lane.stats.transactions_aborted += 1;
-    let Parked { reply_to, op, reason, .. } = attempt.client;
-    cx.lane.refuse(reply_to, cx.id, Refusal::of(op.encoded().may_have_run(), reason));
+    cx.lane.refuse(
+        attempt.client.reply_to,
+        cx.id,
+        Refusal::to(attempt.client.reply_to, attempt.client.op.encoded(), reason),
+    );
 }

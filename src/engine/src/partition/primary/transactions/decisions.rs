@@ -4,10 +4,10 @@
 //! Only a decision to commit is stored. A transaction that the coordinator does not know has aborted (*presumed abort*).
 
 use super::entries::{self, Kind, Participants};
-use super::step::{self, TransactionId};
+use super::step::{self, Sender, TransactionId};
 use super::{AGAIN_US, Awaited};
 use crate::context::{Release, ReleaseCondition};
-use crate::partition::primary::blocked::deliver;
+use crate::partition::primary::replies::deliver;
 use crate::partition::primary::{Context, Executed, Primary};
 use crate::waiting::ReplyTo;
 use ringdove_commands::op::{Op, ReplyBytes};
@@ -58,7 +58,7 @@ impl Primary {
 
     /// Arranges for an answer when the records that have been logged so far are acknowledged.
     fn await_confirmation(&mut self, cx: &mut Context<'_>, id: TransactionId) {
-        let (call, mut out) = (cx.new_call(), step::DONE.to_vec());
+        let (call, mut out) = (cx.new_step_id(), step::DONE.to_vec());
         self.coordinator().calls.insert(call, (id, Awaited::Confirmation));
         self.coordinator().decisions.entry(id).and_modify(|decision| decision.unanswered = 1);
         let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
@@ -96,7 +96,7 @@ impl Primary {
         let super::Coordinator { decisions, calls, .. } = self.coordinator();
         let Some(decision) = decisions.get_mut(&id) else { return };
         for (&to, changes) in &decision.participants {
-            calls.insert(step::send_commit(cx, to, id, changes), (id, Awaited::Commit(to)));
+            calls.insert(Sender { id, is_read: false, to }.commit(cx, changes), (id, Awaited::Commit(to)));
         }
         decision.unanswered = decision.participants.len();
     }
@@ -129,7 +129,8 @@ impl Primary {
     /// `OUTCOME`: tells a participant whether a transaction has aborted.
     ///
     /// That answer is a promise about the future, so it is given as a write. A deposed primary cannot get the write
-    /// acknowledged, and the write deletes a decision that only a former primary has.
+    /// acknowledged, and the write deletes a decision that only a former primary has. No write is needed if
+    /// no other primary can have a decision: the transaction only reads, or this primary has begun it.
     pub(super) fn report_outcome(
         &mut self,
         cx: &mut Context<'_>,
@@ -143,9 +144,13 @@ impl Primary {
             coordinator.decisions.contains_key(&id)
                 || (coordinator.attempts.contains_key(&id) && !mutation.is(Mutant::AbortUndecided))
         });
-        if is_known || mutation.is(Mutant::AbortWithoutWrite) {
+        if is_known || !op.spec.is_write() || self.has_begun(cx, id) || mutation.is(Mutant::AbortWithoutWrite)
+        {
             out.extend_from_slice(if is_known { step::PENDING } else { step::ABORTED });
             return Executed::Done;
+        }
+        if let Some(reason) = self.obstacle_to(cx, op) {
+            return Executed::NotNow(reason);
         }
         let (logged, ()) = self.with_keyspace(cx, |keys| entries::delete(keys, Kind::Decided, id));
         self.conclude_step(cx, op, reply_to, logged, step::ABORTED, out)

@@ -5,16 +5,18 @@
 //! |---|---|
 //! | `p` and the transaction's id | The locked keys, and the changes that `COMMIT` applies |
 //! | `d` and the transaction's id | The participants, each with the changes to the keys that it has lent |
+//! | `f` | The [`FlushMark`] of a recent flush |
 
 use super::locks::Held;
 use super::step::{TransactionId, encode};
+use crate::partition::Replica;
 use crate::partition::primary::Context;
-use ringdove_commands::command::distributed::{Changes, LockSet};
+use ringdove_commands::command::distributed::{Changes, FlushMark, LockSet};
 use ringdove_core::ids::{MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Notice;
 use ringdove_store::record::Effect;
-use ringdove_store::{EntryKind, Keyspace};
+use ringdove_store::{Arena, EntryKind, Keyspace};
 use std::collections::BTreeMap;
 
 /// The participants that have yet to commit, each with the encoded changes to the keys that it has lent.
@@ -77,9 +79,21 @@ pub(super) fn decode_changes(bytes: &[u8]) -> (Vec<Notice>, &[u8]) {
     postcard::take_from_bytes(bytes).unwrap_or_default()
 }
 
-/// The value of a prepared transaction's entry.
-pub(super) fn encode_prepared(locks: &LockSet<'_>, changes: &Changes) -> Vec<u8> {
-    [&encode(&(&locks.keys, locks.is_whole, &changes.notices))[..], &changes.records].concat()
+/// Stands among the locked keys of an entry if the partition has lent no key. Earlier builds take it for one more lock, and
+/// never write it.
+const LENDS_NOTHING: (MapId, &[u8]) = (MapId::TRANSACTIONS, b"");
+
+/// The value of a prepared transaction's entry. `lends` may be true even if the partition lends no key.
+pub(super) fn encode_prepared(locks: &LockSet<'_>, lends: bool, changes: &Changes) -> Vec<u8> {
+    let keys: Vec<(MapId, &[u8])> =
+        locks.keys.iter().copied().chain((!lends).then_some(LENDS_NOTHING)).collect();
+    [&encode(&(keys, locks.is_whole, &changes.notices))[..], &changes.records].concat()
+}
+
+fn held_of(value: &[u8], now_us: u64) -> Option<Held> {
+    let (mut locks, changes) = decode_prepared(value)?;
+    let lends: bool = locks.keys.pop_if(|key| *key == LENDS_NOTHING).is_none();
+    Some(Held::new(&locks, decode_changes(changes).1, lends, now_us))
 }
 
 /// Returns the locks and the encoded changes of a prepared transaction.
@@ -102,21 +116,39 @@ fn decode_decided(value: &[u8]) -> Option<Participants> {
     lengths.into_iter().map(|(to, len)| Some((to, rest.split_off(..len)?.to_vec()))).collect()
 }
 
+impl Replica {
+    /// The number of prepared transactions and of decisions that the replica stores.
+    pub fn transaction_entries(&self, arena: &Arena) -> usize {
+        match self.shard.len_of(MapId::TRANSACTIONS) {
+            count if count == 0 || self.shard.is_paused() => count,
+            count => {
+                count
+                    - usize::from(
+                        self.shard.get(arena, KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY)).is_some(),
+                    )
+            }
+        }
+    }
+}
+
 /// Decodes all entries of the partition.
 pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
     let (mut entries, mut invalid, now_us) = (Vec::new(), 0, cx.lane.view.now.mono_us);
-    cx.replica.shard.entries_of(&cx.lane.memory.arena, MapId::TRANSACTIONS).for_each(|view| {
-        let decoded = postcard::from_bytes::<(u8, TransactionId)>(view.key).ok().and_then(|(kind, id)| {
-            Some(match kind == Kind::Prepared as u8 {
-                true => {
-                    (id, Entry::Prepared(Held::new(&decode_prepared(view.value.whole_string()?)?.0, now_us)))
-                }
-                false => (id, Entry::Decided(decode_decided(view.value.whole_string()?)?)),
-            })
+    cx.replica
+        .shard
+        .entries_of(&cx.lane.memory.arena, MapId::TRANSACTIONS)
+        .filter(|view| view.key != FlushMark::KEY)
+        .for_each(|view| {
+            let decoded =
+                postcard::from_bytes::<(u8, TransactionId)>(view.key).ok().and_then(|(kind, id)| {
+                    Some(match kind == Kind::Prepared as u8 {
+                        true => (id, Entry::Prepared(held_of(view.value.whole_string()?, now_us)?)),
+                        false => (id, Entry::Decided(decode_decided(view.value.whole_string()?)?)),
+                    })
+                });
+            invalid += u64::from(decoded.is_none());
+            entries.extend(decoded);
         });
-        invalid += u64::from(decoded.is_none());
-        entries.extend(decoded);
-    });
     if invalid > 0 {
         tracing::error!(partition = %cx.id, invalid, "the stored state of some transactions cannot be decoded; ignoring it");
         cx.lane.stats.invariant_alarms += 1;
@@ -132,7 +164,7 @@ mod tests {
     fn entries_decode_to_what_was_stored() {
         let locks = LockSet { keys: vec![(MapId(0), b"a"), (MapId(7), b"")], is_whole: true };
         let changes = Changes { records: b"records".to_vec(), notices: Vec::new() };
-        let value = encode_prepared(&locks, &changes);
+        let value = encode_prepared(&locks, true, &changes);
         assert_eq!(decode_prepared(&value), Some((locks, &encode_changes(&changes)[..])));
         assert_eq!(decode_changes(&encode_changes(&changes)), (Vec::new(), &b"records"[..]));
 

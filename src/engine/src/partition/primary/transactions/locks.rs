@@ -1,20 +1,24 @@
 //! The locks of the transactions that a partition has prepared. Only the primary has them, and a new primary rebuilds
 //! them from the prepared entries.
 //!
-//! A lock is exclusive, and covers the keys of one name in all maps of the partition. A command such as MOVE therefore
-//! cannot reach a locked key in another database.
+//! A lock covers the keys of one name in all maps of the partition. A command such as MOVE therefore cannot reach a locked
+//! key in another database. Every lock holds writes up. A lock holds reads up only if its transaction may change the keys.
+//!
+//! The locks of a transaction that only reads are not stored. They may be lost at any time, so the coordinator checks
+//! that they have lasted.
 
 use super::step::TransactionId;
-use crate::partition::primary::Context;
 use crate::partition::{Partition, Role};
-use crate::waiting::CallId;
-use ringdove_commands::command::distributed::LockSet;
+use crate::waiting::{StepId, WaitReason};
+use ringdove_commands::command::distributed::{LockSet, Writer};
 use ringdove_commands::command::{self, Flags};
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
-use std::collections::BTreeMap;
+use ringdove_core::notifications::Notice;
+use ringdove_store::record;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The locks of one transaction.
 #[derive(Debug)]
@@ -22,13 +26,23 @@ pub(super) struct Held {
     /// The hash of each key's name, and the [`KeyRef::hash`] of the key in its map.
     keys: Vec<(u64, u64)>,
     is_whole: bool,
+    /// The maps of the named keys.
+    maps: BTreeSet<MapId>,
+    /// Whether the transaction may change the keys when it commits.
+    pub may_change: bool,
+    /// Identifies this lock of a transaction that only reads. `None` for a stored lock.
+    pub token: Option<u64>,
+    /// The events of a transaction that only reads, which are published when it succeeds.
+    pub notices: Vec<Notice>,
+    /// The client, if it tracks keys.
+    pub writer: Option<Writer>,
     /// When this primary took or rebuilt the locks.
     pub since_us: u64,
     /// When to ask the coordinator for the outcome.
     pub ask_at_us: u64,
     /// The question that awaits its answer.
-    pub asking: Option<CallId>,
-    /// Whether the locks are part of [`Locks::stuck`].
+    pub asking: Option<StepId>,
+    /// Whether the locks are older than the timeout of operations.
     pub is_stuck: bool,
 }
 
@@ -37,10 +51,28 @@ fn name_hash(key: &[u8]) -> u64 {
 }
 
 impl Held {
-    pub fn new(set: &LockSet<'_>, now_us: u64) -> Held {
-        let keys = set.keys.iter().map(|&(map, key)| (name_hash(key), KeyRef::new(map, key).hash)).collect();
+    /// The locks on `set`, for a transaction whose commit applies `records`.
+    pub fn new(set: &LockSet<'_>, mut records: &[u8], lends: bool, now_us: u64) -> Held {
+        let may_change: bool = lends || !records.is_empty();
+        // A script may have changed keys that it has not named.
+        let unnamed = std::iter::from_fn(|| record::decode(&mut records).ok().filter(|_| set.is_whole));
+        let all =
+            set.keys.iter().copied().chain(unnamed.filter_map(|effect| Some((effect.map(), effect.key()?))));
+        let (maps, keys) = all.map(|(map, key)| (map, (name_hash(key), KeyRef::new(map, key).hash))).unzip();
         let ask_at_us: u64 = now_us + super::AGAIN_US;
-        Held { keys, is_whole: set.is_whole, since_us: now_us, ask_at_us, asking: None, is_stuck: false }
+        Held {
+            keys,
+            is_whole: set.is_whole,
+            maps,
+            may_change,
+            token: None,
+            notices: Vec::new(),
+            writer: None,
+            since_us: now_us,
+            ask_at_us,
+            asking: None,
+            is_stuck: false,
+        }
     }
 
     /// The [`KeyRef::hash`] of each locked key, or only `None` if all keys are locked.
@@ -61,7 +93,7 @@ pub(in crate::partition::primary) struct LockedKeys {
 }
 
 impl LockedKeys {
-    pub(super) fn add(&mut self, held: &Held) {
+    fn add(&mut self, held: &Held) {
         held.keys.iter().for_each(|&(name, _)| *self.counts.entry(name).or_default() += 1);
         self.whole += usize::from(held.is_whole);
     }
@@ -86,14 +118,14 @@ impl LockedKeys {
     }
 
     /// Whether another transaction has to wait for these locks.
-    pub(super) fn conflict_with(&self, set: &LockSet<'_>) -> bool {
+    fn conflict_with(&self, set: &LockSet<'_>) -> bool {
         (set.is_whole && !self.is_empty()) || set.keys.iter().any(|(_, key)| self.covers(key))
     }
 
     /// Whether an ordinary operation has to wait for these locks. An operation that may use keys without naming them,
     /// such as SCAN or a script, waits for all locks.
     #[cold]
-    pub fn hold_up(&self, op: &Op<'_>) -> bool {
+    fn hold_up(&self, op: &Op<'_>) -> bool {
         if self.is_empty() {
             return false;
         }
@@ -115,39 +147,71 @@ impl LockedKeys {
 pub(in crate::partition::primary) struct Locks {
     pub(super) held: BTreeMap<TransactionId, Held>,
     pub all: LockedKeys,
-    /// The locks that are older than the timeout of operations, usually because another partition is offline. An operation
-    /// that needs one of them is refused at once, because it would hold up the other operations of the partition.
-    pub stuck: LockedKeys,
+    /// The locks that hold reads up too.
+    changing: LockedKeys,
+    /// The subsets of `all` and `changing` that are older than the timeout of operations, usually because another partition
+    /// is offline. An operation that needs one of them is refused at once, because it would hold up the other operations
+    /// of the partition.
+    stuck: [LockedKeys; 2],
 }
 
 impl Locks {
+    fn update(&mut self, held: &Held, change: fn(&mut LockedKeys, &Held)) {
+        let [stuck, stuck_changing] = &mut self.stuck;
+        let sets = [
+            (&mut self.all, true),
+            (&mut self.changing, held.may_change),
+            (stuck, held.is_stuck),
+            (stuck_changing, held.is_stuck && held.may_change),
+        ];
+        sets.into_iter().filter(|(_, applies)| *applies).for_each(|(set, _)| change(set, held));
+    }
+
     pub(super) fn insert(&mut self, id: TransactionId, held: Held) {
         self.remove(id);
-        self.all.add(&held);
+        self.update(&held, LockedKeys::add);
         self.held.insert(id, held);
     }
 
     pub(super) fn remove(&mut self, id: TransactionId) -> Option<Held> {
         let held: Held = self.held.remove(&id)?;
-        self.all.remove(&held);
-        if held.is_stuck {
-            self.stuck.remove(&held);
-        }
+        self.update(&held, LockedKeys::remove);
         Some(held)
     }
 
-    /// Whether a sweep of expired entries might change a locked key now.
-    #[cold]
-    pub fn may_expire(&self, cx: &Context<'_>) -> bool {
-        let (view, mut is_due) = (&cx.lane.view, self.all.whole > 0);
-        for hash in self.held.values().flat_map(Held::hashes).flatten() {
-            cx.replica.shard.with_hash(&cx.lane.memory.arena, hash, |entry| {
-                is_due |= entry.has_expired(view.now.wall_ms)
-                    || entry.value.has_expiring_elements()
-                    || view.table.map_defaults(entry.map).idle_ms > 0;
-            });
-        }
-        is_due
+    fn reason(&self, is_read: bool, meets: impl Fn(&LockedKeys) -> bool) -> Option<WaitReason> {
+        let is_stuck = || meets(&self.stuck[usize::from(is_read)]);
+        meets(if is_read { &self.changing } else { &self.all })
+            .then(|| if is_stuck() { WaitReason::StuckLock } else { WaitReason::Lock })
+    }
+
+    /// Why an ordinary operation has to wait, if it has to. `is_read` is false if the operation may log a record.
+    pub(super) fn hold_up(&self, op: &Op<'_>, is_read: bool) -> Option<WaitReason> {
+        self.reason(is_read, |keys| keys.hold_up(op))
+    }
+
+    /// Why another transaction has to wait, if it has to.
+    pub(super) fn conflict_with(&self, set: &LockSet<'_>, is_read: bool) -> Option<WaitReason> {
+        self.reason(is_read, |keys| keys.conflict_with(set))
+    }
+
+    /// The transactions that only read, and that have locked a key of `set`.
+    pub(super) fn readers_of(&self, set: &LockSet<'_>) -> Vec<TransactionId> {
+        let names: BTreeSet<u64> = set.keys.iter().map(|(_, key)| name_hash(key)).collect();
+        let meets = |held: &Held| {
+            set.is_whole || held.is_whole || held.keys.iter().any(|(name, _)| names.contains(name))
+        };
+        self.held.iter().filter(|(_, held)| held.token.is_some() && meets(held)).map(|(&id, _)| id).collect()
+    }
+
+    /// Whether a key must not expire, because a transaction has named it or has effects on it.
+    pub fn keeps(&self, key: &[u8]) -> bool {
+        self.all.counts.contains_key(&name_hash(key))
+    }
+
+    /// Whether a transaction has locked a key of this map.
+    pub fn concern(&self, map: MapId) -> bool {
+        self.held.values().any(|held| held.maps.contains(&map))
     }
 }
 

@@ -14,6 +14,9 @@
 //! undecided transaction, exists only in the memory of a primary and ends with its term. A coordinator therefore only
 //! counts votes that it has requested in its current term.
 //!
+//! A transaction that only reads stores nothing. Its participants keep its locks in memory, and `RELEASE` takes the place of
+//! `COMMIT`: the client is answered once every participant has confirmed, under its leases, that it has kept the locks.
+//!
 //! **Invariant:** a transaction only waits for locks in a partition if it holds none in a higher partition. Operations
 //! wait in the order of their arrival, so transactions neither deadlock nor starve other operations.
 //!
@@ -21,6 +24,8 @@
 //! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`].
 //! - `locks.rs`: the locks of the prepared transactions.
 //! - `participant.rs`: `PREPARE`, `COMMIT` and `ABORT`, and asking for the outcome.
+//! - `trials.rs`: running a participant's commands without changing anything.
+//! - `rounds.rs`: the order in which one attempt asks the participants, and the evaluation of their votes.
 //! - `attempts.rs`: the coordinator until it decides.
 //! - `decisions.rs`: the coordinator from its decision on.
 
@@ -29,27 +34,33 @@ mod decisions;
 mod entries;
 mod locks;
 mod participant;
+mod rounds;
 mod step;
+mod trials;
 
 pub use locks::LockFigures;
 pub(super) use locks::Locks;
 pub use step::TransactionId;
 
+use super::obstacles::read_would_write;
 use super::{Context, Executed, Primary};
-use crate::context::LaneState;
+use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::partition::Partition;
-use crate::waiting::{CallId, ReplyTo, WaitReason};
+use crate::waiting::{ReplyTo, StepId, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
-use ringdove_commands::command::CommandError;
+use ringdove_commands::command::distributed::LockSet;
+use ringdove_commands::command::{CommandError, Flags};
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use std::collections::BTreeMap;
-use step::Step;
+use step::{Sender, Step};
 
-const LOCKED: Executed = Executed::NotNow(WaitReason::Lock);
+/// How long a participant waits for locks while the transaction holds locks in other partitions.
+const PATIENCE_US: u64 = 1_000_000;
 
 /// The pause before a failed step is sent again, and before a participant asks for the outcome of a transaction.
 const AGAIN_US: u64 = 100_000;
@@ -60,14 +71,16 @@ pub(super) struct Coordinator {
     attempts: BTreeMap<TransactionId, Attempt>,
     decisions: BTreeMap<TransactionId, Decision>,
     /// The transaction of each step that awaits its answer.
-    calls: BTreeMap<CallId, (TransactionId, Awaited)>,
+    calls: BTreeMap<StepId, (TransactionId, Awaited)>,
 }
 
 /// What the answer to a step means to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// The vote of this participant, whose fragment has this index.
-    Vote(PartitionId, usize),
+    /// The vote of this participant, whose fragment has this index. The flag is true if the transaction only reads.
+    Vote(PartitionId, usize, bool),
+    /// A participant has kept the locks of a transaction that only reads. Its fragment has this index.
+    Release(usize),
     /// The partition that made an attempt fail can run operations again.
     Probe,
     /// The decision is acknowledged.
@@ -96,6 +109,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else {
             return Executed::NotNow(WaitReason::NoPrimary);
         };
+        let step: Option<Step<'_>> = Step::parse(op.args);
         let obstacle: Option<WaitReason> = if is_sealed {
             Some(WaitReason::Failover)
         } else if primary.has_paused_script() {
@@ -103,7 +117,15 @@ impl Partition {
         } else if cx.lane.view.table.level < Level::TRANSACTIONS {
             Some(WaitReason::Level)
         } else {
-            primary.obstacle_to(&cx, op)
+            match step {
+                // Releasing locks is safe once the outcome is known, so it needs no more replicas than reads do.
+                Some(Step::Commit { .. } | Step::Abort { .. }) => {
+                    primary.obstacle_to_housekeeping(&cx).filter(|_| op.spec.is_write())
+                }
+                // Only some answers are writes.
+                Some(Step::Outcome { .. }) => None,
+                _ => primary.obstacle_to(&cx, op),
+            }
         };
         if let Some(reason) = obstacle {
             return Executed::NotNow(reason);
@@ -112,16 +134,26 @@ impl Partition {
             return Executed::Long;
         }
         let cx = &mut cx;
-        let executed: Executed = match Step::parse(op.args) {
+        let executed: Executed = match step {
             None => refuse(op, &CommandError::Syntax, out),
             Some(Step::Run { form, words }) => {
                 primary.run_transaction(cx, op, (form, words), (reply_to, deadline_us), out)
             }
             Some(Step::Prepare(prepare)) => primary.prepare(cx, op, &prepare, reply_to, out),
-            Some(Step::Commit { id, changes }) => primary.settle(cx, op, (id, Some(changes)), reply_to, out),
-            Some(Step::Abort { id }) => primary.settle(cx, op, (id, None), reply_to, out),
+            Some(Step::Release { id, token }) => {
+                primary.release_read_locks(cx, op, (id, Some(token)), reply_to, out)
+            }
+            Some(Step::Abort { id } | Step::Commit { id, .. }) if !op.spec.is_write() => {
+                primary.release_read_locks(cx, op, (id, None), reply_to, out)
+            }
+            Some(Step::Commit { id, changes }) => {
+                primary.commit_or_abort(cx, op, (id, Some(changes)), reply_to, out)
+            }
+            Some(Step::Abort { id }) => primary.commit_or_abort(cx, op, (id, None), reply_to, out),
             Some(Step::Outcome { id }) => primary.report_outcome(cx, op, id, reply_to, out),
-            Some(Step::Probe) => primary.conclude_step(cx, op, reply_to, 0, step::DONE, out),
+            Some(Step::Probe) => {
+                primary.conclude_read(cx, (op, reply_to), &LockSet::default(), step::DONE, out)
+            }
         };
         if primary.has_to_serve() {
             primary.serve(cx);
@@ -130,13 +162,14 @@ impl Partition {
     }
 
     /// Handles the answer to a step that this partition has sent. An earlier primary's steps are ignored.
-    pub fn step_answered(&mut self, lane: &mut LaneState, call: CallId, reply: &ReplyBytes) {
+    pub fn step_answered(&mut self, lane: &mut LaneState, call: StepId, reply: &ReplyBytes) {
         let is_sealed: bool = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         match primary.coordinator.as_mut().and_then(|coordinator| coordinator.calls.remove(&call)) {
-            Some((id, Awaited::Vote(from, index))) => {
-                primary.count_vote(&mut cx, id, (from, index), reply, is_sealed)
+            Some((id, Awaited::Vote(to, index, is_read))) => {
+                primary.count_vote(&mut cx, Sender { id, is_read, to }, index, reply, is_sealed)
             }
+            Some((id, Awaited::Release(index))) => primary.release_answered(&mut cx, id, index, reply),
             Some((id, Awaited::Probe)) => primary.probe_answered(&mut cx, id, reply),
             Some((id, awaited)) => primary.decision_step_answered(&mut cx, id, awaited, reply),
             None => primary.outcome_answered(&mut cx, call, reply),
@@ -148,7 +181,7 @@ impl Partition {
         let is_sealed: bool = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.ask_for_outcomes(&mut cx);
-        primary.expire_attempts(&mut cx);
+        primary.tick_attempts(&mut cx);
         if !is_sealed {
             primary.tick_decisions(&mut cx);
         }
@@ -161,7 +194,7 @@ impl Partition {
     pub(super) fn restore_transactions(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.hand_over_attempts(cx.lane);
-        primary.locks = None;
+        (primary.locks, primary.begun) = (None, 0..0);
         for (id, entry) in entries::read_all(&mut cx) {
             match entry {
                 entries::Entry::Prepared(locks) => primary.restore_locks(&mut cx, id, locks),
@@ -178,17 +211,50 @@ impl Primary {
 
     /// The reason why an operation has to wait for the locks of a distributed transaction, if it has to.
     pub(super) fn lock_in_the_way(&self, cx: &mut Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
-        let ignores_locks: bool =
-            !op.spec.is_write() && cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys);
-        let locks: &Locks = self.locks.as_deref().filter(|locks| locks.all.hold_up(op) && !ignores_locks)?;
+        let locks: &Locks = self
+            .locks
+            .as_deref()
+            .filter(|_| op.spec.is_write() || !cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys))?;
+        // A script reads the keys that it does not name at a time of its own, and may delete them as expired.
+        let is_read: bool = !op.spec.is_write()
+            && !op.spec.flags.has(Flags::SCRIPT)
+            && !self.has_paused_script()
+            && !read_would_write(cx.lane, cx.replica, op);
+        let reason: WaitReason = locks.hold_up(op, is_read)?;
         cx.lane.stats.lock_waits += 1;
-        Some(if locks.stuck.hold_up(op) { WaitReason::StuckLock } else { WaitReason::Lock })
+        Some(self.blame_replicas(cx, reason))
+    }
+
+    /// A lock that is stuck in a partition without enough replicas is like any other write that cannot be acknowledged.
+    fn blame_replicas(&self, cx: &Context<'_>, reason: WaitReason) -> WaitReason {
+        if reason == WaitReason::StuckLock && self.is_short(cx.lane) {
+            WaitReason::NoReplicas
+        } else {
+            reason
+        }
     }
 
     /// Whether a write may run now, apart from locks.
     fn may_write(&self, cx: &Context<'_>) -> bool {
         let op = Op::new(step::SPEC, cx.id, MapId(0), Proto::Resp3, &[]);
         !self.has_paused_script() && self.obstacle_to(cx, &op).is_none()
+    }
+
+    /// Ends a step whose reply depends on these keys. The reply waits like that to a read.
+    fn conclude_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        (op, reply_to): (&Op<'_>, ReplyTo),
+        keys: &LockSet<'_>,
+        reply: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let hashes = (!keys.is_whole).then(|| keys.keys.iter().map(|&(map, key)| KeyRef::new(map, key).hash));
+        let release =
+            Release { sequence: self.pending_of(hashes, cx.replica), condition: ReleaseCondition::Leases };
+        let start: usize = out.len();
+        out.extend_from_slice(reply);
+        self.answer(cx, reply_to, release, Some(op), out, start)
     }
 
     /// Ends a step that has logged `logged` records. If it has logged any, `reply` is only released once they are

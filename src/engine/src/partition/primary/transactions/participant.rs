@@ -1,157 +1,28 @@
 //! A partition's own share in a transaction: it prepares its commands, and then commits or aborts them.
 
 use super::entries::{self, Kind};
-use super::locks::{Held, Locks};
-use super::step::{self, Prepare, TransactionId, Vote};
-use super::{AGAIN_US, LOCKED, refuse};
-use crate::context::Activity;
+use super::locks::Held;
+use super::step::{self, Facts, Pass, Prepare, Sender, TransactionId, Vote};
+use super::trials::{NoTrial, time_of_trial};
+use super::{AGAIN_US, refuse};
 use crate::partition::RecordWork;
 use crate::partition::primary::{Context, Executed, Primary};
-use crate::waiting::{CallId, ReplyTo, WaitReason};
-use ringdove_commands::command::distributed::{Form, LockSet, Request, Trial, TrialError, TrialLimits};
-use ringdove_commands::command::{CommandError, Environment};
+use crate::waiting::{ReplyTo, StepId, WaitReason};
+use ringdove_commands::command::CommandError;
+use ringdove_commands::command::distributed::{FlushMark, Form, LockSet, Request, Trial, WrittenKeys};
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Notice;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::{Keyspace, record};
 
-/// A trial that takes longer than this starts again in a job.
-const SHORT_TRIAL_US: u64 = 2_000;
-/// The lowest value of [`trial_us_max`].
-const TRIAL_US_MIN: u64 = 1_000_000;
-
-/// No further command of a trial starts after this time, and a script is stopped. The operations that wait for the
-/// transaction's locks need the rest of the timeout.
-fn trial_us_max(cx: &Context<'_>) -> u64 {
-    (cx.lane.view.config.op_timeout_us / 2).max(TRIAL_US_MIN)
-}
-
-fn too_slow(cx: &Context<'_>) -> CommandError {
-    CommandError::Text(format!(
-        "ERR An operation on keys of several slots may run for at most {} ms, so nothing was written. Do less work at a \
-         time, give the keys a common hash tag, or raise --op-timeout",
-        trial_us_max(cx) / 1_000
-    ))
-}
-
-/// Why a partition has no trial of its commands.
-enum NoTrial {
-    /// The operation has not run, with this result.
-    NotRun(Executed),
-    /// A key has been locked for too long to wait for it.
-    Stuck,
-    /// A watched key has changed.
-    Changed,
-    /// The transaction fails.
-    Refused(CommandError),
-}
-
-fn apply(keys: &mut Keyspace<'_>, mut records: &[u8]) {
+pub(super) fn apply(keys: &mut Keyspace<'_>, mut records: &[u8]) {
     while let Ok(effect) = record::decode(&mut records) {
         keys.apply_stored(effect);
     }
 }
 
 impl Primary {
-    /// Runs commands on trial, unless they have to wait. Also returns the error for writes if memory is full.
-    fn try_commands(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        (request, locks): (&Request<'_>, &LockSet<'_>),
-        borrowed: &[u8],
-        reply_to: ReplyTo,
-    ) -> Result<(Trial, Option<String>), NoTrial> {
-        if let Some(held) = self.locks.as_ref().filter(|held| held.all.conflict_with(locks)) {
-            cx.lane.stats.lock_waits += 1;
-            return Err(if held.stuck.conflict_with(locks) {
-                NoTrial::Stuck
-            } else {
-                NoTrial::NotRun(LOCKED)
-            });
-        }
-        if cx.lane.view.lacks_catalog(request.version) {
-            if let ReplyTo::Node(node, _) = reply_to {
-                cx.lane.outbox.pull_table(node);
-            }
-            return Err(NoTrial::NotRun(Executed::NotNow(WaitReason::Catalog)));
-        }
-        if RecordWork::new(None, &cx.lane.memory.arena, cx.lane.short_steps_max()).is_long(borrowed) {
-            return Err(NoTrial::NotRun(Executed::Long));
-        }
-        let fits = |&(map, _): &(_, &[u8])| {
-            !cx.lane.view.is_tight || self.fits_other_limits(cx.lane, &Op { map, ..*op })
-        };
-        let limited: Op<'_> =
-            Op { map: locks.keys.iter().find(|key| !fits(key)).map_or(op.map, |key| key.0), ..*op };
-        let has_capacity: bool = self.has_capacity(cx.lane, &limited);
-        if !has_capacity && !cx.lane.has_freed_memory {
-            return Err(NoTrial::NotRun(Executed::Full));
-        }
-        let out_of_memory: Option<String> = (!has_capacity).then(|| self.capacity_error(cx.lane, &limited));
-        let limits = TrialLimits {
-            out_of_memory: out_of_memory.clone(),
-            is_monitored: cx.lane.view.reported.commands,
-        };
-        match self.run_trial(cx, op, request, borrowed, limits) {
-            Ok(mut trial) => {
-                self.operations += 1;
-                cx.lane.stats.operations += 1;
-                trial
-                    .monitored
-                    .drain(..)
-                    .for_each(|line| cx.lane.outbox.report_activity(Activity::Command(line)));
-                Ok((trial, out_of_memory))
-            }
-            Err(TrialError::Long) if !cx.lane.is_in_job => Err(NoTrial::NotRun(Executed::Long)),
-            Err(TrialError::Long) => Err(NoTrial::Refused(too_slow(cx))),
-            Err(TrialError::Changed) => Err(NoTrial::Changed),
-            Err(TrialError::Refused(error)) => {
-                if let CommandError::CrossSlotInScript(failed) = &error {
-                    cx.lane.note_cross_slot((**failed).clone());
-                }
-                Err(NoTrial::Refused(error))
-            }
-        }
-    }
-
-    fn run_trial(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        request: &Request<'_>,
-        borrowed: &[u8],
-        limits: TrialLimits,
-    ) -> Result<Trial, TrialError> {
-        let (table, stopwatch) = (cx.lane.view.table.clone(), cx.lane.view.stopwatch.clone());
-        let job_overrun_us = cx.lane.is_in_job.then_some(0);
-        let mut interpreter =
-            request.has_scripts().then(|| cx.lane.scripts.take_interpreter(&cx.lane.view, job_overrun_us));
-        let (began_us, arena_bytes_max) = (stopwatch.now_us(), cx.lane.arena_bytes_max());
-        let mut env = Environment {
-            interpreter: interpreter.as_deref_mut(),
-            table: &table,
-            census: cx.lane.view.census(),
-            mode: cx.lane.view.config.mode,
-            stopwatch: &*stopwatch,
-            pause_at_us: began_us + if cx.lane.is_in_job { trial_us_max(cx) } else { SHORT_TRIAL_US },
-            steps_max: cx.lane.short_steps_max(),
-        };
-        let (logged, (result, (lookups, hits))) = self.with_keyspace(cx, |keys| {
-            (keys.arena_bytes_max, keys.counts_uses) = (arena_bytes_max, !op.no_touch);
-            (request.run_trial(&mut env, limits, (borrowed, op.proto), keys), keys.lookups_and_hits())
-        });
-        // A read in a map with an idle timeout logs the access.
-        self.account_as_housekeeping(cx, logged);
-        if let Some(interpreter) = interpreter {
-            cx.lane.scripts.return_interpreter(interpreter, stopwatch.now_us().saturating_sub(began_us));
-        }
-        cx.lane.stats.hits += hits;
-        cx.lane.stats.misses += lookups - hits;
-        result
-    }
-
     /// Runs a transaction whose keys are all in this partition. It needs no locks and no messages.
     pub(super) fn run_alone(
         &mut self,
@@ -163,8 +34,10 @@ impl Primary {
     ) -> Executed {
         let start: usize = out.len();
         let mut reply = ReplyWriter::new(out, op.proto);
-        let mut trial = Trial::default();
-        match self.try_commands(cx, op, (request, &request.lock_set(cx.id)), &[], reply_to) {
+        let (mut trial, locks, now_ms) =
+            (Trial::default(), request.lock_set(cx.id), cx.lane.view.now.wall_ms);
+        let is_free: Result<(), NoTrial> = self.check_locks(cx, &locks, !op.spec.is_write());
+        match is_free.and_then(|()| self.try_commands(cx, op, (request, &locks), (&[], now_ms), reply_to)) {
             Err(NoTrial::NotRun(executed)) => return executed,
             Err(NoTrial::Stuck) => return Executed::NotNow(WaitReason::StuckLock),
             Err(NoTrial::Changed) => reply.null_array(),
@@ -176,9 +49,17 @@ impl Primary {
             }
         }
         out.extend_from_slice(&trial.replies);
+        if trial.has_unnamed_reads {
+            let mut reply: Vec<u8> = out.split_off(start);
+            WrittenKeys::ALL.wrap(&mut reply);
+            out.append(&mut reply);
+        }
         let (logged, ()) = self.with_keyspace(cx, |keys| apply(keys, &trial.own.records));
-        let executed: Executed = match trial.own.is_empty() {
-            true => self.conclude(cx, op, reply_to, logged, out, start),
+        let executed: Executed = match trial.own.is_empty() || !op.spec.is_write() {
+            true => {
+                let reply: Vec<u8> = out.split_off(start);
+                self.conclude_read(cx, (op, reply_to), &locks, &reply, out)
+            }
             false => self.conclude_write(cx, op, reply_to, logged, out, start),
         };
         publish(cx, trial.own.notices);
@@ -190,40 +71,88 @@ impl Primary {
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
-        &Prepare { id, places, borrowed, words }: &Prepare<'_>,
+        prepare: &Prepare<'_>,
         reply_to: ReplyTo,
         out: &mut Vec<u8>,
     ) -> Executed {
+        let &Prepare { id, places, terms, borrowed, words } = prepare;
+        let (client, no_keys) = ((op, reply_to), LockSet::default());
         if places != cx.lane.view.table.places {
-            return self.conclude_step(cx, op, reply_to, 0, &Vote::Swapped.to_bytes(), out);
+            return self.conclude_read(cx, client, &no_keys, &Vote::Swapped.to_bytes(), out);
         }
         let request: Request<'_> = match Request::parse(words, &cx.lane.view.table) {
             Ok(request) => request,
             Err(error) => return refuse(op, &error, out),
         };
-        let locks: LockSet<'_> = request.lock_set(cx.id);
-        let (trial, out_of_memory) = match self.try_commands(cx, op, (&request, &locks), borrowed, reply_to) {
+        let (locks, pass) = (request.lock_set(cx.id), terms.map_or(Pass::First, |terms| terms.pass));
+        let earlier: Option<Held> = self.locks.as_mut().and_then(|locks| locks.remove(id));
+        if pass == Pass::Repeat && earlier.is_none() {
+            return self.conclude_read(cx, client, &no_keys, &Vote::Lost.to_bytes(), out);
+        }
+        let (time_ms, earlier_token) =
+            (time_of_trial(cx, terms), earlier.as_ref().and_then(|held| held.token));
+        let (is_read, was_changing) =
+            (!op.spec.is_write(), earlier.as_ref().is_some_and(|held| held.may_change));
+        let is_free: Result<(), NoTrial> =
+            if pass == Pass::Repeat { Ok(()) } else { self.check_locks(cx, &locks, is_read) };
+        let tried: Result<(Trial, Option<String>), NoTrial> = is_free.and_then(|()| match pass {
+            Pass::LockOnly => Ok(Default::default()),
+            _ => self.try_commands(cx, op, (&request, &locks), (borrowed, time_ms), reply_to),
+        });
+        earlier.into_iter().for_each(|held| self.locks.get_or_insert_default().insert(id, held));
+        let (mut trial, out_of_memory) = match tried {
             Ok(tried) => tried,
             Err(NoTrial::NotRun(executed)) => return executed,
             Err(NoTrial::Stuck) => {
-                out.extend_from_slice(&Vote::Stuck.to_bytes());
-                return Executed::Done;
+                return self.conclude_read(cx, client, &no_keys, &Vote::Stuck.to_bytes(), out);
             }
             Err(NoTrial::Changed) => {
-                return self.conclude_step(cx, op, reply_to, 0, &Vote::Changed.to_bytes(), out);
+                return self.conclude_read(cx, client, &locks, &Vote::Changed.to_bytes(), out);
             }
+            // The error may depend on what the commands have read.
             Err(NoTrial::Refused(error)) => {
-                // The error may depend on what the commands have read, so it waits like the reply to a read.
-                let start: usize = out.len();
-                refuse(op, &error, out);
-                return self.conclude(cx, op, reply_to, 0, out, start);
+                return self.conclude_read(cx, client, &locks, &error_reply(op, &error), out);
             }
         };
-        let entry: Vec<u8> = entries::encode_prepared(&locks, &trial.own);
-        let (logged, ()) = self.with_keyspace(cx, |keys| entries::put(keys, Kind::Prepared, id, &entry));
-        self.locks.get_or_insert_default().insert(id, Held::new(&locks, cx.lane.view.now.mono_us));
+        let lends: bool = !is_read && (request.lends() || pass == Pass::LockOnly);
+        let mut held = Held::new(&locks, &trial.own.records, lends, cx.lane.view.now.mono_us);
+        // A first pass that runs twice may have lost its locks in between, so only a repetition keeps the token.
+        held.token = is_read
+            .then(|| earlier_token.filter(|_| pass == Pass::Repeat).unwrap_or_else(|| cx.lane.random()));
+        held.writer = request.writer;
+        if is_read {
+            held.notices = std::mem::take(&mut trial.own.notices);
+        } else if pass == Pass::Repeat && held.may_change && !was_changing {
+            self.drop_read_locks(cx, &locks);
+        }
+        let mut vote: Vec<u8> = Vec::new();
+        if terms.is_some() {
+            let flush: Option<u64> = self.with_keyspace(cx, |keys| FlushMark::of(keys)).1.map(|mark| mark.0);
+            let mut facts = Facts {
+                time_ms,
+                valid_until_ms: trial.valid_until_ms,
+                flush,
+                token: held.token.unwrap_or(0),
+                written: Vec::new(),
+            };
+            for (&partition, changes) in
+                trial.foreign.iter().chain([(&cx.id, &trial.own)]).filter(|_| request.writer.is_some())
+            {
+                WrittenKeys::list(&changes.records, partition, &mut facts.written);
+            }
+            if trial.has_unnamed_reads {
+                facts.written.extend_from_slice(WrittenKeys::ALL.0);
+            }
+            vote = Vote::Facts(facts).to_bytes();
+        }
+        vote.extend(Vote::yes(!trial.own.is_empty(), out_of_memory, &trial.foreign, &trial.replies));
+        self.locks.get_or_insert_default().insert(id, held);
         cx.lane.mark_for_tick(cx.id);
-        let vote: Vec<u8> = Vote::yes(!trial.own.is_empty(), out_of_memory, &trial.foreign, &trial.replies);
+        if is_read {
+            return self.conclude_read(cx, client, &locks, &vote, out);
+        }
+        let entry: Vec<u8> = entries::encode_prepared(&locks, lends || terms.is_none(), &trial.own);
+        let (logged, ()) = self.with_keyspace(cx, |keys| entries::put(keys, Kind::Prepared, id, &entry));
         if cx.lane.view.config.mutation.is(Mutant::VoteUncommitted) {
             self.account(cx, logged);
             out.extend_from_slice(&vote);
@@ -232,9 +161,53 @@ impl Primary {
         self.conclude_step(cx, op, reply_to, logged, &vote, out)
     }
 
+    /// `RELEASE`, or `ABORT` for a transaction that only reads. The leases prove that no other primary has written to the
+    /// keys while this one has held their locks.
+    pub(super) fn release_read_locks(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        (id, token): (TransactionId, Option<u64>),
+        reply_to: ReplyTo,
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let held: Option<u64> = self.locks.as_ref().and_then(|locks| locks.held.get(&id)?.token);
+        if held.is_some() {
+            let notices: Vec<Notice> = self.unlock(cx, id, true);
+            publish(cx, if held == token { notices } else { Vec::new() });
+        }
+        let is_kept: bool =
+            (held.is_some() && held == token) || cx.lane.view.config.mutation.is(Mutant::TrustReadLocks);
+        self.conclude_read(
+            cx,
+            (op, reply_to),
+            &LockSet::default(),
+            if is_kept { step::DONE } else { step::ABORTED },
+            out,
+        )
+    }
+
+    /// Takes their locks from the transactions that only read some of the keys in `set`, which makes them start again.
+    pub(super) fn drop_read_locks(&mut self, cx: &mut Context<'_>, set: &LockSet<'_>) {
+        for id in self.locks.as_ref().map(|locks| locks.readers_of(set)).unwrap_or_default() {
+            self.unlock(cx, id, true);
+        }
+    }
+
+    /// Releases the locks of a transaction, and wakes the operations that have waited for them. Returns [`Held::notices`].
+    fn unlock(&mut self, cx: &mut Context<'_>, id: TransactionId, wakes_blocked: bool) -> Vec<Notice> {
+        let Some(held) = self.locks.as_mut().and_then(|locks| locks.remove(id)) else { return Vec::new() };
+        self.locks.take_if(|locks| locks.held.is_empty());
+        if let Some(blocked) = self.blocked.as_mut().filter(|_| wakes_blocked) {
+            held.hashes().for_each(|key| blocked.note_written(key));
+        }
+        cx.lane.outbox.wake(cx.id);
+        held.notices
+    }
+
     /// `COMMIT` with the encoded changes to lent keys, or `ABORT` without them. Both release the locks. A repeated step
     /// finds no entry, and changes no key.
-    pub(super) fn settle(
+    pub(super) fn commit_or_abort(
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
@@ -243,6 +216,10 @@ impl Primary {
         out: &mut Vec<u8>,
     ) -> Executed {
         let prepared = entries::get(cx, Kind::Prepared, id).and_then(entries::decode_prepared);
+        if prepared.is_none() && self.stall.is_some() {
+            // The step is repeated until it is acknowledged, and each repetition would lengthen the log.
+            return Executed::NotNow(WaitReason::NoReplicas);
+        }
         let committed: Option<[&[u8]; 2]> = prepared.zip(lent).map(|((_, own), lent)| [own, lent]);
         let (mut records, mut notices): (Vec<u8>, Vec<Notice>) = Default::default();
         for (more_notices, more_records) in committed.into_iter().flatten().map(entries::decode_changes) {
@@ -258,17 +235,14 @@ impl Primary {
             apply(keys, &records);
             entries::delete(keys, Kind::Prepared, id);
         });
+        let reported: usize = cx.lane.outbox.activities.len();
         let executed: Executed = self.conclude_step(cx, op, reply_to, logged, step::DONE, out);
-        publish(cx, notices);
-        if let Some(held) = self.locks.as_mut().and_then(|locks| locks.remove(id)) {
-            self.locks.take_if(|locks| locks.held.is_empty());
-            if let Some(blocked) = &mut self.blocked
-                && !(lent.is_none() && cx.lane.view.config.mutation.is(Mutant::AbortWakesNoPop))
-            {
-                held.hashes().for_each(|key| blocked.note_written(key));
-            }
-            cx.lane.outbox.wake(cx.id);
+        cx.replica.housekeeping.add(logged, cx.replica.last, cx.replica.commit);
+        if let Some(writer) = self.locks.as_ref().and_then(|locks| locks.held.get(&id)?.writer) {
+            cx.lane.outbox.attribute_writes(reported, writer);
         }
+        publish(cx, notices);
+        self.unlock(cx, id, lent.is_some() || !cx.lane.view.config.mutation.is(Mutant::AbortWakesNoPop));
         executed
     }
 
@@ -284,14 +258,20 @@ impl Primary {
     /// locks that are stuck.
     pub(super) fn ask_for_outcomes(&mut self, cx: &mut Context<'_>) {
         let now_us: u64 = cx.lane.view.now.mono_us;
-        let Some(Locks { held: all, stuck, .. }) = self.locks.as_deref_mut() else { return };
-        for (&id, held) in all {
+        let Some(locks) = self.locks.as_deref_mut() else { return };
+        let mut stuck: Vec<TransactionId> = Vec::new();
+        for (&id, held) in &mut locks.held {
             if held.asking.is_none() && now_us >= held.ask_at_us {
-                held.asking = Some(step::send_outcome(cx, id));
+                held.asking = Some(Sender { id, is_read: held.token.is_some(), to: id.home }.outcome(cx));
             }
-            if !held.is_stuck && now_us >= held.since_us + cx.lane.view.config.op_timeout_us {
+            stuck.extend(
+                (!held.is_stuck && now_us >= held.since_us + cx.lane.view.config.op_timeout_us).then_some(id),
+            );
+        }
+        for id in stuck {
+            if let Some(mut held) = locks.remove(id) {
                 held.is_stuck = true;
-                stuck.add(held);
+                locks.insert(id, held);
                 cx.lane.outbox.wake(cx.id);
                 tracing::warn!(
                     partition = %cx.id,
@@ -304,20 +284,27 @@ impl Primary {
     }
 
     /// Handles the answer to `OUTCOME`.
-    pub(super) fn outcome_answered(&mut self, cx: &mut Context<'_>, call: CallId, reply: &ReplyBytes) {
+    pub(super) fn outcome_answered(&mut self, cx: &mut Context<'_>, call: StepId, reply: &ReplyBytes) {
         let mut all = self.locks.iter_mut().flat_map(|locks| &mut locks.held);
         let Some((&id, held)) = all.find(|(_, held)| held.asking == Some(call)) else { return };
         (held.asking, held.ask_at_us) = (None, cx.lane.view.now.mono_us + AGAIN_US);
-        if **reply == *step::ABORTED {
+        let is_read: bool = held.token.is_some();
+        if **reply == *step::ABORTED || (is_read && **reply != *step::PENDING) {
             tracing::debug!(partition = %cx.id, coordinator = %id.home, "the coordinator does not know a transaction; aborting it");
-            step::send_abort(cx.lane, cx.id, id);
+            Sender { id, is_read, to: cx.id }.abort(cx.lane);
         }
     }
 }
 
 /// Queues notices until the records that have been logged so far are committed.
-fn publish(cx: &mut Context<'_>, notices: Vec<Notice>) {
+pub(super) fn publish(cx: &mut Context<'_>, notices: Vec<Notice>) {
     if !notices.is_empty() {
         cx.lane.notifications.get_or_insert_default().add_notices(cx.id, cx.replica.last, notices);
     }
+}
+
+fn error_reply(op: &Op<'_>, error: &CommandError) -> Vec<u8> {
+    let mut reply: Vec<u8> = Vec::new();
+    refuse(op, error, &mut reply);
+    reply
 }

@@ -2,10 +2,10 @@
 
 use super::entries::encode_changes;
 use crate::context::LaneState;
-use crate::partition::primary::Context;
-use crate::waiting::{CallId, Parked, ReplyTo, WaitReason};
-pub(super) use ringdove_commands::command::distributed::SPEC;
+use crate::partition::primary::{Context, Primary};
+use crate::waiting::{Parked, StepId, WaitReason};
 use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
+pub(super) use ringdove_commands::command::distributed::{READ_SPEC, SPEC};
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
@@ -13,9 +13,9 @@ use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The answer to `COMMIT`, `ABORT` and `PROBE`.
+/// The answer to `COMMIT`, `ABORT`, `RELEASE` and `PROBE`.
 pub(super) const DONE: &[u8] = b"+DONE\r\n";
-/// The answer to `OUTCOME` for a transaction that will never commit.
+/// The answer to `OUTCOME` for a transaction that will never commit, and to `RELEASE` if the locks were lost.
 pub(super) const ABORTED: &[u8] = b"+ABORTED\r\n";
 /// The answer to `OUTCOME` for a transaction that has committed or may still commit. Only `COMMIT` commits.
 pub(super) const PENDING: &[u8] = b"+PENDING\r\n";
@@ -30,9 +30,20 @@ pub struct TransactionId {
     number: u64,
 }
 
-impl TransactionId {
-    pub(super) fn new(cx: &mut Context<'_>) -> TransactionId {
-        TransactionId { home: cx.id, node: cx.lane.view.me, number: cx.lane.random() }
+impl Primary {
+    /// Returns the id of a new attempt. The numbers of one term are consecutive, and begin at a random number.
+    pub(super) fn new_transaction(&mut self, cx: &mut Context<'_>) -> TransactionId {
+        if self.begun.is_empty() {
+            let first: u64 = cx.lane.random() >> 1;
+            self.begun = first..first;
+        }
+        self.begun.end += 1;
+        TransactionId { home: cx.id, node: cx.lane.view.me, number: self.begun.end - 1 }
+    }
+
+    /// Whether this primary has begun an attempt in its current term. No other primary can have decided such an attempt.
+    pub(super) fn has_begun(&self, cx: &Context<'_>, id: TransactionId) -> bool {
+        id.node == cx.lane.view.me && self.begun.contains(&id.number)
     }
 }
 
@@ -48,7 +59,9 @@ pub(super) enum Step<'a> {
     Abort { id: TransactionId },
     /// Asks the coordinator whether a transaction has aborted.
     Outcome { id: TransactionId },
-    /// Does nothing, once the partition can run writes and the earlier operations have run.
+    /// Releases the locks of a transaction that only reads, and confirms that they are still those of this token.
+    Release { id: TransactionId, token: u64 },
+    /// Does nothing, once the partition can run the transaction and the earlier operations have run.
     Probe,
 }
 
@@ -57,9 +70,45 @@ pub(super) struct Prepare<'a> {
     pub id: TransactionId,
     /// The maps of the databases, with which the coordinator has divided the transaction.
     pub places: DatabaseMaps,
+    /// `None` below [`Level::TRANSACTION_TERMS`](ringdove_core::ids::Level::TRANSACTION_TERMS).
+    pub terms: Option<Terms>,
     /// The values that other participants have lent, as records.
     pub borrowed: &'a [u8],
     pub words: &'a [&'a [u8]],
+}
+
+/// How a participant is to run its commands.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Terms {
+    pub pass: Pass,
+    /// The latest time that the coordinator knows of for the transaction.
+    pub time_ms: u64,
+}
+
+/// The purpose of one `PREPARE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Pass {
+    /// Takes the locks, and runs the commands.
+    First,
+    /// Only takes the locks, because the values that the commands need are in higher partitions.
+    LockOnly,
+    /// Runs the commands at exactly the given time, under the locks of an earlier pass.
+    Repeat,
+}
+
+/// What a participant reports beside its yes, if it was given [`Terms`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Facts {
+    /// The time at which the commands have run.
+    pub time_ms: u64,
+    /// The commands might have another result from this time on.
+    pub valid_until_ms: u64,
+    /// The partition's [`FlushMark`](ringdove_commands::command::distributed::FlushMark).
+    pub flush: Option<u64>,
+    /// Identifies the locks of a transaction that only reads.
+    pub token: u64,
+    /// The keys that the commands change, if the transaction names its writer.
+    pub written: Vec<u8>,
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -73,78 +122,123 @@ impl<'a> Step<'a> {
         Some(match *args.get(1..)? {
             [b"RUN", form, ref words @ ..] => Step::Run { form: Form::parse(form)?, words },
             [b"PREPARE", head, borrowed, ref words @ ..] => {
-                let (id, places) = postcard::from_bytes(head).ok()?;
-                Step::Prepare(Prepare { id, places, borrowed, words })
+                let ((id, places), terms) = postcard::take_from_bytes(head).ok()?;
+                Step::Prepare(Prepare {
+                    id,
+                    places,
+                    terms: postcard::from_bytes(terms).ok(),
+                    borrowed,
+                    words,
+                })
             }
             [b"COMMIT", head, changes] => Step::Commit { id: id(head)?, changes },
             [b"ABORT", head] => Step::Abort { id: id(head)? },
             [b"OUTCOME", head] => Step::Outcome { id: id(head)? },
+            [b"RELEASE", head] => {
+                postcard::from_bytes(head).map(|(id, token)| Step::Release { id, token }).ok()?
+            }
             [b"PROBE"] => Step::Probe,
             _ => return None,
         })
     }
 }
 
-/// Sends `PREPARE`, which gives up after waiting for `patience_us`.
-pub(super) fn send_prepare(
-    cx: &mut Context<'_>,
-    (to, request): (PartitionId, &RequestWriter),
-    (id, places): (TransactionId, DatabaseMaps),
-    (borrowed, proto): (&[u8], Proto),
-    patience_us: u64,
-) -> CallId {
-    let call = cx.new_call();
-    request.with_words(&[b"RD.TX", b"PREPARE", &encode(&(id, places)), borrowed], |args| {
-        send(cx.lane, call.reply_to(), &Op::new(SPEC, to, MapId(0), proto, args), patience_us);
-    });
-    call
+/// Sends the steps of one transaction to one partition.
+#[derive(Clone, Copy)]
+pub(super) struct Sender {
+    pub id: TransactionId,
+    /// Whether the transaction only reads, which makes its steps reads.
+    pub is_read: bool,
+    pub to: PartitionId,
 }
 
-/// Sends `PROBE`, which gives up after waiting for `patience_us`.
-pub(super) fn send_probe(cx: &mut Context<'_>, to: PartitionId, patience_us: u64) -> CallId {
-    let call = cx.new_call();
-    send(
-        cx.lane,
-        call.reply_to(),
-        &Op::new(SPEC, to, MapId(0), Proto::Resp3, &[b"RD.TX", b"PROBE"]),
-        patience_us,
-    );
-    call
-}
+impl Sender {
+    /// Sends `PREPARE`, which gives up after waiting for `patience_us`.
+    pub fn prepare(
+        self,
+        cx: &mut Context<'_>,
+        request: &RequestWriter,
+        prepare: (DatabaseMaps, Option<Terms>, &[u8]),
+        proto: Proto,
+        patience_us: u64,
+    ) -> StepId {
+        let (call, (places, terms, borrowed)) = (cx.new_step_id(), prepare);
+        let head: Vec<u8> =
+            [encode(&(self.id, places)), terms.as_ref().map(encode).unwrap_or_default()].concat();
+        let overtakes: bool = terms.is_some_and(|terms| terms.pass == Pass::Repeat);
+        request.with_words(&[b"PREPARE", &head, borrowed], |words| {
+            self.send(cx.lane, call, (words, proto), overtakes, patience_us)
+        });
+        call
+    }
 
-/// Sends `COMMIT` with the encoded changes to lent keys.
-pub(super) fn send_commit(
-    cx: &mut Context<'_>,
-    to: PartitionId,
-    id: TransactionId,
-    changes: &[u8],
-) -> CallId {
-    let call = cx.new_call();
-    send_ahead(cx.lane, call, to, &[b"RD.TX", b"COMMIT", &encode(&id), changes]);
-    call
-}
+    /// Sends `PROBE`, which gives up after waiting for `patience_us`.
+    pub fn probe(self, cx: &mut Context<'_>, patience_us: u64) -> StepId {
+        let call: StepId = cx.new_step_id();
+        self.send(cx.lane, call, (&[b"PROBE"], Proto::Resp3), false, patience_us);
+        call
+    }
 
-/// Sends `OUTCOME` to the transaction's coordinator.
-pub(super) fn send_outcome(cx: &mut Context<'_>, id: TransactionId) -> CallId {
-    let call = cx.new_call();
-    send_ahead(cx.lane, call, id.home, &[b"RD.TX", b"OUTCOME", &encode(&id)]);
-    call
-}
+    /// Sends `COMMIT` with the encoded changes to lent keys.
+    pub fn commit(self, cx: &mut Context<'_>, changes: &[u8]) -> StepId {
+        self.send_ahead(cx, &[b"COMMIT", &encode(&self.id), changes])
+    }
 
-/// Sends `ABORT`, and ignores the answer. If the step is lost, the participant asks for the outcome.
-pub(super) fn send_abort(lane: &mut LaneState, to: PartitionId, id: TransactionId) {
-    send_ahead(lane, CallId::IGNORED, to, &[b"RD.TX", b"ABORT", &encode(&id)]);
-}
+    /// Sends `RELEASE`.
+    pub fn release(self, cx: &mut Context<'_>, token: u64) -> StepId {
+        self.send_ahead(cx, &[b"RELEASE", &encode(&(self.id, token))])
+    }
 
-/// Sends a step that helps to release locks. Its map lets it overtake the operations that wait for those locks.
-fn send_ahead(lane: &mut LaneState, call: CallId, to: PartitionId, args: &[&[u8]]) {
-    let patience_us: u64 = lane.view.config.op_timeout_us;
-    send(lane, call.reply_to(), &Op::new(SPEC, to, MapId::TRANSACTIONS, Proto::Resp3, args), patience_us);
-}
+    /// Sends `OUTCOME`.
+    pub fn outcome(self, cx: &mut Context<'_>) -> StepId {
+        self.send_ahead(cx, &[b"OUTCOME", &encode(&self.id)])
+    }
 
-fn send(lane: &mut LaneState, reply_to: ReplyTo, op: &Op<'_>, patience_us: u64) {
-    let (op, deadline_us) = (OwnedOp::new(op, &lane.view.table.places), lane.view.now.mono_us + patience_us);
-    lane.outbox.send_step(Parked { reply_to, op, deadline_us, reason: WaitReason::Order });
+    /// Sends `ABORT`, and ignores the answer. If the step is lost, the participant asks for the outcome.
+    pub fn abort(self, lane: &mut LaneState) {
+        self.send(
+            lane,
+            StepId::IGNORED,
+            (&[b"ABORT", &encode(&self.id)], Proto::Resp3),
+            true,
+            self.patience_us(lane),
+        );
+    }
+
+    fn send_ahead(self, cx: &mut Context<'_>, words: &[&[u8]]) -> StepId {
+        let call: StepId = cx.new_step_id();
+        self.send(cx.lane, call, (words, Proto::Resp3), true, self.patience_us(cx.lane));
+        call
+    }
+
+    /// The patience of a step that helps to release locks. The locks of a read can simply be dropped instead.
+    fn patience_us(self, lane: &LaneState) -> u64 {
+        lane.view.config.op_timeout_us.min(if self.is_read { super::PATIENCE_US } else { u64::MAX })
+    }
+
+    /// The map of a step that `overtakes` lets it pass the operations that wait for the transaction's locks.
+    fn send(
+        self,
+        lane: &mut LaneState,
+        call: StepId,
+        (words, proto): (&[&[u8]], Proto),
+        overtakes: bool,
+        patience_us: u64,
+    ) {
+        let (spec, map) = (
+            if self.is_read { READ_SPEC } else { SPEC },
+            if overtakes { MapId::TRANSACTIONS } else { MapId(0) },
+        );
+        let args: &[&[u8]] = &[&[spec.name.as_bytes()], words].concat();
+        let op = OwnedOp::new(&Op::new(spec, self.to, map, proto, args), &lane.view.table.places);
+        let deadline_us: u64 = lane.view.now.mono_us + patience_us;
+        lane.outbox.send_step(Parked {
+            reply_to: call.reply_to(),
+            op,
+            deadline_us,
+            reason: WaitReason::Order,
+        });
+    }
 }
 
 /// A participant's answer to `PREPARE`, unless that answer is an error.
@@ -165,6 +259,10 @@ pub(super) enum Vote {
         /// For each partition whose lent keys change: whether that needs memory, and the length of the encoded changes.
         foreign: Vec<(PartitionId, bool, usize)>,
     },
+    /// Precedes [`Vote::Yes`].
+    Facts(Facts),
+    /// The locks of the earlier pass are gone.
+    Lost,
 }
 
 impl Vote {
@@ -203,7 +301,7 @@ impl Vote {
 
 impl Context<'_> {
     /// Returns the id for the next step that this partition sends.
-    pub(super) fn new_call(&mut self) -> CallId {
-        CallId::new(self.id, self.lane.next_attempt())
+    pub(super) fn new_step_id(&mut self) -> StepId {
+        StepId::new(self.id, self.lane.next_attempt())
     }
 }

@@ -1,4 +1,4 @@
-//! Runs commands in steps, one at a time: transactions that need more than one operation on one partition, and the SCRIPT
+//! Runs commands in stages, one at a time: transactions that need more than one operation on one partition, and the SCRIPT
 //! and FUNCTION commands that replace code.
 //!
 //! A primary looks code up when it runs a script. A command that removes or replaces code therefore waits until all
@@ -25,17 +25,17 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of SCRIPT and FUNCTION commands in a transaction with keys or scripts. Their replies are held
 /// together, and each reply may contain all libraries.
-const STEPS_MAX: usize = 128;
+const STAGES_MAX: usize = 128;
 
 const BETWEEN_SCRIPTS: &str = "EXECABORT A transaction cannot remove or replace code between two of its scripts: send that \
                                SCRIPT or FUNCTION command first, last, or outside the transaction";
 const BEFORE_WATCHED: &str = "EXECABORT A transaction that watches keys cannot flush scripts or change functions before \
                               it runs a script: send that command before MULTI";
 
-/// A command that runs in steps, one at a time, after all earlier commands have replied.
+/// A command that runs in stages, one at a time, after all earlier commands have replied.
 #[derive(Debug, Default)]
-pub(super) struct Steps {
-    remaining: VecDeque<Step>,
+pub(super) struct Stages {
+    remaining: VecDeque<Stage>,
     /// The replies to SCRIPT and FUNCTION, by their positions in the transaction.
     replies: BTreeMap<usize, Vec<u8>>,
     /// The partition's reply to the transaction.
@@ -45,23 +45,23 @@ pub(super) struct Steps {
 }
 
 #[derive(Debug)]
-enum Step {
+enum Stage {
     /// `command` holds one SCRIPT or FUNCTION command.
     Scripting { position: usize, op: ScriptingOp, command: CommandList },
     /// The transaction, with PING in place of each command that the partition does not run.
     Exec(Transaction, Destination),
 }
 
-impl Step {
-    fn scripting(position: usize, op: ScriptingOp, args: &[&[u8]]) -> Step {
+impl Stage {
+    fn scripting(position: usize, op: ScriptingOp, args: &[&[u8]]) -> Stage {
         let mut command = CommandList::default();
         command.push(args);
-        Step::Scripting { position, op, command }
+        Stage::Scripting { position, op, command }
     }
 
-    /// Refuses a step that would have a visibly different effect if it ran before the transaction.
+    /// Refuses a stage that would have a visibly different effect if it ran before the transaction.
     fn check_early(&self, follows_script: bool, is_watching: bool) -> Result<(), CommandError> {
-        let Step::Scripting { op, command, .. } = self else { return Ok(()) };
+        let Stage::Scripting { op, command, .. } = self else { return Ok(()) };
         let only_adds = *op == ScriptingOp::Catalog(CatalogOp::FunctionLoad)
             && command.next(&mut 0).is_some_and(|args| args.len() == 3);
         match op.redefines() {
@@ -72,24 +72,24 @@ impl Step {
     }
 }
 
-impl Steps {
-    /// Divides a transaction that contains commands about scripts, functions or the server into steps.
+impl Stages {
+    /// Divides a transaction into stages. It has keys of several slots, or commands about scripts, functions or the server.
     pub(super) fn of_transaction(
         mut transaction: Transaction,
         destination: Destination,
-    ) -> Result<Steps, CommandError> {
+    ) -> Result<Stages, CommandError> {
         let commands = std::mem::take(&mut transaction.commands);
-        let (mut steps, mut later) = (VecDeque::new(), VecDeque::<Step>::new());
+        let (mut stages, mut later) = (VecDeque::new(), VecDeque::<Stage>::new());
         let (mut at, mut follows_script) = (0, false);
         while let Some(args) = commands.next(&mut at) {
             match resolve(&args)?.route {
                 Route::Session(SessionOp::Scripting(op)) => {
-                    if steps.len() + later.len() == STEPS_MAX {
+                    if stages.len() + later.len() == STAGES_MAX {
                         return Err(CommandError::Text(format!(
-                            "EXECABORT A transaction with keys or scripts may have at most {STEPS_MAX} SCRIPT and FUNCTION commands"
+                            "EXECABORT A transaction with keys or scripts may have at most {STAGES_MAX} SCRIPT and FUNCTION commands"
                         )));
                     }
-                    later.push_back(Step::scripting(transaction.commands.len(), op, &args));
+                    later.push_back(Stage::scripting(transaction.commands.len(), op, &args));
                     transaction.commands.push(&[b"PING"]);
                     continue;
                 }
@@ -99,8 +99,8 @@ impl Steps {
                 }
                 Route::Script(_) => {
                     let is_watching = !transaction.watched.is_empty();
-                    later.iter().try_for_each(|step| step.check_early(follows_script, is_watching))?;
-                    steps.append(&mut later);
+                    later.iter().try_for_each(|stage| stage.check_early(follows_script, is_watching))?;
+                    stages.append(&mut later);
                     follows_script = true;
                 }
                 _ => {}
@@ -108,12 +108,17 @@ impl Steps {
             transaction.commands.push(&args);
         }
         let unfinished = transaction.has_server_commands.then_some(commands);
-        steps.push_back(Step::Exec(transaction, destination));
-        steps.append(&mut later);
-        Ok(Steps { remaining: steps, unfinished, ..Steps::default() })
+        stages.push_back(Stage::Exec(transaction, destination));
+        stages.append(&mut later);
+        Ok(Stages { remaining: stages, unfinished, ..Stages::default() })
     }
 
-    /// Combines the replies of all steps.
+    /// Whether the current stage is a distributed transaction.
+    pub(super) fn awaits_distributed(&self) -> bool {
+        matches!(self.remaining.front(), Some(Stage::Exec(_, Destination::Distributed)))
+    }
+
+    /// Combines the replies of all stages.
     fn into_reply(mut self) -> Vec<u8> {
         let Some(reply) = self.exec_reply else { return self.replies.into_values().flatten().collect() };
         let (head, mut rest) = reply.split_at(header_len(&reply));
@@ -144,9 +149,9 @@ impl Pipeline {
         host: &mut impl Host,
     ) {
         if op.redefines() && !self.pending.is_empty() {
-            let steps = VecDeque::from([Step::scripting(0, op, args)]);
+            let stages = VecDeque::from([Stage::scripting(0, op, args)]);
             return self.begin_task(
-                Task::Steps(Steps { remaining: steps, ..Steps::default() }),
+                Task::Stages(Stages { remaining: stages, ..Stages::default() }),
                 wants_reply,
                 host,
             );
@@ -165,24 +170,24 @@ impl Pipeline {
         self.follow(Some(Task::Exclusive), submitted, wants_reply);
     }
 
-    /// Runs steps until one has to wait. If commands of a transaction remain to be run after the last step, the reply is
+    /// Runs stages until one has to wait. If commands of a transaction remain to be run after the last stage, the reply is
     /// only the header of the transaction's reply, and a [`Split`] adds its elements.
-    pub(super) fn run_steps(
+    pub(super) fn run_stages(
         &mut self,
-        steps: &mut Steps,
+        stages: &mut Stages,
         op_id: OpId,
         wants_reply: bool,
         host: &mut impl Host,
         out: &mut Vec<u8>,
     ) -> Progress {
         let proto = self.session.proto();
-        while let Some(step) = steps.remaining.front() {
-            let submitted = match step {
-                Step::Scripting { op, command, .. } => {
-                    let args = command.next(&mut 0).expect("a step holds one command");
+        while let Some(stage) = stages.remaining.front() {
+            let submitted = match stage {
+                Stage::Scripting { op, command, .. } => {
+                    let args = command.next(&mut 0).expect("a stage holds one command");
                     catalog::submit(op_id, *op, &args, proto, host.backend(), &mut self.scratch)
                 }
-                Step::Exec(transaction, destination) => {
+                Stage::Exec(transaction, destination) => {
                     self.submit_transaction(op_id, transaction, *destination, host).unwrap_or_else(|error| {
                         ReplyWriter::new(&mut self.scratch, proto).error(&error.to_string());
                         Submitted::Done
@@ -193,28 +198,28 @@ impl Pipeline {
                 return Progress::Waiting(0);
             }
             let reply = std::mem::take(&mut self.scratch);
-            self.end_step(steps, &reply, host);
+            self.end_stage(stages, &reply, host);
         }
-        let unfinished: Option<CommandList> = steps.unfinished.take();
-        *out = std::mem::take(steps).into_reply();
+        let unfinished: Option<CommandList> = stages.unfinished.take();
+        *out = std::mem::take(stages).into_reply();
         if let Some(commands) = unfinished {
             self.split = Some(Split::after_exec(commands, out.split_off(header_len(out)), wants_reply));
         }
         Progress::Done(OpOutcome::Answered)
     }
 
-    /// Stores the reply to the current step.
-    pub(super) fn end_step(&self, steps: &mut Steps, reply: &[u8], host: &mut impl Host) {
-        match steps.remaining.pop_front() {
-            Some(Step::Scripting { position, .. }) => drop(steps.replies.insert(position, reply.to_vec())),
+    /// Stores the reply to the current stage.
+    pub(super) fn end_stage(&self, stages: &mut Stages, reply: &[u8], host: &mut impl Host) {
+        match stages.remaining.pop_front() {
+            Some(Stage::Scripting { position, .. }) => drop(stages.replies.insert(position, reply.to_vec())),
             // An error, or null because a watched key has changed.
-            Some(Step::Exec(..)) if !reply.starts_with(b"*") || reply.starts_with(b"*-") => {
-                *steps = Steps { exec_reply: Some(reply.to_vec()), ..Steps::default() };
+            Some(Stage::Exec(..)) if !reply.starts_with(b"*") || reply.starts_with(b"*-") => {
+                *stages = Stages { exec_reply: Some(reply.to_vec()), ..Stages::default() };
             }
-            Some(Step::Exec(transaction, _)) if transaction.flags.has(Flags::PUBSUB) => {
-                steps.exec_reply = Some(self.publish_all(&transaction.commands, reply, host));
+            Some(Stage::Exec(transaction, _)) if transaction.flags.has(Flags::PUBSUB) => {
+                stages.exec_reply = Some(self.publish_all(&transaction.commands, reply, host));
             }
-            Some(Step::Exec(..)) => steps.exec_reply = Some(reply.to_vec()),
+            Some(Stage::Exec(..)) => stages.exec_reply = Some(reply.to_vec()),
             None => {}
         }
     }

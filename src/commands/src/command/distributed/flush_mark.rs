@@ -1,0 +1,83 @@
+//! Keeps transactions from carrying values past a FLUSHALL.
+//!
+//! A flush reaches the partitions at different times. Meanwhile, a transaction could move a value from a partition that
+//! is not flushed yet to one that is. Each part of a flush therefore leaves the same mark in its partition, and a
+//! transaction only commits if all its partitions have the same mark. Marks count for a limited time, because a flush
+//! may have failed in some partitions.
+
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::number::parse_integer;
+use ringdove_store::record::Effect;
+use ringdove_store::{EntryKind, Keyspace};
+
+/// The word that precedes a mark among the arguments of a flush.
+const WORD: &[u8] = b"MARK";
+/// The number of low bits that tell the flushes of one millisecond apart.
+const RANDOM_BITS: u32 = 16;
+
+/// Identifies a flush. A later flush has a higher mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FlushMark(pub u64);
+
+impl FlushMark {
+    /// The key of the mark in [`MapId::TRANSACTIONS`].
+    pub const KEY: &[u8] = b"f";
+
+    /// The mark of a flush that begins now.
+    pub fn new(now_ms: u64, entropy: u64) -> FlushMark {
+        FlushMark(now_ms << RANDOM_BITS | entropy >> (u64::BITS - RANDOM_BITS))
+    }
+
+    /// Whether the flush began within `ms` of `now_ms`.
+    pub fn is_within(self, ms: u64, now_ms: u64) -> bool {
+        (self.0 >> RANDOM_BITS).abs_diff(now_ms) < ms
+    }
+
+    /// Calls `send` with the arguments of a flush, followed by the mark.
+    pub fn with_args<R>(self, args: &[&[u8]], send: impl FnOnce(&[&[u8]]) -> R) -> R {
+        send(&[args, &[WORD, itoa::Buffer::new().format(self.0).as_bytes()]].concat())
+    }
+
+    /// The inverse of [`FlushMark::with_args`].
+    pub(in crate::command) fn split_off<'a>(args: &'a [&'a [u8]]) -> (&'a [&'a [u8]], Option<FlushMark>) {
+        match args {
+            [rest @ .., WORD, number]
+                if let (Some(number @ 0..), [_, ..]) = (parse_integer(number), rest) =>
+            {
+                (rest, Some(FlushMark(number as u64)))
+            }
+            _ => (args, None),
+        }
+    }
+
+    /// The mark of a partition, if it has one.
+    pub fn of(keys: &Keyspace<'_>) -> Option<FlushMark> {
+        let bytes: &[u8] =
+            keys.look(KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY))?.value.whole_string()?;
+        Some(FlushMark(u64::from_le_bytes(bytes.try_into().ok()?)))
+    }
+
+    /// Removes and returns the mark of a partition.
+    pub fn remove(keys: &mut Keyspace<'_>) -> Option<FlushMark> {
+        let mark: FlushMark = FlushMark::of(keys)?;
+        keys.apply_stored(Effect::Delete {
+            map: MapId::TRANSACTIONS,
+            key: FlushMark::KEY,
+            version: Version(0),
+        });
+        Some(mark)
+    }
+
+    pub(in crate::command) fn store(self, keys: &mut Keyspace<'_>) {
+        let (map, key, value) = (MapId::TRANSACTIONS, FlushMark::KEY, &self.0.to_le_bytes());
+        keys.apply_stored(Effect::Put {
+            map,
+            key,
+            value,
+            kind: EntryKind::String,
+            expire_at_ms: 0,
+            version: Version(0),
+        });
+    }
+}

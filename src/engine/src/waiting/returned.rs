@@ -1,0 +1,46 @@
+//! Decides which operations may be repeated after a failover.
+//!
+//! **Invariant:** an operation is not repeated once a later write of its connection to its partition may have run. A read
+//! would see that write, and a write would overwrite it. The operation is refused instead.
+//!
+//! There are two exceptions. The primary itself keeps the order among the scripts that this node has tagged
+//! and that may have run (`router/script_tags.rs`). And the Rust client, which tags its own writes, promises no order.
+
+use super::{Parked, ReplyTo, Ticket};
+use ringdove_core::ids::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The operations of one partition that are to be sent again, and the writes that they must not follow.
+#[derive(Debug, Default)]
+pub(super) struct Returned {
+    pub operations: BTreeMap<Ticket, Parked>,
+    /// For each connection, its last write that may have run and is not repeated.
+    pub writes: BTreeMap<u64, Ticket>,
+}
+
+impl Returned {
+    /// Divides the operations into those that may be repeated and those that may not, each beginning with the latest.
+    pub fn divide(mut self, me: NodeId) -> (Vec<Parked>, Vec<Parked>) {
+        let (mut repeated, mut overtaken) = (Vec::new(), Vec::new());
+        let mut with_later_script: BTreeSet<u64> = BTreeSet::new();
+        for (ticket, parked) in self.operations.into_iter().rev() {
+            let (op, ReplyTo::Local(request_id)) = (parked.op.encoded(), parked.reply_to) else { continue };
+            let sink: u64 = request_id.sink;
+            let has_later_write: bool = self.writes.get(&sink).is_some_and(|&write| write > ticket);
+            let has_later_script: bool = with_later_script.contains(&sink);
+            let is_overtaken: bool = match op.request() {
+                Some((client, _)) => {
+                    client.0 == me.0 && (has_later_write || (has_later_script && !op.may_have_run()))
+                }
+                None => has_later_write || has_later_script,
+            };
+            if op.may_have_run() && op.request().is_some() && !is_overtaken {
+                with_later_script.insert(sink);
+            } else if op.may_have_run() {
+                self.writes.entry(sink).and_modify(|write| *write = ticket.max(*write)).or_insert(ticket);
+            }
+            if is_overtaken { overtaken.push(parked) } else { repeated.push(parked) }
+        }
+        (repeated, overtaken)
+    }
+}

@@ -1,0 +1,214 @@
+//! Pipelines whose commands must take effect in the order in which they were sent.
+//!
+//! A connection appends the numbers of its commands to a key of its own, and reads that key, without waiting for replies.
+//! Every reply must show all earlier commands that were acknowledged, in order, and no later command. A command that is in
+//! doubt may take effect at any later time.
+//!
+//! The check needs links that keep frames in order, as QUIC does, so a round ends if the network has lost a frame.
+
+use super::connections::Connections;
+use super::violation;
+use crate::checks::Violation;
+use crate::cluster::Cluster;
+use crate::random::Random;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::NodeId;
+use std::collections::VecDeque;
+
+const CLIENTS: usize = 2;
+/// The number of commands after which a client continues with a new key and a new connection.
+const ROUND_COMMANDS: usize = 60;
+/// A round that takes longer than this is abandoned.
+const ROUND_US_MAX: u64 = 12_000_000;
+/// The number of digits that a command appends.
+const WIDTH: usize = 2;
+
+/// What a command does to the key, and what its reply shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// Appends its number, and returns the length.
+    Append,
+    /// Returns the value.
+    Read,
+}
+
+/// The requests, whose parts are separated by `; `. The key replaces `$`, and the number of the command replaces `#`.
+const REQUESTS: [(Kind, &str); 9] = [
+    (Kind::Append, "APPEND $ #"),
+    (Kind::Append, "APPEND $ #"),
+    (Kind::Append, "APPEND $ #"),
+    (Kind::Append, "EVAL return(redis.call('APPEND',KEYS[1],ARGV[1])) 1 $ #"),
+    (Kind::Append, "MULTI; EXISTS other-$; APPEND $ #; EXEC"),
+    (Kind::Read, "GET $"),
+    (Kind::Read, "GET $"),
+    (Kind::Read, "MULTI; EXISTS other-$; GET $; EXEC"),
+    // A write without an effect, unless the key is missing. The value is empty.
+    (Kind::Read, "SET $  NX GET"),
+];
+
+/// What a client knows about the effect of one of its commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    None,
+    InDoubt,
+    Acknowledged,
+}
+
+/// One connection and its key.
+#[derive(Debug)]
+struct Round {
+    connection: ConnectionId,
+    node: NodeId,
+    key: String,
+    /// The unanswered requests, each with the number of replies that it still needs.
+    unanswered: VecDeque<(Kind, &'static str, usize)>,
+    /// The effects of the answered commands, by their numbers.
+    effects: Vec<Effect>,
+    unordered_frames: u64,
+    ends_us: u64,
+}
+
+impl Round {
+    /// Checks the reply to the next command.
+    fn check(&mut self, kind: Kind, reply: &str) -> Result<(), String> {
+        let acknowledged: Vec<usize> =
+            (0..self.effects.len()).filter(|&at| self.effects[at] == Effect::Acknowledged).collect();
+        let possible: usize = self.effects.iter().filter(|&&effect| effect != Effect::None).count();
+        let last: &str =
+            reply.rsplit(' ').next().filter(|word| !word.starts_with(['$', '_'])).unwrap_or_default();
+        let (effect, is_right) = match kind {
+            Kind::Append if reply.starts_with("-INDOUBT") => (Effect::InDoubt, true),
+            // In a transaction, a command can fail by itself.
+            _ if reply.starts_with('-') || reply.contains(" -") => (Effect::None, true),
+            Kind::Append => {
+                let earlier: Option<usize> =
+                    last[1..].parse::<usize>().ok().and_then(|length| (length / WIDTH).checked_sub(1));
+                (
+                    Effect::Acknowledged,
+                    earlier.is_some_and(|earlier| (acknowledged.len()..=possible).contains(&earlier)),
+                )
+            }
+            Kind::Read => {
+                let numbers = (0..last.len() / WIDTH)
+                    .map(|at| last[at * WIDTH..][..WIDTH].parse::<usize>().unwrap_or(usize::MAX));
+                (
+                    Effect::None,
+                    numbers
+                        .filter(|&number| self.effects.get(number) != Some(&Effect::InDoubt))
+                        .eq(acknowledged),
+                )
+            }
+        };
+        if !is_right {
+            return Err(format!("{reply}, after commands with the effects {:?}", self.effects));
+        }
+        self.effects.push(effect);
+        Ok(())
+    }
+}
+
+/// The clients that send pipelines.
+#[derive(Debug)]
+pub(crate) struct Pipelines {
+    random: Random,
+    is_active: bool,
+    connections: Connections,
+    rounds: Vec<Round>,
+    /// The number of the latest round, which is part of the name of its key.
+    number: u64,
+}
+
+impl Pipelines {
+    /// `loses_keys` is true if a split or an eviction may lose acknowledged writes.
+    pub(super) fn new(cluster: &Cluster, seed: u64, loses_keys: bool) -> Pipelines {
+        let is_active: bool = !loses_keys && !cluster.network.config.reorder;
+        Pipelines {
+            random: Random::new(seed ^ 0x0DE2),
+            is_active,
+            connections: Connections::of_set(3),
+            rounds: Vec::new(),
+            number: 0,
+        }
+    }
+
+    /// Sends no more commands.
+    pub(super) fn stop(&mut self) {
+        self.is_active = false;
+    }
+
+    /// Whether a reply is for one of these clients.
+    pub(super) fn owns(&self, sink: u64) -> bool {
+        self.connections.owns(sink)
+    }
+
+    /// Passes the engines' replies to the connections.
+    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
+        self.connections.serve_replies(cluster);
+    }
+
+    /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.
+    pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        for mut round in std::mem::take(&mut self.rounds) {
+            let is_paused: bool = cluster.lives(round.node) && !cluster.runs(round.node);
+            let is_current: bool = cluster.lives(round.node)
+                && cluster.now().mono_us < round.ends_us
+                && cluster.network.unordered_frames == round.unordered_frames;
+            if is_paused || (is_current && self.advance(cluster, &mut round)?) {
+                self.rounds.push(round);
+            } else {
+                self.connections.close(cluster, round.connection);
+            }
+        }
+        if self.is_active && self.rounds.len() < CLIENTS {
+            self.begin(cluster);
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, cluster: &mut Cluster) {
+        let mut live: Vec<NodeId> = cluster.live();
+        live.retain(|&node| cluster.runs(node) && cluster.engine(node).table().incarnation.0 != 0);
+        let Some(node) = self.random.pick(&live) else { return };
+        self.number += 1;
+        self.rounds.push(Round {
+            connection: self.connections.connect(cluster, node),
+            node,
+            key: format!("pipeline:{}", self.number),
+            unanswered: VecDeque::new(),
+            effects: Vec::new(),
+            unordered_frames: cluster.network.unordered_frames,
+            ends_us: cluster.now().mono_us + ROUND_US_MAX,
+        });
+    }
+
+    /// Returns false if the round is over.
+    fn advance(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<bool, Violation> {
+        for reply in self.connections.take(round.connection) {
+            match round.unanswered.pop_front().expect("each reply has its request") {
+                (kind, request, 1) => round.check(kind, &reply).map_err(|detail| {
+                    let detail = format!(
+                        "command {} on {} at {}, {request}, returns {detail}",
+                        round.effects.len(),
+                        round.key,
+                        round.node
+                    );
+                    violation(cluster, "the commands of a pipeline keep their order", detail)
+                })?,
+                (kind, request, replies) => round.unanswered.push_front((kind, request, replies - 1)),
+            }
+        }
+        let sent: usize = round.effects.len() + round.unanswered.len();
+        let end: usize =
+            if self.is_active { ROUND_COMMANDS.min(sent + self.random.below(5) as usize) } else { sent };
+        for number in sent..end {
+            let (kind, request) = REQUESTS[self.random.below(REQUESTS.len() as u64) as usize];
+            round.unanswered.push_back((kind, request, request.split("; ").count()));
+            for command in
+                request.replace('$', &round.key).replace('#', &format!("{number:0WIDTH$}")).split("; ")
+            {
+                self.connections.send(cluster, round.connection, command);
+            }
+        }
+        Ok(!round.unanswered.is_empty() || (self.is_active && sent < ROUND_COMMANDS))
+    }
+}

@@ -1,0 +1,58 @@
+//! The commands of a pipeline keep their order when they are repeated after a failover, or relayed.
+
+use super::{HOP_US, Stage};
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::testing::SECOND_US;
+
+#[test]
+fn no_command_is_repeated_after_a_later_write_of_its_pipeline() {
+    interrupt_pipelines(Mutation::default());
+}
+
+/// The primary runs both commands and replicates the write, but dies before the client's node has its replies.
+pub(super) fn interrupt_pipelines(mutation: Mutation) {
+    // Each pipeline with the reply that its first command would get after the second.
+    let pipelines = [
+        ("GET $b; SET $b new", "$3 new"),
+        ("SET $b new NX; DEL $b", "+OK"),
+        ("EVAL_RO return(redis.call('GET',KEYS[1])) 1 $b; SET $b new", "$3 new"),
+    ];
+    for (pipeline, overtaken) in pipelines {
+        let mut stage = Stage::new(mutation);
+        let entry = stage.a.primary;
+        assert_eq!(stage.ask("SET $b old"), "+OK");
+        stage.cluster.network.cut(stage.b.primary, entry);
+        let client: ConnectionId = stage.send(entry, pipeline);
+        stage.pass(5 * HOP_US);
+        stage.cluster.crash(stage.b.primary);
+        stage.pass(15 * SECOND_US);
+        let replies: Vec<String> = stage.connections.take(client);
+        assert!(replies.len() == 2 && replies[0] != overtaken, "{pipeline}: {replies:?}");
+    }
+}
+
+/// The client's node has no link to the primary, and the delay of every link varies.
+#[test]
+fn relayed_commands_keep_their_order() {
+    let mut stage = Stage::new(Mutation::default());
+    let (entry, primary) = (stage.a.primary, stage.b.primary);
+    stage.cluster.network.config.delay_us_max = 10 * HOP_US;
+    stage.cluster.network.cut(entry, primary);
+    stage.cluster.network.cut(primary, entry);
+    stage.cluster.break_link(entry, primary);
+    stage.pass(HOP_US);
+    let client: ConnectionId = stage.send(entry, "INCR $b");
+    for count in 1..100 {
+        if count == 80 {
+            stage.cluster.network.heal();
+        }
+        stage.connections.send(&mut stage.cluster, client, &format!("INCR {}", stage.b.key));
+        stage.pass(10 * HOP_US);
+    }
+    stage.pass(5 * SECOND_US);
+    assert_eq!(
+        stage.connections.take(client),
+        (1..=100).map(|count| format!(":{count}")).collect::<Vec<String>>()
+    );
+}
