@@ -184,6 +184,7 @@ impl Pipelines {
     /// Returns false if the round is over.
     fn advance(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<bool, Violation> {
         for reply in self.connections.take(round.connection) {
+            tracing::trace!(key = round.key, number = round.effects.len(), reply, "pipeline answered");
             match round.unanswered.pop_front().expect("each reply has its request") {
                 (kind, request, 1) => round.check(kind, &reply).map_err(|detail| {
                     let detail = format!(
@@ -202,6 +203,7 @@ impl Pipelines {
             if self.is_active { ROUND_COMMANDS.min(sent + self.random.below(5) as usize) } else { sent };
         for number in sent..end {
             let (kind, request) = REQUESTS[self.random.below(REQUESTS.len() as u64) as usize];
+            tracing::trace!(key = round.key, number, request, "pipeline sent");
             round.unanswered.push_back((kind, request, request.split("; ").count()));
             for command in
                 request.replace('$', &round.key).replace('#', &format!("{number:0WIDTH$}")).split("; ")
