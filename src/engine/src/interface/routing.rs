@@ -96,11 +96,12 @@ impl Engine {
     pub(super) fn run_forwarded(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
         if let Some(reason) = self.must_queue(op, reply_to)
-            && self.node.has_room_to_wait()
+            && (self.node.has_room_to_wait() || self.leads(op.partition()))
             && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened))
         {
             match self.node.view.now.mono_us < deadline_us {
-                true => self.node.waiting.park(parked(reason)),
+                true if self.node.has_room_to_wait() => self.node.waiting.park(parked(reason)),
+                true => self.node.expire(reply_to, op, WaitReason::Overload),
                 false => self.node.expire(reply_to, op, reason),
             }
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {

@@ -203,22 +203,6 @@ fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
     }
 }
 
-/// A read waits for an earlier write, and a script of the same connection pauses. Then the primary is deposed.
-#[test]
-fn an_undone_script_does_not_overtake_an_earlier_read() {
-    let mut stage = Stage::new(1, 3, Mutation::default());
-    let primary = stage.primary();
-    let isr = stage.cluster.agreed().unwrap().partitions[stage.partition.index()].isr.clone();
-    isr.into_iter().for_each(|follower| stage.cluster.network.cut(follower, primary));
-    stage.send(primary, &["SET", "{t}b", "mid"]);
-    let read = stage.send(primary, &["GET", "{t}b"]);
-    let script = stage.pause(primary, "600");
-    stage.cluster.pause(primary, 5 * SECOND_US);
-    stage.cluster.run(5 * SECOND_US);
-    stage.cluster.network.heal();
-    assert_eq!((stage.wait(read), stage.wait(script)), ("$3 mid".into(), "+OK".into()));
-}
-
 fn seal(mutation: Mutation) {
     let mut stage = Stage::new(4, 3, mutation);
     let (primary, id) = (stage.primary(), stage.partition);

@@ -53,10 +53,13 @@ impl Stage {
 
     /// Lets `prepare` change the cluster before its nodes start.
     fn prepared(mutation: Mutation, prepare: impl FnOnce(&mut Cluster)) -> Stage {
+        Stage::configured(EngineConfig { mutation, ..EngineConfig::default() }, prepare)
+    }
+
+    fn configured(config: EngineConfig, prepare: impl FnOnce(&mut Cluster)) -> Stage {
         let network =
             NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
-        let mut cluster =
-            Cluster::new(1, network, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS);
+        let mut cluster = Cluster::new(1, network, config, SETTINGS);
         prepare(&mut cluster);
         let nodes: Vec<NodeId> = (0..NODES).map(|machine| cluster.start_on(node_spec(machine))).collect();
         let is_ready = |cluster: &Cluster| {

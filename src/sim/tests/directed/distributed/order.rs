@@ -3,6 +3,7 @@
 use super::{HOP_US, Stage};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::mutants::Mutation;
+use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::SECOND_US;
 
 #[test]
@@ -55,4 +56,16 @@ fn relayed_commands_keep_their_order() {
         stage.connections.take(client),
         (1..=100).map(|count| format!(":{count}")).collect::<Vec<String>>()
     );
+}
+
+/// A write waits behind an operation on a locked key, and the primary has no room for the next write.
+#[test]
+fn a_command_that_cannot_wait_does_not_overtake() {
+    let mut stage = Stage::configured(EngineConfig { waiting_max: 2, ..EngineConfig::default() }, |_| {});
+    stage.hold("MULTI; INCR $a; INCR $b; EXEC");
+    stage.send(stage.b.primary, "GET $b");
+    let client: ConnectionId = stage.send(stage.b.follower, "APPEND {$b}log 1; APPEND {$b}log 2");
+    stage.pass(10 * SECOND_US);
+    let replies: Vec<String> = stage.connections.take(client);
+    assert!(replies[0] == ":1" && replies[1].starts_with("-TRYAGAIN Too many"), "{replies:?}");
 }
