@@ -167,6 +167,13 @@ impl TestNode {
         ringdove_commands::command::resolve(args).unwrap().steps(args, MapId(0), stored)
     }
 
+    /// Frees the memory that range deletes have left, as the engine does in the background.
+    pub fn free_lazily(&mut self) {
+        for (shard, ..) in &mut self.shards {
+            while shard.lazy_free_step(&mut self.arena) {}
+        }
+    }
+
     pub fn advance_ms(&mut self, ms: u64) {
         self.now = self.now.plus_us(ms * 1_000);
     }

@@ -1,7 +1,7 @@
 //! The behaviour of streams that the differential test cannot compare with Redis: times, limits and levels.
 
 use crate::testing::{START_MS, TestNode, run_in_map, script, script_on};
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::{Level, MapId};
 
 fn run(node: &mut TestNode, command: &str) -> String {
     run_in_map(node, MapId(0), &command.split(' ').collect::<Vec<_>>())
@@ -65,8 +65,7 @@ fn a_long_pending_list_is_indexed_in_steps_and_freed_with_its_group() {
     assert!(usage(node) > without_group + 10_000);
     assert_eq!(run(node, "XGROUP DESTROY s g"), ":1");
     // A long pending list is freed in steps.
-    node.advance_ms(2_000);
-    node.with_keys(PartitionId(0), |keys, _| while keys.sweep_elements(1_000).work > 0 {});
+    node.free_lazily();
     assert!(usage(node) < without_group + 5_000);
     assert_eq!(run(node, "XLEN s"), ":10050");
 }

@@ -305,6 +305,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.records", 3).keys(1, 1, 1),
     command("rd.setv", -3).keys(1, 1, 1).effects(),
     command("rd.tx", -2).effects(),
+    command("rd.tx_ro", -2),
     command("rd.unlock", 3).keys(1, 1, 1).effects(),
     command("rd.version", -2).keys(1, -1, 1),
     command("rd.xlastid", -2).keys(1, -1, 1),

@@ -3,8 +3,7 @@
 //! A transaction is the operation `RD.TX RUN form version user item…`. The form is `ALL` for the array reply of EXEC,
 //! and `ONE` for the reply of a single command. `version` and `user` apply to scripts, as in `RD.EVAL`. Each item begins
 //! with the number of its remaining words, and is `WATCH map key version`, `WRITER node connection` or `map command argument…`.
-//! A map is
-//! given by its logical id, which SWAPDB does not change.
+//! A map is given by its logical id, which SWAPDB does not change.
 
 use super::{BYTES_MAX, too_large};
 use crate::command::error::CommandError;
