@@ -465,7 +465,7 @@ impl Cluster {
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
             disk.write(&mut sim.engine);
-            let waits = self.always_syncs && !disk.is_synced();
+            let waits = self.always_syncs && (!disk.is_synced() || !sim.held.is_empty());
             waits_for = waits.then(|| disk.end()).filter(|_| !self.config.mutation.is(Mutant::ReplyUnsynced));
         }
         let mut outputs = std::mem::take(&mut self.outputs);
