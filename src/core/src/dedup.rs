@@ -152,6 +152,12 @@ fn kept(reply: &[u8]) -> &[u8] {
     if reply.len() > REPLY_BYTES_MAX { &[] } else { reply }
 }
 
+impl Default for DedupTable {
+    fn default() -> DedupTable {
+        DedupTable::new(DedupLimits::default())
+    }
+}
+
 impl DedupTable {
     /// An empty table.
     pub fn new(limits: DedupLimits) -> DedupTable {

@@ -12,14 +12,14 @@ mod relays;
 mod routes;
 pub(crate) mod script_tags;
 
-use crate::context::Refusal;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
-use crate::waiting::{ReplyTo, Ticket, WaitReason};
+use crate::waiting::{ReplyTo, Ticket};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its
 /// timeout needs this time to arrive.
@@ -56,13 +56,24 @@ pub struct Forwarded {
 }
 
 impl Forwarded {
-    pub(crate) fn partition(&self) -> PartitionId {
-        self.op.encoded().partition()
+    /// An operation that is sent straight to `primary` at the start of `time_us`, and times out at its end.
+    pub(crate) fn new(reply_to: ReplyTo, op: OwnedOp, primary: NodeId, time_us: Range<u64>) -> Forwarded {
+        Forwarded {
+            reply_to,
+            op,
+            primary,
+            to: primary,
+            sent_us: time_us.start,
+            deadline_us: time_us.end,
+            extension_us: 0,
+            is_cancelled: false,
+            ticket: None,
+            claim: None,
+        }
     }
 
-    /// The refusal if this attempt has not run.
-    pub(crate) fn refusal(&self, reason: WaitReason) -> Refusal {
-        Refusal::of(self.op.encoded().may_have_run(), reason)
+    pub(crate) fn partition(&self) -> PartitionId {
+        self.op.encoded().partition()
     }
 
     fn overdue_us(&self) -> u64 {
@@ -115,13 +126,8 @@ impl Router {
 
     /// Removes and returns the operation that `from` has answered; `None` if no such operation was sent to `from`.
     pub fn answered(&mut self, from: NodeId, id: u64) -> Option<Forwarded> {
-        if self.forwarded.get(&id).is_some_and(|forwarded| forwarded.to == from) {
-            let forwarded = self.forwarded.remove(&id)?;
-            self.ended(&forwarded);
-            Some(forwarded)
-        } else {
-            None
-        }
+        self.forwarded.get(&id).filter(|forwarded| forwarded.to == from)?;
+        self.forwarded.remove(&id).inspect(|forwarded| self.ended(forwarded))
     }
 
     /// The member that is currently relaying operations on this partition. Later operations must not overtake them.

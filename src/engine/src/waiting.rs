@@ -93,12 +93,8 @@ impl Waiting {
         let mut taken: Vec<Parked> = Vec::new();
         let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
         for returned in self.returned.values_mut() {
-            taken.extend(
-                returned
-                    .operations
-                    .extract_if(.., |_, parked| is_cancelled(parked))
-                    .map(|(_, parked)| parked),
-            );
+            let cancelled = returned.operations.extract_if(.., |_, parked| is_cancelled(parked));
+            taken.extend(cancelled.map(|(_, parked)| parked));
         }
         self.len -= taken.len();
         let mut take = |queue: &mut VecDeque<Parked>| -> usize {
@@ -178,7 +174,12 @@ impl Waiting {
     pub fn next_held(&mut self, may: impl Fn(NodeId, &Parked) -> bool) -> Option<Parked> {
         let (&node, _) =
             self.held.iter().find(|&(&node, queue)| queue.front().is_some_and(|first| may(node, first)))?;
-        remove(&mut self.held, node, 0).inspect(|_| self.len -= 1)
+        let first: Parked = self.held.get_mut(&node)?.pop_front()?;
+        if self.held[&node].is_empty() {
+            self.held.remove(&node);
+        }
+        self.len -= 1;
+        Some(first)
     }
 
     /// Drops the held operations of `node`, which no longer waits for them.
@@ -248,14 +249,4 @@ impl Waiting {
     pub fn take_steps(&mut self) -> VecDeque<Parked> {
         std::mem::take(&mut self.steps)
     }
-}
-
-/// Removes an operation from one of the queues, and the queue if it becomes empty.
-fn remove<K: Ord>(queues: &mut BTreeMap<K, VecDeque<Parked>>, key: K, position: usize) -> Option<Parked> {
-    let queue: &mut VecDeque<Parked> = queues.get_mut(&key)?;
-    let removed: Option<Parked> = queue.remove(position);
-    if queue.is_empty() {
-        queues.remove(&key);
-    }
-    removed
 }

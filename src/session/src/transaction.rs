@@ -19,16 +19,6 @@ use std::ops::Deref;
 /// Maximum number of keys that a client may watch at a time.
 const WATCHED_MAX: usize = 1_024;
 
-/// Refuses to watch more keys than a client may.
-pub(crate) fn check_watched(count: usize) -> Result<(), CommandError> {
-    if count > WATCHED_MAX {
-        return Err(CommandError::err(format_args!(
-            "no more than {WATCHED_MAX} keys can be watched at a time"
-        )));
-    }
-    Ok(())
-}
-
 /// Where the commands of a transaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum TransactionRoute {
@@ -300,6 +290,16 @@ impl Session {
         Ok(())
     }
 
+    /// Refuses to watch more keys than a client may. An EXEC that is already on its way then fails too, because it would
+    /// run unguarded.
+    pub(crate) fn check_watched(&mut self, count: usize) -> Result<(), CommandError> {
+        if count <= WATCHED_MAX {
+            return Ok(());
+        }
+        self.transaction.get_or_insert_default().is_aborted = true;
+        Err(CommandError::err(format_args!("no more than {WATCHED_MAX} keys can be watched at a time")))
+    }
+
     /// WATCH: adds keys whose versions have been requested.
     pub(crate) fn watch(&mut self, keys: &[&[u8]], spread: Spread, level: Level) -> Result<(), CommandError> {
         let database: u16 = self.info.database;
@@ -309,7 +309,9 @@ impl Session {
             return Err(CommandError::CrossSlot);
         }
         let stays = |it: &Watched| it.database != database || !keys.contains(&&*it.key);
-        check_watched(transaction.watched.iter().filter(|it| stays(it)).count() + keys.len())?;
+        let count: usize = transaction.watched.iter().filter(|it| stays(it)).count() + keys.len();
+        self.check_watched(count)?;
+        let transaction = self.transaction.get_or_insert_default();
         transaction.watched.retain(stays);
         let watched =
             |key: &&[u8]| Watched { database, key: Box::from(*key), version: NO_VERSION, map: spread.map };

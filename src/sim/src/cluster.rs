@@ -24,7 +24,7 @@ use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
-use ringdove_core::table::{ClusterSettings, Member, MemberStatus};
+use ringdove_core::table::{ClusterSettings, Member, MemberStatus, TableChange};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::{Engine, EngineView};
@@ -438,6 +438,14 @@ impl Cluster {
     /// Whether a process is alive; it may be paused.
     pub fn lives(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|sim| sim.up && !sim.left)
+    }
+
+    /// The changes that have been proposed to a Raft log, and may still commit.
+    pub(crate) fn proposals(&self) -> impl Iterator<Item = &TableChange> {
+        self.events.iter().flat_map(|scheduled| match &scheduled.event {
+            Event::Commit(_, _, entry) => &entry[..],
+            _ => &[],
+        })
     }
 
     /// The engine of a node, for inspection.

@@ -428,6 +428,21 @@ pub fn take_slice<'a>(rest: &mut &'a [u8], len: u32) -> Result<&'a [u8], RecordE
     Ok(head)
 }
 
+/// The effects of `records`, up to the first record that cannot be decoded.
+pub fn effects(mut records: &[u8]) -> impl Iterator<Item = Effect<'_>> {
+    std::iter::from_fn(move || if records.is_empty() { None } else { decode(&mut records).ok() })
+}
+
+/// The number of records; `None` if one of them cannot be decoded.
+pub fn count(mut records: &[u8]) -> Option<u32> {
+    let mut count: u32 = 0;
+    while !records.is_empty() {
+        decode(&mut records).ok()?;
+        count += 1;
+    }
+    Some(count)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -111,19 +111,10 @@ impl Node {
         let has_table =
             || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
         let ticket = is_ordered.then(|| self.router.routes.sent(partition, (epoch, primary), has_table));
-        self.send_forward(Forwarded {
-            reply_to,
-            op,
-            primary,
-            to,
-            sent_us: self.view.now.mono_us,
-            deadline_us,
-            extension_us: 0,
-            is_cancelled: false,
-            ticket,
-            // Nothing follows a blocking operation.
-            claim: claim.filter(|_| is_ordered),
-        });
+        // Nothing follows a blocking operation.
+        let claim: Option<Claim> = claim.filter(|_| is_ordered);
+        let direct = Forwarded::new(reply_to, op, primary, self.view.now.mono_us..deadline_us);
+        self.send_forward(Forwarded { to, ticket, claim, ..direct });
         Executed::Waiting(0)
     }
 
@@ -174,18 +165,7 @@ impl Node {
         }
         let mut op = op.to_owned();
         op.set_relay(false);
-        self.send_forward(Forwarded {
-            reply_to,
-            op,
-            primary,
-            to: primary,
-            sent_us: self.view.now.mono_us,
-            deadline_us,
-            extension_us: 0,
-            is_cancelled: false,
-            ticket: None,
-            claim: None,
-        });
+        self.send_forward(Forwarded::new(reply_to, op, primary, self.view.now.mono_us..deadline_us));
         None
     }
 
@@ -193,13 +173,8 @@ impl Node {
     pub(crate) fn handle_delay(&mut self, from: NodeId, partitions: Vec<PartitionId>, by_ms: u32) {
         // The primary and then its followers may each need the time of one job.
         let extension_us_max = self.view.config.job_us_max.saturating_mul(2);
-        let origins = self.router.extend(
-            self.view.now.mono_us,
-            from,
-            &partitions,
-            u64::from(by_ms) * 1_000,
-            extension_us_max,
-        );
+        let (now_us, by_us) = (self.view.now.mono_us, u64::from(by_ms) * 1_000);
+        let origins = self.router.extend(now_us, from, &partitions, by_us, extension_us_max);
         let message = Message::Delayed { partitions, by_ms };
         origins.into_iter().for_each(|origin| self.peers.send_control(origin, &message));
     }
@@ -286,6 +261,12 @@ impl Node {
         self.answer(reply_to, outcome, &detail);
     }
 
+    /// Refuses a forwarded operation whose last attempt has not run.
+    fn refuse_forwarded(&mut self, forwarded: &Forwarded, reason: WaitReason) {
+        let refusal = Refusal::of(forwarded.op.encoded().may_have_run(), reason);
+        self.refuse(forwarded.reply_to, forwarded.partition(), refusal);
+    }
+
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
     /// writes fail with an unknown outcome.
     pub(crate) fn abort_forwarded_to(&mut self, node: NodeId) {
@@ -318,7 +299,7 @@ impl Node {
         if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
             self.leave_in_doubt(&forwarded);
         } else if forwarded.is_cancelled {
-            self.refuse(forwarded.reply_to, forwarded.partition(), forwarded.refusal(WaitReason::Cancelled));
+            self.refuse_forwarded(&forwarded, WaitReason::Cancelled);
         } else {
             if writes {
                 forwarded.op.set_may_have_run();
@@ -373,11 +354,7 @@ impl Node {
             }
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
-                self.refuse(
-                    forwarded.reply_to,
-                    forwarded.partition(),
-                    forwarded.refusal(WaitReason::Cancelled),
-                );
+                self.refuse_forwarded(&forwarded, WaitReason::Cancelled)
             }
             ForwardOutcome::Stale(_) => {
                 let Forwarded { reply_to, op, deadline_us, primary, ticket, .. } = forwarded;
@@ -398,11 +375,7 @@ impl Node {
                 }
             }
             ForwardOutcome::Expired(kind) => {
-                self.refuse(
-                    forwarded.reply_to,
-                    forwarded.partition(),
-                    forwarded.refusal(WaitReason::decode(kind, reply)),
-                );
+                self.refuse_forwarded(&forwarded, WaitReason::decode(kind, reply))
             }
             ForwardOutcome::InDoubt => self.abort_forwarded(forwarded),
         }

@@ -11,6 +11,7 @@ use super::snapshot::Staging;
 use super::{Partition, Replica, Role};
 use crate::context::LaneState;
 use crate::controller::{Report, Taken};
+use crate::journal::Item;
 use ringdove_core::ids::{Epoch, Level, Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
@@ -103,7 +104,7 @@ impl Partition {
                 None => self.drop_staging(lane),
             }
             if took {
-                lane.journal_unlearned(self.id);
+                lane.journal_item(&Item::Unlearned { partition: self.id });
             }
             let is_prefix: bool = self.attachment.is_prefix && self.staging.is_some();
             self.attachment = Attachment { took, is_prefix, ..Attachment::default() };
@@ -112,7 +113,7 @@ impl Partition {
             self.attachment = Attachment::default();
         }
         if std::mem::replace(&mut self.attachment.since, since) != since && self.is_unattached() {
-            lane.journal_learns(self.id, Sequence::MAX);
+            lane.journal_item(&Item::Learns { partition: self.id, after: Sequence::MAX });
         }
         if assignment.eligible.is_empty() {
             self.attachment.dropped_until = None;
@@ -229,7 +230,7 @@ impl Partition {
         let Some(staging) = self.staging.as_mut().filter(|staging| staging.is_journaled) else { return };
         staging.is_journaled = false;
         let (primary, attempt) = (staging.primary(), staging.attempt());
-        lane.journal_unlearned(self.id);
+        lane.journal_item(&Item::Unlearned { partition: self.id });
         if self.follows(primary) {
             self.offer_base(lane, primary, attempt);
         }

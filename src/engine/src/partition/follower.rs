@@ -5,6 +5,7 @@ use super::log::Group;
 use super::{Partition, Role, check_records};
 use crate::context::LaneState;
 use crate::message::{AppendError, Records};
+use crate::partition::Replica;
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, NodeId, Sequence};
 use ringdove_core::limits::NUMBER_MAX;
@@ -14,6 +15,21 @@ use ringdove_core::mutants::Mutant;
 /// that they do not keep a large frame in memory.
 fn kept(records: &[u8], frame: &Bytes) -> Bytes {
     if records.len() * 4 < frame.len() { Bytes::copy_from_slice(records) } else { frame.slice_ref(records) }
+}
+
+impl Records<'_> {
+    /// Whether the message has new records for a log that ends at `held`. Returns false for duplicates and probes.
+    ///
+    /// Fails if the records do not continue the log, or if a probe shows that the primary's log is the shorter one.
+    #[inline]
+    pub(super) fn continues(&self, held: Sequence) -> Result<bool, AppendError> {
+        let last = Sequence(self.first.0.saturating_add(u64::from(self.count)).saturating_sub(1));
+        match self.first == held.next() {
+            true => Ok(self.count > 0),
+            false if self.count > 0 && last <= held => Ok(false),
+            false => Err(AppendError::Gap(held.next())),
+        }
+    }
 }
 
 impl Partition {
@@ -82,24 +98,10 @@ impl Partition {
             // This is an old replica that is only kept until it is replaced. It does not follow this epoch's log.
             return Err(AppendError::Unknown);
         }
-        let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
-        if message.first > replica.last.next() {
-            return Err(AppendError::Gap(replica.last.next()));
-        }
-        if last < replica.last && message.count == 0 {
-            // The probe (a message without records) shows that the primary's log is shorter than this replica's, so the
-            // logs have diverged.
-            return Err(AppendError::Gap(replica.last.next()));
-        }
-        if message.count > 0 && last > replica.last {
-            if message.first != replica.last.next() {
-                return Err(AppendError::Gap(replica.last.next()));
-            }
-            replica
-                .apply(&mut lane.memory.arena, lane.view.now, message.count, message.records)
-                .inspect_err(|_| {
-                    lane.stats.refused.malformed += 1;
-                })?;
+        if message.continues(replica.last)? {
+            let applied =
+                replica.apply(&mut lane.memory.arena, lane.view.now, message.count, message.records);
+            applied.inspect_err(|_| lane.stats.refused.malformed += 1)?;
             replica.tail.push(Group { records: kept(message.records, frame), ..Group::of(message) });
             lane.journal_records(message);
             lane.stats.records_applied += u64::from(message.count);
@@ -122,17 +124,8 @@ impl Partition {
             (_, Some(replica)) if replica.is_current(self.epoch) => replica,
             _ => return Err(AppendError::Unknown),
         };
-        let held = self.partial_group.last().unwrap_or(replica.last);
-        let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
-        let is_probe = message.count == 0;
-        if message.first > held.next() || (is_probe && last < held) {
-            return Err(AppendError::Gap(held.next()));
-        }
-        if is_probe || last <= held {
+        if !message.continues(self.partial_group.last().unwrap_or(replica.last))? {
             return Ok(());
-        }
-        if message.first != held.next() {
-            return Err(AppendError::Gap(held.next()));
         }
         check_records(message.count, message.records).inspect_err(|_| lane.stats.refused.malformed += 1)?;
         if (self.partial_group.bytes() + message.records.len()) as u64 > lane.memory.arena.bytes_left() {
@@ -152,13 +145,10 @@ impl Partition {
 
     /// Whether `message` holds the next records that this node needs, so that it would not refuse or skip them.
     pub fn expects(&self, from: NodeId, message: &Records<'_>) -> bool {
-        let staged = self
-            .staging
-            .as_ref()
-            .map(|staging| &staging.replica)
-            .filter(|replica| replica.epoch == self.epoch);
+        let staging: Option<&Replica> = self.staging.as_ref().map(|staging| &staging.replica);
+        let staged = staging.filter(|replica| replica.epoch == self.epoch);
         let last = self.partial_group.last().or(staged.or(self.replica.as_ref()).map(|replica| replica.last));
-        let is_current = message.epoch == self.epoch && self.promised <= self.epoch;
+        let is_current = message.epoch == self.epoch && !self.is_sealed();
         is_current && self.follows(from) && last.is_some_and(|last| message.first == last.next())
     }
 

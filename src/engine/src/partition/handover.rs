@@ -5,6 +5,7 @@
 //! primary's first write needs the old primary's ack in the new epoch, and the old primary gives that ack only once it
 //! knows that its own epoch is over.
 
+use super::primary::Follower;
 use super::{Partition, Role};
 use crate::context::LaneState;
 use crate::controller::Report;
@@ -47,11 +48,11 @@ impl Partition {
     /// Starts a handover that the controller ordered: stops accepting writes, waits for pending writes to commit, and
     /// then reports to the controller.
     pub fn begin_handover(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
-        if epoch != self.epoch || self.promised > self.epoch {
+        if epoch != self.epoch || self.is_sealed() {
             return;
         }
+        let eligible: bool = self.is_followed_by(to);
         let Role::Primary(primary) = &mut self.role else { return };
-        let eligible = primary.followers.iter().any(|follower| follower.node == to && follower.is_in_sync());
         if primary.handover.is_some() || !eligible || !lane.peers.linked(to) {
             return;
         }
@@ -74,14 +75,10 @@ impl Partition {
     pub(super) fn advance_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
         let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
-        let drained = primary.unsent() == 0
-            && replica.commit == replica.last
-            && primary.handover.as_ref().is_some_and(|handover| {
-                primary.followers.iter().any(|follower| {
-                    follower.node == handover.to && follower.is_in_sync() && follower.acked == replica.last
-                })
-            });
+        let is_committed: bool = primary.unsent() == 0 && replica.commit == replica.last;
         let Some(handover) = &mut primary.handover else { return };
+        let has_all = |it: &Follower| it.node == handover.to && it.is_in_sync() && it.acked == replica.last;
+        let drained: bool = is_committed && primary.followers.iter().any(has_all);
         if handover.cancelled || !drained || !handover.is_due(lane) {
             return;
         }

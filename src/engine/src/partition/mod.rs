@@ -66,6 +66,7 @@ pub mod snapshot;
 mod stand_in;
 
 use crate::context::LaneState;
+use crate::journal::Item;
 use crate::message::AppendError;
 use attachment::Attachment;
 use divergence::{DivergencePoint, Led};
@@ -75,7 +76,7 @@ use partial_group::PartialGroup;
 use primary::{OldLease, Primary};
 pub(crate) use record_work::RecordWork;
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
-use ringdove_core::dedup::{DedupLimits, DedupTable};
+use ringdove_core::dedup::DedupTable;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::mutants::Mutant;
@@ -90,6 +91,7 @@ use std::collections::BTreeMap;
 /// A node's replica of one partition, and the node's role in that partition.
 ///
 /// In this type and the types below, the fields that every operation reads are adjacent, to reduce cache misses.
+#[derive(Default)]
 #[repr(C, align(64))]
 pub struct Partition {
     /// The partition's epoch in this node's current partition table.
@@ -129,8 +131,10 @@ pub struct Partition {
 }
 
 /// A node's role in a partition.
+#[derive(Default)]
 pub enum Role {
     /// Not assigned to this node, though the node may still keep an old replica.
+    #[default]
     Unassigned,
     /// An in-sync replica or a learner, which accepts records from `primary`.
     Follower {
@@ -167,6 +171,7 @@ impl Kept {
 }
 
 /// A complete replica of a partition.
+#[derive(Default)]
 #[repr(C)]
 pub struct Replica {
     /// The clock that versions the entries.
@@ -216,27 +221,7 @@ pub struct Replica {
 impl Replica {
     /// Creates an empty replica at the start of an epoch.
     pub fn empty(epoch: Epoch) -> Replica {
-        Replica {
-            shard: Shard::new(),
-            hlc: Hlc::default(),
-            last: Sequence(0),
-            commit: Sequence(0),
-            tail: Tail::default(),
-            dedup: DedupTable::new(DedupLimits::default()),
-            epoch,
-            attempt: 0,
-            eligible: false,
-            is_back: false,
-            has_lost: false,
-            is_inconsistent: false,
-            is_consumed: false,
-            is_saved: true,
-            kept: None,
-            divergence: BTreeMap::new(),
-            led: None,
-            housekeeping: Housekeeping::default(),
-            journaled_commit: None,
-        }
+        Replica { epoch, is_saved: true, ..Replica::default() }
     }
 
     /// Whether this replica has never received a record or an entry.
@@ -271,17 +256,21 @@ impl Replica {
         let mut rest = records;
         let first = record::decode(&mut rest).map_err(|_| AppendError::Unknown)?;
         check_records(count - 1, rest)?;
-        apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &first);
-        while !rest.is_empty() {
-            let Ok(effect) = record::decode(&mut rest) else { break };
-            apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
-        }
+        self.apply_effect(arena, now, &first);
+        record::effects(rest).for_each(|effect| self.apply_effect(arena, now, &effect));
         self.last = Sequence(self.last.0 + u64::from(count));
         Ok(())
     }
-}
 
-impl Replica {
+    /// Applies one record in log order.
+    fn apply_effect(&mut self, arena: &mut Arena, now: Now, effect: &Effect<'_>) {
+        if let Effect::Remember(update) = effect {
+            return self.dedup.record(update);
+        }
+        self.hlc.observe(effect.version());
+        self.shard.apply(arena, effect, now);
+    }
+
     /// Applies records from the journal that follow those already replayed.
     ///
     /// # Errors
@@ -294,7 +283,7 @@ impl Replica {
     ) -> Result<(), record::RecordError> {
         while !records.is_empty() {
             let effect = record::decode(&mut records)?;
-            apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
+            self.apply_effect(arena, now, &effect);
             // Free the removed elements now. Otherwise replay would keep the elements of all range deletes in
             // memory.
             while matches!(effect, Effect::RangeDelete { .. }) && self.shard.lazy_free_step(arena) {}
@@ -308,54 +297,13 @@ impl Replica {
 
 /// Checks that `records` decodes to exactly `count` records.
 fn check_records(count: u32, records: &[u8]) -> Result<(), AppendError> {
-    let mut rest = records;
-    let mut seen = 0u32;
-    while !rest.is_empty() {
-        record::decode(&mut rest).map_err(|_| AppendError::Unknown)?;
-        seen += 1;
-    }
-    if seen == count { Ok(()) } else { Err(AppendError::Unknown) }
-}
-
-/// Applies one record in log order.
-fn apply_effect(
-    shard: &mut Shard,
-    hlc: &mut Hlc,
-    dedup: &mut DedupTable,
-    arena: &mut Arena,
-    now: Now,
-    effect: &Effect<'_>,
-) {
-    match *effect {
-        Effect::Remember(ref update) => dedup.record(update),
-        _ => {
-            hlc.observe(effect.version());
-            shard.apply(arena, effect, now);
-        }
-    }
+    if record::count(records) == Some(count) { Ok(()) } else { Err(AppendError::Unknown) }
 }
 
 impl Partition {
     /// Creates a partition without a replica.
     pub fn new(id: PartitionId) -> Partition {
-        Partition {
-            id,
-            epoch: Epoch(0),
-            promised: Epoch(0),
-            role: Role::Unassigned,
-            replica: None,
-            staging: None,
-            partial_group: PartialGroup::default(),
-            attachment: Attachment::default(),
-            absences: Absences::default(),
-            delta_receiver: None,
-            merged_from: Vec::new(),
-            early_parts: BTreeMap::new(),
-            delta_sender: None,
-            known_loss: Epoch(0),
-            primary: NodeId(0),
-            earlier_leases: Vec::new(),
-        }
+        Partition { id, ..Partition::default() }
     }
 
     /// The primary according to this node's current partition table.
@@ -366,6 +314,12 @@ impl Partition {
     /// Whether this node is the partition's primary.
     pub fn is_primary(&self) -> bool {
         matches!(self.role, Role::Primary(_))
+    }
+
+    /// Whether this node has promised a later epoch, so that it neither serves nor follows the current one.
+    #[inline]
+    fn is_sealed(&self) -> bool {
+        self.promised > self.epoch
     }
 
     /// Whether this node has never received a record or an entry of the partition, in any role.
@@ -443,7 +397,7 @@ impl Partition {
                 lane.stats.invariant_alarms += 1;
             }
             self.replica = Some(Replica::empty(assignment.epoch));
-            self.journal_empty(lane);
+            lane.journal_new_replica(self.id, &Item::Empty { partition: self.id });
         }
     }
 
@@ -537,7 +491,7 @@ impl Partition {
     fn discard_replica(&mut self, lane: &mut LaneState) {
         if let Some(replica) = self.replica.take() {
             lane.free_lazily(replica.shard);
-            lane.journal_gone(self.id);
+            lane.journal_new_replica(self.id, &Item::Gone { partition: self.id });
         }
     }
 
@@ -547,7 +501,7 @@ impl Partition {
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
             lane.free_lazily(staging.replica.shard);
-            lane.journal_unlearned(self.id);
+            lane.journal_item(&Item::Unlearned { partition: self.id });
         }
     }
 

@@ -12,13 +12,10 @@ use ringdove_core::ids::{Level, PartitionId, Sequence};
 use ringdove_store::record::{self, Effect};
 
 /// Appends the destination key of each `Effect::Share` in `records` to `keys`.
-pub(super) fn note_shared(keys: &mut Vec<SharedKey>, mut records: &[u8]) {
-    while let Ok(effect) = record::decode(&mut records) {
+pub(super) fn note_shared(keys: &mut Vec<SharedKey>, records: &[u8]) {
+    for effect in record::effects(records) {
         if let Effect::Share { map, key, .. } = effect {
             keys.push((map, key.into()));
-        }
-        if records.is_empty() {
-            break;
         }
     }
 }
@@ -38,13 +35,6 @@ impl LaneState {
         }
     }
 
-    /// Records in the journal that this node is a learner of the partition, and receives the records after `after`.
-    pub(super) fn journal_learns(&mut self, partition: PartitionId, after: Sequence) {
-        if let Some(journal) = &mut self.journal {
-            journal.push(&Item::Learns { partition, after });
-        }
-    }
-
     /// Writes records that this learner has received to the journal.
     pub(super) fn journal_learned(&mut self, message: &Records<'_>) {
         if let Some(journal) = &mut self.journal {
@@ -53,31 +43,19 @@ impl LaneState {
         }
     }
 
-    /// Records in the journal that the records received as a learner are no longer valid.
-    pub(super) fn journal_unlearned(&mut self, partition: PartitionId) {
-        if let Some(journal) = &mut self.journal {
-            journal.push(&Item::Unlearned { partition });
-        }
+    /// Writes an item to the journal, if there is one.
+    pub(super) fn journal_item(&mut self, item: &Item<'_>) {
+        self.journal.iter_mut().for_each(|journal| journal.push(item));
     }
 
-    /// Records in the journal that the partition's replica was dropped or replaced.
-    pub(super) fn journal_gone(&mut self, partition: PartitionId) {
-        if let Some(journal) = &mut self.journal {
-            journal.push(&Item::Gone { partition });
-            self.compacting.take_if(|compacting| *compacting == partition);
-        }
+    /// Writes an item that ends the partition's replica, which need not be rewritten any more.
+    pub(super) fn journal_new_replica(&mut self, partition: PartitionId, item: &Item<'_>) {
+        self.journal_item(item);
+        self.compacting.take_if(|compacting| *compacting == partition);
     }
 }
 
 impl Partition {
-    /// Records in the journal that the replica starts empty.
-    pub(super) fn journal_empty(&self, lane: &mut LaneState) {
-        if let Some(journal) = &mut lane.journal {
-            journal.push(&Item::Empty { partition: self.id });
-            lane.compacting.take_if(|compacting| *compacting == self.id);
-        }
-    }
-
     /// Writes the replica's commit position to the journal if that position has changed.
     pub(crate) fn journal_commit(&mut self, lane: &mut LaneState) {
         let (Some(journal), Some(replica)) = (&mut lane.journal, &mut self.replica) else { return };
@@ -105,12 +83,8 @@ impl Partition {
             return;
         }
         for group in replica.tail.groups() {
-            journal.push(&Item::Uncommitted {
-                partition,
-                first: group.first,
-                count: group.count,
-                records: &group.records,
-            });
+            let (first, count, records) = (group.first, group.count, &group.records);
+            journal.push(&Item::Uncommitted { partition, first, count, records });
         }
         if let Role::Primary(primary) = &self.role {
             for (first, records) in primary.unsent_records(replica) {
@@ -129,12 +103,10 @@ impl Partition {
             lane.free_lazily(old.shard);
         }
         replica.is_saved = lane.journal.is_none();
-        if let Some(journal) = &mut lane.journal {
-            journal.push(&match keeps_old || replica.kept.is_some() {
-                true => Item::Replaced { partition: self.id },
-                false => Item::Gone { partition: self.id },
-            });
-            lane.compacting.take_if(|compacting| *compacting == self.id);
+        if !replica.is_saved {
+            let (partition, is_replaced) = (self.id, keeps_old || replica.kept.is_some());
+            let item = if is_replaced { Item::Replaced { partition } } else { Item::Gone { partition } };
+            lane.journal_new_replica(partition, &item);
             lane.unsaved.push_back(self.id);
         } else {
             replica.kept = None;

@@ -34,7 +34,7 @@ pub use transactions::{LockFigures, TransactionId};
 use super::handover::Handover;
 use super::persistence::note_shared;
 use super::{Partition, Replica, Role};
-use crate::context::{LaneState, Queue, Release, ReleaseCondition};
+use crate::context::{LaneState, NodeView, Queue, Release, ReleaseCondition};
 use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
 use pending::Pending;
@@ -121,6 +121,8 @@ pub(super) struct Context<'a> {
     pub replica: &'a mut Replica,
     pub id: PartitionId,
     pub epoch: Epoch,
+    /// See [`Partition::is_sealed`].
+    pub is_sealed: bool,
 }
 
 impl Context<'_> {
@@ -186,10 +188,11 @@ impl Partition {
         &'a mut self,
         lane: &'a mut LaneState,
     ) -> Option<(&'a mut Primary, Context<'a>)> {
+        let is_sealed: bool = self.is_sealed();
         let (Role::Primary(primary), Some(replica)) = (&mut self.role, &mut self.replica) else {
             return None;
         };
-        Some((primary, Context { lane, replica, id: self.id, epoch: self.epoch }))
+        Some((primary, Context { lane, replica, id: self.id, epoch: self.epoch, is_sealed }))
     }
 
     /// Executes an operation; this node must be the primary. It times out at `deadline_us`.
@@ -202,7 +205,6 @@ impl Partition {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Executed {
-        let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else {
             return Executed::NotNow(WaitReason::NoPrimary);
         };
@@ -211,16 +213,16 @@ impl Partition {
             || op.spec.flags.has_any(Flags::SCRIPT | Flags::DISTRIBUTED)
         {
             if op.spec.flags.has(Flags::DISTRIBUTED) {
-                return self.execute_step(lane, op, (reply_to, deadline_us), out);
+                return primary.execute_step(&mut cx, op, (reply_to, deadline_us), out);
             }
             if let Some(reason) = primary.lock_in_the_way(&mut cx, op) {
                 return Executed::NotNow(reason);
             }
             if primary.has_paused_script() || op.spec.flags.has(Flags::SCRIPT) {
-                return self.execute_script(lane, op, (reply_to, deadline_us), out);
+                return primary.execute_script(&mut cx, op, (reply_to, deadline_us), out);
             }
         }
-        if is_sealed {
+        if cx.is_sealed {
             return Executed::NotNow(WaitReason::Failover);
         }
         if op.spec.flags.has(Flags::PLAIN_READ) && primary.read_at_once(&mut cx, op, out) {
@@ -299,6 +301,27 @@ impl Partition {
                     || (follower.is_attached()
                         && (follower.acked < replica.last || follower.commit_sent < replica.commit))
             })
+    }
+}
+
+/// What the commands know about a partition in an epoch. `sequence` is that of the next record.
+#[inline(always)]
+pub(super) fn keyspace_context(
+    view: &NodeView,
+    (partition, epoch): (PartitionId, Epoch),
+    sequence: Sequence,
+    entropy: u64,
+) -> KeyspaceContext<'_> {
+    KeyspaceContext {
+        now: view.now,
+        partition,
+        partition_count: view.table.settings.partitions,
+        entropy,
+        token: FencingToken { incarnation: view.table.incarnation, epoch, sequence },
+        maps: &view.table.maps,
+        places: &view.table.places,
+        limits: view.config.limits,
+        level: view.table.level,
     }
 }
 
@@ -641,23 +664,9 @@ impl Primary {
         cx: &mut Context<'_>,
         run: impl FnOnce(&mut Keyspace<'_>) -> R,
     ) -> (usize, R) {
-        let &mut Context { ref mut lane, ref mut replica, id: partition, epoch } = cx;
+        let &mut Context { ref mut lane, ref mut replica, id: partition, epoch, .. } = cx;
         let entropy = lane.random();
-        let context = KeyspaceContext {
-            now: lane.view.now,
-            partition,
-            partition_count: lane.view.table.settings.partitions,
-            entropy,
-            token: FencingToken {
-                incarnation: lane.view.table.incarnation,
-                epoch,
-                sequence: replica.last.next(),
-            },
-            maps: &lane.view.table.maps,
-            places: &lane.view.table.places,
-            limits: lane.view.config.limits,
-            level: lane.view.table.level,
-        };
+        let context = keyspace_context(&lane.view, (partition, epoch), replica.last.next(), entropy);
         let log = if self.has_subscribers() {
             self.log.set_sharing(self.may_share(lane));
             &mut self.log
@@ -715,11 +724,11 @@ impl Primary {
         if logged == 0 {
             return false;
         }
-        let &mut Context { ref mut lane, ref mut replica, id, epoch } = cx;
+        let &mut Context { ref mut lane, ref mut replica, id, epoch, .. } = cx;
         replica.last = Sequence(replica.last.0 + logged as u64);
         let is_alone = !self.has_subscribers();
+        let log = if is_alone { &mut lane.lone_log } else { &mut self.log };
         if let Some(journal) = &mut lane.journal {
-            let log = if is_alone { &mut lane.lone_log } else { &mut self.log };
             let (first, from) = (Sequence(replica.last.0 - logged as u64 + 1), log.count() - logged);
             journal.operation(id, epoch, first, log, from);
             if lane.compacting == Some(id) {
@@ -727,10 +736,9 @@ impl Primary {
             }
         }
         if lane.view.reported.writes {
-            lane.outbox.report_writes(id, if is_alone { &lane.lone_log } else { &self.log }, logged, by);
+            lane.outbox.report_writes(id, log, logged, by);
         }
         if let Some(blocked) = &mut self.blocked {
-            let log = if is_alone { &lane.lone_log } else { &self.log };
             log.hashes_since(log.count() - logged).for_each(|key| blocked.note_written(key));
         }
         if self.followers.iter().all(|follower| !follower.is_attached())

@@ -8,7 +8,7 @@
 //! the primary.
 
 use super::snapshot::Reader;
-use super::{Partition, Replica, Role, apply_effect};
+use super::{Partition, Replica, Role};
 use crate::context::LaneState;
 use crate::controller::{Held, Report};
 use crate::journal::Item;
@@ -19,7 +19,7 @@ use ringdove_store::record;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The progress of an incoming delta (the writes that the local replica has missed).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeltaReceiver {
     from: NodeId,
     next: u32,
@@ -121,10 +121,10 @@ impl Partition {
             return lane.outbox.report(Report::Merged { partition: self.id, epoch, learner: to });
         }
         let now_us = lane.view.now.mono_us;
-        let continues = self.delta_sender.as_ref().is_some_and(|delta_sender| {
-            let awaits_turn: bool = !delta_sender.ended && delta_sender.unacked.is_empty();
-            (delta_sender.epoch, delta_sender.to) == (epoch, to)
-                && (awaits_turn || now_us < delta_sender.progress_us + REPEAT_US)
+        let continues = self.delta_sender.as_ref().is_some_and(|sender| {
+            let awaits_turn: bool = !sender.ended && sender.unacked.is_empty();
+            (sender.epoch, sender.to) == (epoch, to)
+                && (awaits_turn || now_us < sender.progress_us + REPEAT_US)
         });
         if continues {
             return self.pump_delta(lane, to);
@@ -149,54 +149,43 @@ impl Partition {
     pub(super) fn pump_delta(&mut self, lane: &mut LaneState, node: NodeId) {
         let prefix_of: Option<Epoch> =
             (node == lane.view.me && self.holds_prefix(lane)).then_some(self.epoch);
-        let Some(delta_sender) = self.delta_sender.as_mut().filter(|delta_sender| delta_sender.to == node)
-        else {
+        let Some(sender) = self.delta_sender.as_mut().filter(|sender| sender.to == node) else {
             return;
         };
         let Some(staging) = &self.staging else { return };
-        let (partition, epoch, me) = (self.id, delta_sender.epoch, lane.view.me);
-        while !delta_sender.ended {
+        let (partition, epoch, me) = (self.id, sender.epoch, lane.view.me);
+        while !sender.ended {
             if node != me && !lane.snapshots.may_send_delta(node, partition) {
                 return;
             }
-            let mut records = delta_sender.changes.pop_front().unwrap_or_default();
-            if delta_sender.changes.is_empty() {
+            let mut records = sender.changes.pop_front().unwrap_or_default();
+            if sender.changes.is_empty() {
                 let part_bytes = lane.view.config.chunk_bytes;
-                staging.delta_entries(&lane.memory.arena, &mut delta_sender.reader, part_bytes, &mut records);
-                delta_sender.ended = delta_sender.reader.is_at_end();
+                staging.delta_entries(&lane.memory.arena, &mut sender.reader, part_bytes, &mut records);
+                sender.ended = sender.reader.is_at_end();
             }
             let mut dedup = Vec::new();
-            let end = delta_sender.ended.then(|| {
+            let end = sender.ended.then(|| {
                 staging.replica.dedup.encode(&mut dedup);
                 DeltaEnd { last: staging.replica.last, clock: staging.replica.hlc.last(), dedup: &dedup }
             });
-            let (number, crc) = (delta_sender.next, crc32fast::hash(&records));
-            delta_sender.next += 1;
+            let (number, crc) = (sender.next, crc32fast::hash(&records));
+            sender.next += 1;
             if node == me {
                 let part = DeltaPart { number, crc, records: &records, end };
-                merge_into(
-                    (partition, prefix_of),
-                    &mut self.replica,
-                    &mut self.delta_receiver,
-                    lane,
-                    me,
-                    part,
-                );
+                let (replica, receiver) = (&mut self.replica, &mut self.delta_receiver);
+                merge_into((partition, prefix_of), replica, receiver, lane, me, part);
                 continue;
             }
             let bytes = records.len() + end.map_or(0, |end| end.dedup.len());
-            if delta_sender.unacked.is_empty() {
-                delta_sender.progress_us = lane.view.now.mono_us;
+            if sender.unacked.is_empty() {
+                sender.progress_us = lane.view.now.mono_us;
             }
-            delta_sender.unacked.insert(number, bytes);
+            sender.unacked.insert(number, bytes);
             lane.snapshot_sent(node, bytes, bytes);
             lane.mark_for_tick(partition);
-            let records = &records[..];
-            lane.outbox.send_bulk(
-                node,
-                bytes,
-                &Message::Delta { partition, epoch, number, crc, records, end },
-            );
+            let message = Message::Delta { partition, epoch, number, crc, records: &records, end };
+            lane.outbox.send_bulk(node, bytes, &message);
         }
         if node == me {
             self.delta_sender = None;
@@ -207,12 +196,12 @@ impl Partition {
 
     /// Handles the acknowledgement of a delta part, which frees room in the send window.
     pub fn delta_acked(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, number: u32) {
-        let Some(delta_sender) = &mut self.delta_sender else { return };
-        if (delta_sender.to, delta_sender.epoch) != (from, epoch) {
+        let Some(sender) = &mut self.delta_sender else { return };
+        if (sender.to, sender.epoch) != (from, epoch) {
             return;
         }
-        if let Some(bytes) = delta_sender.unacked.remove(&number) {
-            delta_sender.progress_us = lane.view.now.mono_us;
+        if let Some(bytes) = sender.unacked.remove(&number) {
+            sender.progress_us = lane.view.now.mono_us;
             lane.snapshots.release_window(from, bytes);
             self.pump_delta(lane, from);
         }
@@ -220,18 +209,16 @@ impl Partition {
 
     /// Bytes of a delta sent and not yet acknowledged.
     pub fn delta_in_flight_bytes(&self) -> usize {
-        self.delta_sender.as_ref().map_or(0, |delta_sender| delta_sender.unacked.values().sum())
+        self.delta_sender.as_ref().map_or(0, |sender| sender.unacked.values().sum())
     }
 
     /// Abandons a delta that has stalled and that the controller no longer orders. Otherwise its unacknowledged
     /// parts would occupy the send window and block all snapshots to that node.
     pub fn tick_delta_sender(&mut self, lane: &mut LaneState) {
-        let Some(delta_sender) =
-            self.delta_sender.as_ref().filter(|delta_sender| !delta_sender.unacked.is_empty())
-        else {
+        let Some(sender) = self.delta_sender.as_ref().filter(|sender| !sender.unacked.is_empty()) else {
             return;
         };
-        match lane.view.now.mono_us < delta_sender.progress_us + lane.view.config.snapshot_timeout_us {
+        match lane.view.now.mono_us < sender.progress_us + lane.view.config.snapshot_timeout_us {
             true => lane.mark_for_tick(self.id),
             false => self.drop_delta_sender(lane),
         }
@@ -239,8 +226,8 @@ impl Partition {
 
     /// Stops sending a delta.
     pub(super) fn drop_delta_sender(&mut self, lane: &mut LaneState) {
-        if let Some(delta_sender) = self.delta_sender.take() {
-            lane.snapshots.release_window(delta_sender.to, delta_sender.unacked.values().sum());
+        if let Some(sender) = self.delta_sender.take() {
+            lane.snapshots.release_window(sender.to, sender.unacked.values().sum());
         }
     }
 
@@ -260,10 +247,8 @@ impl Partition {
             lane.stats.refused.sender += 1;
             return;
         }
-        let next = self
-            .delta_receiver
-            .filter(|delta_receiver| delta_receiver.from == from)
-            .map_or(0, |delta_receiver| delta_receiver.next);
+        let next =
+            self.delta_receiver.filter(|receiver| receiver.from == from).map_or(0, |receiver| receiver.next);
         self.early_parts.retain(|_, part| part.from == from);
         if part.number > next {
             let kept_bytes: usize = self.early_parts.values().map(|part| part.records.len()).sum();
@@ -277,7 +262,7 @@ impl Partition {
             return;
         }
         self.take_delta(lane, from, epoch, part);
-        while let Some(number) = self.delta_receiver.map(|delta_receiver| delta_receiver.next)
+        while let Some(number) = self.delta_receiver.map(|receiver| receiver.next)
             && let Some(EarlyPart { crc, records, end, dedup, .. }) = self.early_parts.remove(&number)
         {
             let end = end.map(|(last, clock)| DeltaEnd { last, clock, dedup: &dedup });
@@ -290,19 +275,13 @@ impl Partition {
         let number = part.number;
         let prefix_of: Option<Epoch> = self.holds_prefix(lane).then_some(self.epoch);
         // A repeated delta is not applied, because the partition may continue from this replica at any moment.
+        let receiver: &mut Option<DeltaReceiver> = &mut self.delta_receiver;
         let merged = match self.merged_from.contains(&from) {
             true => {
-                self.delta_receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
+                *receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
                 Some(part.end.is_some())
             }
-            false => merge_into(
-                (self.id, prefix_of),
-                &mut self.replica,
-                &mut self.delta_receiver,
-                lane,
-                from,
-                part,
-            ),
+            false => merge_into((self.id, prefix_of), &mut self.replica, receiver, lane, from, part),
         };
         let Some(ended) = merged else { return };
         lane.outbox.send(from, &Message::DeltaAck { partition: self.id, epoch, number });
@@ -352,12 +331,8 @@ impl Replica {
 
     /// Applies a learner's changes, which are newer than every acknowledged write in this replica.
     pub(super) fn delta(&mut self, lane: &mut LaneState, id: PartitionId, records: &[u8]) {
-        let Replica { shard, hlc, dedup, .. } = self;
-        let mut rest = records;
-        while !rest.is_empty() {
-            let Ok(effect) = record::decode(&mut rest) else { break };
-            apply_effect(shard, hlc, dedup, &mut lane.memory.arena, lane.view.now, &effect);
-        }
+        record::effects(records)
+            .for_each(|effect| self.apply_effect(&mut lane.memory.arena, lane.view.now, &effect));
         if let Some(journal) = lane.journal.as_mut().filter(|_| !records.is_empty()) {
             journal.push(&Item::inconsistent(id, self.last));
             journal.push(&Item::Entries { partition: id, as_of: self.last, records });
@@ -370,28 +345,21 @@ impl Replica {
 fn merge_into(
     (id, prefix_of): (PartitionId, Option<Epoch>),
     replica: &mut Option<Replica>,
-    delta_receiver: &mut Option<DeltaReceiver>,
+    receiver: &mut Option<DeltaReceiver>,
     lane: &mut LaneState,
     from: NodeId,
     DeltaPart { number, crc, records, end }: DeltaPart<'_>,
 ) -> Option<bool> {
     let replica = replica.as_mut()?;
     if number == 0 {
-        *delta_receiver = Some(DeltaReceiver { from, next: 0 });
+        *receiver = Some(DeltaReceiver { from, next: 0 });
     }
-    let next = DeltaReceiver { from, next: number };
-    if !delta_receiver
-        .is_some_and(|delta_receiver| delta_receiver.from == next.from && delta_receiver.next == next.next)
-    {
+    if *receiver != Some(DeltaReceiver { from, next: number }) {
         // An earlier part is missing. The controller will order the whole delta again.
         return None;
     }
-    if crc32fast::hash(records) != crc {
-        lane.stats.refused.malformed += 1;
-        return None;
-    }
     let dedup = end.map(|end| DedupTable::decode(end.dedup, DedupLimits::default()));
-    if !decodes(records) || matches!(dedup, Some(Err(_))) {
+    if crc32fast::hash(records) != crc || record::count(records).is_none() || matches!(dedup, Some(Err(_))) {
         lane.stats.refused.malformed += 1;
         return None;
     }
@@ -399,21 +367,10 @@ fn merge_into(
         replica.begin_delta(prefix_of);
     }
     replica.delta(lane, id, records);
-    *delta_receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
+    *receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
     let (Some(end), Some(Ok(dedup))) = (end, dedup) else { return Some(false) };
     replica.finish_delta(lane, id, (end.last, end.clock), &dedup);
     Some(true)
-}
-
-/// Whether `records` consists of valid records only.
-fn decodes(records: &[u8]) -> bool {
-    let mut rest = records;
-    while !rest.is_empty() {
-        if record::decode(&mut rest).is_err() {
-            return false;
-        }
-    }
-    true
 }
 
 #[cfg(test)]
@@ -440,14 +397,14 @@ mod tests {
         let mut dedup = Vec::new();
         learner.encode(&mut dedup);
         let end = DeltaEnd { last: Sequence(9), clock: Version(7), dedup: &dedup };
-        let (mut eligible, mut delta_receiver) = (Some(replica), None);
+        let (mut eligible, mut receiver) = (Some(replica), None);
         for _again in 0..2 {
-            let part = |delta_receiver: &mut _, eligible: &mut _, lane: &mut _, number, end| {
+            let part = |receiver: &mut _, eligible: &mut _, lane: &mut _, number, end| {
                 let part = DeltaPart { number, crc: crc32fast::hash(&[]), records: &[], end };
-                merge_into((PartitionId(0), None), eligible, delta_receiver, lane, NodeId(2), part)
+                merge_into((PartitionId(0), None), eligible, receiver, lane, NodeId(2), part)
             };
-            assert_eq!(part(&mut delta_receiver, &mut eligible, &mut lane, 0, None), Some(false));
-            assert_eq!(part(&mut delta_receiver, &mut eligible, &mut lane, 1, Some(end)), Some(true));
+            assert_eq!(part(&mut receiver, &mut eligible, &mut lane, 0, None), Some(false));
+            assert_eq!(part(&mut receiver, &mut eligible, &mut lane, 1, Some(end)), Some(true));
         }
         let replica = eligible.expect("it is kept");
         assert_eq!(replica.last, Sequence(9));

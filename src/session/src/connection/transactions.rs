@@ -385,7 +385,7 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
-        transaction::check_watched(args.len() - 1)?;
+        self.session.check_watched(args.len() - 1)?;
         // A key that is already watched keeps its earlier version.
         let keys: Vec<&[u8]> = args[1..].iter().filter(|key| !self.session.watches(key)).copied().collect();
         let Some(first) = keys.first() else {

@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, NodeSpec};
 use crate::counts::counts;
 use crate::terms::{Clocks, FaultMode, JUMP_MS_MAX, Terms};
 use ringdove_core::ids::NodeId;
-use ringdove_core::table::{MemberStatus, Table};
+use ringdove_core::table::{MemberStatus, Table, TableChange};
 
 /// The maximum number of nodes that are alive at once.
 const NODES_MAX: usize = 7;
@@ -410,7 +410,9 @@ fn may_lose(cluster: &Cluster, victims: &[NodeId]) -> bool {
         });
     let writable = is_writable_without(cluster, victims) || !table.ever_three;
     let decides = has_majority_without(cluster, victims) || may_take_over;
-    !victims.is_empty() && live.len() > victims.len() && copied && writable && decides
+    // A replica is lost once its removal is proposed, because nothing can withdraw a proposal.
+    let loses_replica = cluster.proposals().any(|change| matches!(change, TableChange::RemoveLagging { .. }));
+    !victims.is_empty() && live.len() > victims.len() && copied && !loses_replica && writable && decides
 }
 
 /// Whether a majority of the voters remains.

@@ -2,7 +2,7 @@
 //!
 //! A flush reaches the partitions at different times. Meanwhile, a transaction could move a value from a partition that
 //! is not flushed yet to one that is. Each part of a flush therefore leaves the same mark in its partition, and a
-//! transaction only commits if all its partitions have the same mark. Marks count for a limited time, because a flush
+//! transaction only commits if all its partitions have the same marks. Marks count for a limited time, because a flush
 //! may have failed in some partitions.
 
 use ringdove_core::ids::{MapId, Version};
@@ -10,18 +10,21 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::number::parse_integer;
 use ringdove_store::record::Effect;
 use ringdove_store::{EntryKind, Keyspace};
+use std::collections::BTreeSet;
 
 /// The word that precedes a mark among the arguments of a flush.
 const WORD: &[u8] = b"MARK";
 /// The number of low bits that tell the flushes of one millisecond apart.
 const RANDOM_BITS: u32 = 16;
+/// A partition keeps this many of the highest marks, because flushes may overlap.
+const MARKS_MAX: usize = 16;
 
 /// Identifies a flush. A later flush has a higher mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FlushMark(pub u64);
 
 impl FlushMark {
-    /// The key of the mark in [`MapId::TRANSACTIONS`].
+    /// The key of the marks in [`MapId::TRANSACTIONS`].
     pub const KEY: &[u8] = b"f";
 
     /// The mark of a flush that begins now.
@@ -51,26 +54,35 @@ impl FlushMark {
         }
     }
 
-    /// The mark of a partition, if it has one.
-    pub fn of(keys: &Keyspace<'_>) -> Option<FlushMark> {
-        let bytes: &[u8] =
-            keys.look(KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY))?.value.whole_string()?;
-        Some(FlushMark(u64::from_le_bytes(bytes.try_into().ok()?)))
+    /// The marks of a partition, in ascending order.
+    pub fn all(keys: &Keyspace<'_>) -> Vec<FlushMark> {
+        let entry = keys.look(KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY));
+        let bytes: &[u8] = entry.and_then(|entry| entry.value.whole_string()).unwrap_or_default();
+        bytes.as_chunks().0.iter().map(|&mark| FlushMark(u64::from_le_bytes(mark))).collect()
     }
 
-    /// Removes and returns the mark of a partition.
-    pub fn remove(keys: &mut Keyspace<'_>) -> Option<FlushMark> {
-        let mark: FlushMark = FlushMark::of(keys)?;
-        keys.apply_stored(Effect::Delete {
-            map: MapId::TRANSACTIONS,
-            key: FlushMark::KEY,
-            version: Version(0),
-        });
-        Some(mark)
+    /// Removes the marks of a partition if none of them is within `ms` of now.
+    pub fn forget_after(keys: &mut Keyspace<'_>, ms: u64) {
+        if !FlushMark::all(keys).iter().any(|mark| mark.is_within(ms, keys.now_ms())) {
+            FlushMark::take_all(keys);
+        }
     }
 
-    pub(in crate::command) fn store(self, keys: &mut Keyspace<'_>) {
-        let (map, key, value) = (MapId::TRANSACTIONS, FlushMark::KEY, &self.0.to_le_bytes());
+    /// Removes and returns the marks of a partition.
+    pub(in crate::command) fn take_all(keys: &mut Keyspace<'_>) -> Vec<FlushMark> {
+        let (marks, map, key) = (FlushMark::all(keys), MapId::TRANSACTIONS, FlushMark::KEY);
+        if !marks.is_empty() {
+            keys.apply_stored(Effect::Delete { map, key, version: Version(0) });
+        }
+        marks
+    }
+
+    /// Stores this mark together with the `earlier` ones. The result does not depend on the order of the flushes.
+    pub(in crate::command) fn store(self, earlier: Vec<FlushMark>, keys: &mut Keyspace<'_>) {
+        let marks: BTreeSet<FlushMark> = earlier.into_iter().chain([self]).collect();
+        let kept = marks.iter().skip(marks.len().saturating_sub(MARKS_MAX));
+        let value: &Vec<u8> = &kept.flat_map(|mark| mark.0.to_le_bytes()).collect();
+        let (map, key) = (MapId::TRANSACTIONS, FlushMark::KEY);
         keys.apply_stored(Effect::Put {
             map,
             key,

@@ -236,10 +236,10 @@ fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Re
         [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
         _ => return Err(CommandError::Syntax),
     }
-    // Without the earlier mark, the map may be the only one, which is much quicker to clear.
-    let earlier: Option<FlushMark> = mark.and_then(|_| FlushMark::remove(e.keys));
+    // Without the earlier marks, the map may be the only one, which is much quicker to clear.
+    let marks: Option<(FlushMark, Vec<FlushMark>)> = mark.map(|mark| (mark, FlushMark::take_all(e.keys)));
     maps.into_iter().for_each(|map| e.keys.clear(map));
-    mark.max(earlier).into_iter().for_each(|mark| mark.store(e.keys));
+    marks.into_iter().for_each(|(mark, earlier)| mark.store(earlier, e.keys));
     e.reply.ok();
     Ok(())
 }

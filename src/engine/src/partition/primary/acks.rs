@@ -149,7 +149,7 @@ impl Partition {
     /// Commits the records that the whole ack set (the in-sync replicas and attached learners) has, and releases the
     /// replies that waited for them.
     pub(in crate::partition) fn advance_commit(&mut self, lane: &mut LaneState) {
-        if self.promised > self.epoch {
+        if self.is_sealed() {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
@@ -170,7 +170,7 @@ impl Primary {
     /// Handles a follower's report that it lacks the records from `expected` on.
     fn fill_gap(&mut self, cx: &mut Context<'_>, index: usize, expected: Sequence) {
         let sent_last = self.sent_last(cx.replica);
-        let Context { lane, replica, id: partition, epoch } = cx;
+        let Context { lane, replica, id: partition, epoch, .. } = cx;
         let (partition, epoch) = (*partition, *epoch);
         let follower = &mut self.followers[index];
         let node = follower.node;

@@ -249,7 +249,7 @@ fn again_us(lane: &LaneState, deadline_us: u64, retry: Recheck) -> u64 {
 impl Partition {
     /// Retries the blocked operations whose timers have expired.
     pub(super) fn tick_blocked(&mut self, lane: &mut LaneState) {
-        if self.promised > self.epoch || self.paused_script().is_some() {
+        if self.is_sealed() || self.paused_script().is_some() {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
@@ -266,11 +266,10 @@ impl Partition {
     /// Handles the confirmation from `node` that the client of its operation `id` is still waiting. Returns false if
     /// that operation is not blocked here.
     pub fn claim(&mut self, lane: &mut LaneState, node: NodeId, id: u64) -> bool {
-        let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return false };
         let now_us = cx.lane.view.now.mono_us;
         let waits = primary.blocked.as_mut().is_some_and(|blocked| blocked.claim(node, id, now_us));
-        if waits && !is_sealed && !primary.has_paused_script() {
+        if waits && !cx.is_sealed && !primary.has_paused_script() {
             primary.serve(&mut cx);
         }
         waits

@@ -69,7 +69,7 @@ impl Partition {
         self.evict_with(lane, |keys, is_locked| keys.trim_maps(is_locked));
     }
 
-    /// Deletes the mark of a flush once no transaction heeds it any more.
+    /// Deletes the marks of flushes once no transaction heeds them any more.
     pub fn forget_flush(&mut self, lane: &mut LaneState) {
         let has_entries: bool = self
             .replica
@@ -77,11 +77,7 @@ impl Partition {
             .is_some_and(|it| !it.shard.is_paused() && it.shard.len_of(MapId::TRANSACTIONS) > 0);
         let Some((primary, mut cx)) = self.as_writable_primary(lane).filter(|_| has_entries) else { return };
         let kept_ms: u64 = cx.lane.view.config.op_timeout_us / 1_000 + 1_000;
-        let (logged, _) = primary.with_keyspace(&mut cx, |keys| {
-            FlushMark::of(keys)
-                .filter(|mark| !mark.is_within(kept_ms, keys.now_ms()))
-                .and_then(|_| FlushMark::remove(keys))
-        });
+        let (logged, ()) = primary.with_keyspace(&mut cx, |keys| FlushMark::forget_after(keys, kept_ms));
         primary.account_as_housekeeping(&mut cx, logged);
     }
 

@@ -5,7 +5,7 @@ use crate::partition::snapshot::SnapshotSender;
 use ringdove_core::ids::{NodeId, Sequence, TableVersion};
 
 /// Another replica of the partition, as its primary sees it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Follower {
     /// The node.
     pub node: NodeId,
@@ -41,7 +41,7 @@ pub struct Follower {
 
 /// A follower's progress towards being in sync. A learner passes through all stages in order, but its snapshot can
 /// restart at any time before it is complete.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub enum Stage {
     /// A learner that was asked to attach (to start receiving records), and acknowledges nothing yet.
     Attaching(Box<SnapshotSender>),
@@ -51,13 +51,14 @@ pub enum Stage {
     /// lists the learner as in sync.
     Complete(Box<SnapshotSender>),
     /// Listed as in sync in the partition table.
+    #[default]
     InSync,
 }
 
 impl Stage {
     /// Moves a learner to the next stage, up to `Complete`.
     pub(in crate::partition) fn advance(&mut self) {
-        *self = match std::mem::replace(self, Stage::InSync) {
+        *self = match std::mem::take(self) {
             Stage::Attaching(sending) => Stage::Copying(sending),
             Stage::Copying(sending) | Stage::Complete(sending) => Stage::Complete(sending),
             Stage::InSync => Stage::InSync,
@@ -74,22 +75,7 @@ impl Follower {
 
     /// Creates an in-sync follower that has every record up to `acked`, and will be sent the records after `sent`.
     pub(super) fn in_sync(node: NodeId, acked: Sequence, sent: Sequence, now_us: u64) -> Follower {
-        Follower {
-            node,
-            stage: Stage::InSync,
-            since: TableVersion(0),
-            attempt: 0,
-            acked,
-            sent,
-            progress_us: now_us,
-            lagging_since_us: None,
-            lacks_table: None,
-            is_busy: false,
-            probed_us: 0,
-            sent_again_for: TableVersion(0),
-            commit_sent: Sequence(0),
-            confirmed: 0,
-        }
+        Follower { node, acked, sent, progress_us: now_us, ..Follower::default() }
     }
 
     /// Creates a learner that has no records yet. `since` is the table version that added the learner.
@@ -157,9 +143,7 @@ impl Follower {
         }
         learned
     }
-}
 
-impl Follower {
     /// Releases the send window that the follower's snapshot occupies, if the follower has one.
     pub(in crate::partition) fn abandon_snapshot(&self, lane: &mut LaneState) {
         if let Some(sending) = self.sending() {

@@ -13,7 +13,7 @@ impl Partition {
     /// The reason why this node cannot serve all operations on the partition; `None` if it can.
     pub fn obstacle(&self, lane: &LaneState) -> Option<WaitReason> {
         match &self.role {
-            Role::Primary(_) if self.promised > self.epoch => Some(WaitReason::Failover),
+            Role::Primary(_) if self.is_sealed() => Some(WaitReason::Failover),
             Role::Primary(primary) if primary.handover.is_some() => Some(WaitReason::Handover),
             Role::Primary(primary) if !primary.leased(lane) => Some(WaitReason::NoPrimary),
             Role::Primary(primary) => primary.is_short(lane).then_some(WaitReason::NoReplicas),
@@ -26,9 +26,8 @@ impl Partition {
         &'a mut self,
         lane: &'a mut LaneState,
     ) -> Option<(&'a mut Primary, Context<'a>)> {
-        let is_sealed = self.promised > self.epoch;
         let (primary, cx) = self.as_primary(lane)?;
-        let may = !is_sealed
+        let may = !cx.is_sealed
             && primary.obstacle_to_logging(cx.lane, false).is_none_or(|reason| {
                 reason == WaitReason::NoPrimary && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
             })

@@ -70,7 +70,6 @@ impl Partition {
         is_new_epoch: bool,
     ) {
         let absent_since_us = self.absences.first_us();
-        let is_sealed = self.promised > self.epoch;
         let mut earlier_leases = self.earlier_leases.clone();
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.replaceable = !assignment.eligible.is_empty();
@@ -102,7 +101,7 @@ impl Partition {
             primary.follow_in_sync(&mut cx, node);
         }
         for &node in assignment.learners.iter().filter(|node| **node != me) {
-            primary.follow_learner(&mut cx, node, assignment, is_sealed, is_new_epoch);
+            primary.follow_learner(&mut cx, node, assignment, is_new_epoch);
         }
         self.advance_commit(lane);
         self.advance_handover(lane);
@@ -151,13 +150,11 @@ impl Primary {
             assignment.isr.contains(&follower.node)
                 || (!follower.is_in_sync() && assignment.attachment(follower.node) == Some(follower.since))
         };
-        self.followers.retain(|follower| {
-            let stays = stays(follower);
-            if !stays {
-                follower.abandon_snapshot(lane);
-            }
-            stays
-        });
+        self.followers
+            .iter()
+            .filter(|follower| !stays(follower))
+            .for_each(|follower| follower.abandon_snapshot(lane));
+        self.followers.retain(|follower| stays(follower));
         replica.divergence.retain(|node, _| !assignment.isr.contains(node));
     }
 
@@ -186,14 +183,13 @@ impl Primary {
         cx: &mut Context<'_>,
         node: NodeId,
         assignment: &Assignment,
-        is_sealed: bool,
         is_new_epoch: bool,
     ) {
         if self.follower_index(node).is_some() {
             return;
         }
         let shared = Shared::uncommitted(cx.replica);
-        if is_sealed && shared.is_some() {
+        if cx.is_sealed && shared.is_some() {
             // The learner would need extra records with the elements of renamed or copied collections. A primary that
             // has promised a later epoch cannot log any, so the primary of that epoch adds the learner.
             return;

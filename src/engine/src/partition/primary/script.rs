@@ -136,32 +136,6 @@ pub(super) struct SnapshotShare {
 }
 
 impl Partition {
-    /// Executes an operation that runs scripts, or any operation while a script is paused.
-    #[inline(never)]
-    pub(super) fn execute_script(
-        &mut self,
-        lane: &mut LaneState,
-        op: &Op<'_>,
-        request: (ReplyTo, u64),
-        out: &mut Vec<u8>,
-    ) -> Executed {
-        let is_sealed = self.promised > self.epoch;
-        let Some((primary, mut cx)) = self.as_primary(lane) else {
-            return Executed::NotNow(WaitReason::NoPrimary);
-        };
-        if primary.has_paused_script() {
-            let reads = cx.lane.view.config.mutation.is(Mutant::ReadDuringScript)
-                && op.spec.flags.has(Flags::PLAIN_READ)
-                && primary.read_at_once(&mut cx, op, out);
-            return if reads { Executed::Done } else { WAIT };
-        }
-        if is_sealed {
-            Executed::NotNow(WaitReason::Failover)
-        } else {
-            primary.start_script(&mut cx, op, request, out)
-        }
-    }
-
     /// Gives the paused script a turn: runs its next slice, and answers its operation if the script ends.
     pub(crate) fn continue_script(&mut self, lane: &mut LaneState) -> Option<ScriptJob> {
         let (primary, mut cx) = self.as_primary(lane)?;
@@ -240,14 +214,24 @@ impl Primary {
         self.script.is_some()
     }
 
-    fn start_script(
+    /// Executes an operation that runs scripts, or any operation while a script is paused.
+    #[inline(never)]
+    pub(super) fn execute_script(
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
         (reply_to, deadline_us): (ReplyTo, u64),
         out: &mut Vec<u8>,
     ) -> Executed {
-        if let Some(reason) = self.obstacle_to(cx, op) {
+        if self.has_paused_script() {
+            let reads = cx.lane.view.config.mutation.is(Mutant::ReadDuringScript)
+                && op.spec.flags.has(Flags::PLAIN_READ)
+                && self.read_at_once(cx, op, out);
+            return if reads { Executed::Done } else { WAIT };
+        }
+        if let Some(reason) =
+            cx.is_sealed.then_some(WaitReason::Failover).or_else(|| self.obstacle_to(cx, op))
+        {
             return Executed::NotNow(reason);
         }
         let view = &cx.lane.view;

@@ -2,10 +2,11 @@
 
 use super::{Context, Primary};
 use crate::context::LaneState;
-use crate::message::{Message, Records};
-use crate::partition::log::{GroupLimits, take_groups};
+use crate::message::Message;
+use crate::partition::log::{Group, GroupLimits, take_groups};
 use crate::partition::{Partition, Replica, Role};
 use crate::peers::Mark;
+use bytes::Bytes;
 use ringdove_core::ids::{Level, NodeId, Sequence};
 
 /// Number of records after which a group ends.
@@ -29,7 +30,7 @@ impl Primary {
     /// Moves the unsent records to `replica.tail`, which keeps them until they are committed. Sends them to each
     /// attached follower that has been sent all earlier records.
     pub(super) fn send_log(&mut self, cx: &mut Context<'_>) {
-        let Context { lane, replica, id, epoch } = cx;
+        let Context { lane, replica, id, epoch, .. } = cx;
         let config = &lane.view.config;
         let limits = GroupLimits {
             count: GROUP_RECORDS_MAX,
@@ -66,7 +67,7 @@ impl Primary {
         if next > sendable || cx.replica.tail.from(next).is_none() {
             return self.probe(cx, index);
         }
-        let Context { lane, replica, id, epoch } = cx;
+        let Context { lane, replica, id, epoch, .. } = cx;
         let mut bytes = 0;
         for group in replica.tail.from(next).into_iter().flatten() {
             lane.outbox.encode_records(&group.message(*id, *epoch, replica.commit));
@@ -83,19 +84,11 @@ impl Primary {
     /// Sends a follower an empty `Records` message, which checks the follower's last sequence and carries the commit
     /// position.
     pub(in crate::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
-        let &mut Context { ref mut lane, ref replica, id: partition, epoch } = cx;
+        let &mut Context { ref mut lane, ref replica, id: partition, epoch, .. } = cx;
         let (follower, fence) = (&self.followers[index], self.fence_round);
         let last = self.sent_last(replica);
-        let message = Records {
-            partition,
-            epoch,
-            first: last.next(),
-            count: 0,
-            goes_on: false,
-            commit: replica.commit,
-            records: &[],
-        };
-        lane.outbox.encode_records(&message);
+        let empty = Group { first: last.next(), count: 0, goes_on: false, records: Bytes::new() };
+        lane.outbox.encode_records(&empty.message(partition, epoch, replica.commit));
         // Before the learner has attached, its ack confirms only the epoch.
         let attempt = if follower.is_attached() { follower.attempt } else { 0 };
         let mark = Mark { partition, epoch, sequence: last, attempt, fence };

@@ -45,9 +45,7 @@ impl Primary {
     pub(super) fn mark_pending(&mut self, replica: &Replica) -> Sequence {
         let mut written: Sequence = replica.commit;
         for group in replica.tail.groups() {
-            let mut rest: &[u8] = &group.records;
-            for sequence in (group.first.0..=group.last().0).map(Sequence) {
-                let Ok(effect) = record::decode(&mut rest) else { break };
+            for (sequence, effect) in (group.first.0..).map(Sequence).zip(record::effects(&group.records)) {
                 let key = effect.key_ref();
                 let is_internal: bool = matches!(effect, Effect::Remember(_))
                     || key.as_ref().is_some_and(|key| key.map == MapId::TRANSACTIONS);

@@ -221,7 +221,7 @@ impl Partition {
             let answer = Message::MissingKeys { partition: self.id, attempt, number, hashes: &[] };
             return self.skip_chunk(lane, from, attempt, &answer);
         };
-        if !staging.is_sent_by(lane, from, attempt, self.epoch) {
+        if !staging.is_sent_by(lane, from, attempt, self.promised) {
             return;
         }
         if entries.is_empty() || !entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES) {

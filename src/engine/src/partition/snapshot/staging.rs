@@ -5,8 +5,9 @@ use super::base::{Fingerprint, Manifest};
 use super::overridden::Overridden;
 use super::source::Reader;
 use crate::context::LaneState;
+use crate::journal::Item;
 use crate::message::{AppendError, Message, Records, SnapshotVerdict};
-use crate::partition::{Kept, Partition, Replica, Role, apply_effect, check_records};
+use crate::partition::{Kept, Partition, Replica, Role, check_records};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
@@ -18,6 +19,7 @@ use ringdove_store::{Arena, EntryKind};
 use std::collections::{HashMap, VecDeque};
 
 /// A staging replica: the replica that a learner is still building.
+#[derive(Default)]
 pub struct Staging {
     /// The data received so far.
     pub replica: Replica,
@@ -123,7 +125,7 @@ impl Partition {
         self.staging = Some(Box::new(Staging::new(self.epoch, primary, attempt, after)));
         self.attachment.is_complete = false;
         self.attachment.is_prefix = !lane.view.config.mutation.is(Mutant::StandInForgets);
-        lane.journal_learns(self.id, after);
+        lane.journal_item(&Item::Learns { partition: self.id, after });
     }
 
     /// Keeps the learner's replica, whether complete or not, for a new snapshot attempt. This needs no journal item,
@@ -177,7 +179,7 @@ impl Partition {
             let answer = Message::SnapshotAck { partition: self.id, attempt, number };
             return self.skip_chunk(lane, from, attempt, &answer);
         };
-        if !staging.is_sent_by(lane, from, attempt, self.epoch) {
+        if !staging.is_sent_by(lane, from, attempt, self.promised) {
             return;
         }
         // Refuse empty chunks: they are useless, and the byte limits would not bound their number.
@@ -228,7 +230,7 @@ impl Partition {
             let verdict = replica.verdict(lane);
             return reply(lane, verdict);
         };
-        if !staging.is_sent_by(lane, from, attempt, self.epoch) {
+        if !staging.is_sent_by(lane, from, attempt, self.promised) {
             return;
         }
         if staging.replica.last != sequence {
@@ -269,26 +271,9 @@ impl Replica {
 impl Staging {
     /// Creates an empty staging replica, which receives the records after `after`.
     pub(crate) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
-        let mut replica = Replica::empty(epoch);
         // The commit position stays at 0 until the primary sends it.
-        replica.last = after;
-        Staging {
-            replica,
-            attempt,
-            primary,
-            overrides: HashMap::new(),
-            removed: HashMap::new(),
-            cleared: Vec::new(),
-            early: VecDeque::new(),
-            early_bytes: 0,
-            after,
-            first_version: None,
-            adopted: Vec::new(),
-            adopted_earlier: 0,
-            has_chunks: false,
-            has_lost: false,
-            is_journaled: true,
-        }
+        let replica = Replica { last: after, ..Replica::empty(epoch) };
+        Staging { replica, attempt, primary, after, is_journaled: true, ..Staging::default() }
     }
 
     /// The number of the attempt that this replica belongs to.
@@ -307,7 +292,8 @@ impl Staging {
     }
 
     /// Whether `node`, `attempt` and `epoch` match the snapshot being received. A message from another node or from an
-    /// abandoned attempt is counted as refused.
+    /// abandoned attempt is counted as refused. `epoch` is the promised epoch: a recovery moves reused entries back to
+    /// the old replica, so the snapshot cannot continue after a promise.
     pub(super) fn is_sent_by(&self, lane: &mut LaneState, node: NodeId, attempt: u64, epoch: Epoch) -> bool {
         if self.primary != node {
             lane.stats.refused.sender += 1;
@@ -390,26 +376,11 @@ impl Staging {
     /// Applies records to the staging replica, and remembers the changes that later chunks must not undo.
     pub(crate) fn records(&mut self, lane: &mut LaneState, message: &Records<'_>) -> Result<(), AppendError> {
         let replica = &mut self.replica;
-        if message.first > replica.last.next() {
-            return Err(AppendError::Gap(replica.last.next()));
+        if !message.continues(replica.last)? {
+            return Ok(());
         }
-        let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
-        if message.count == 0 || last <= replica.last {
-            return if message.count == 0 && last < replica.last {
-                Err(AppendError::Gap(replica.last.next()))
-            } else {
-                Ok(())
-            };
-        }
-        if message.first != replica.last.next() {
-            return Err(AppendError::Gap(replica.last.next()));
-        }
-        check_records(message.count, message.records).inspect_err(|_| {
-            lane.stats.refused.malformed += 1;
-        })?;
-        let mut rest = message.records;
-        while !rest.is_empty() {
-            let Ok(effect) = record::decode(&mut rest) else { break };
+        check_records(message.count, message.records).inspect_err(|_| lane.stats.refused.malformed += 1)?;
+        for effect in record::effects(message.records) {
             let effect = match effect {
                 // The source key may be missing here. The elements follow later in the same operation.
                 Effect::Share { map, key, version, .. } => Effect::Delete { map, key, version },
@@ -471,16 +442,9 @@ impl Staging {
                 }
                 Effect::Share { .. } | Effect::Remember(_) => {}
             }
-            apply_effect(
-                &mut replica.shard,
-                &mut replica.hlc,
-                &mut replica.dedup,
-                &mut lane.memory.arena,
-                lane.view.now,
-                &effect,
-            );
+            replica.apply_effect(&mut lane.memory.arena, lane.view.now, &effect);
         }
-        replica.last = last;
+        replica.last.0 += u64::from(message.count);
         Ok(())
     }
 
@@ -651,6 +615,17 @@ mod tests {
             );
             assert_eq!(partition.can_continue_after(Sequence(0)), can_continue, "{epoch}");
         }
+    }
+
+    /// Regression: a recovery had moved the reused entries back to the old replica when the deposed primary ended the
+    /// snapshot. The learner found its replica different, and gave up its records.
+    #[test]
+    fn a_learner_that_has_promised_a_later_epoch_keeps_its_records() {
+        let (mut lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
+        let held = partition.recovery(&mut lane, Epoch(2));
+        partition.snapshot_end(&mut lane, NodeId(1), 7, Sequence(0), 1, 1, Version(1));
+        assert!(partition.can_continue_after(Sequence(0)));
+        assert_eq!(partition.recovery(&mut lane, Epoch(2)), held);
     }
 
     /// A replica that is recovered from this learner must get both a write and its stored reply, or neither. It gets

@@ -130,11 +130,17 @@ fn other_keys_expire_while_transactions_keep_one_key_locked() {
     assert_eq!(partition.replica.as_ref().map(|replica| replica.shard.len_of(MapId(0))), Some(1));
 }
 
-/// The flush reaches the destination before the rename, and the source after it.
+/// The flush reaches the destination before the rename, and the source after it. In half of the runs, a node whose clock
+/// is ahead has just left a higher mark in both partitions.
 #[test]
 fn no_key_survives_a_flush_by_being_renamed() {
-    for (hops, is_forward) in (0..12).flat_map(|hops| [(hops, false), (hops, true)]) {
-        let mut stage = Stage::new(Mutation::default());
+    for (hops, variant) in (0..12).flat_map(|hops| (0..4).map(move |variant| (hops, variant))) {
+        let (mut stage, is_forward) = (Stage::new(Mutation::default()), variant % 2 == 0);
+        if variant >= 2 {
+            stage.cluster.step_wall_clock(stage.a.follower, 300);
+            let earlier: ConnectionId = stage.send(stage.a.follower, "FLUSHALL");
+            assert_eq!(stage.wait(earlier), "+OK");
+        }
         let (from, to) =
             if is_forward { (stage.a.clone(), stage.b.clone()) } else { (stage.b.clone(), stage.a.clone()) };
         assert_eq!(stage.ask(&format!("SET {} old", from.key)), "+OK");
@@ -163,4 +169,34 @@ fn a_transaction_does_not_run_unguarded_after_its_watch_has_failed() {
     }
     assert_eq!(stage.wait(client), "*-1");
     assert_eq!(stage.ask("EXISTS $a"), ":0");
+}
+
+#[test]
+fn a_transaction_does_not_run_unguarded_after_watching_too_many_keys() {
+    let mut stage = Stage::new(Mutation::default());
+    let keys: String = (0..1_025).map(|number| format!(" k{number}")).collect();
+    for watch in [format!("WATCH{keys}"), format!("WATCH x; WATCH{}", keys.trim_end_matches(" k1024"))] {
+        let client: ConnectionId = stage.send(stage.entry, &format!("{watch}; MULTI; SET $a 1; EXEC"));
+        stage.pass(SECOND_US);
+        assert!(stage.wait(client).starts_with("-EXECABORT"));
+        assert_eq!(stage.ask("EXISTS $a"), ":0");
+    }
+    let client: ConnectionId =
+        stage.send(stage.entry, &format!("WATCH{keys}; UNWATCH; MULTI; SET $a 1; EXEC"));
+    stage.pass(SECOND_US);
+    assert_eq!(stage.wait(client), "*1 +OK");
+}
+
+/// A participant is so late that it has to run its commands again, while other clients wait for its key.
+#[test]
+fn a_repeated_pass_overtakes_the_commands_that_wait_for_its_locks() {
+    let mut stage = Stage::new(Mutation::default());
+    assert_eq!(stage.ask("SET $a 1 PX 200; SET $b 1"), "+OK");
+    stage.cluster.pause(stage.b.primary, SECOND_US / 2);
+    let transaction: ConnectionId = stage.send(stage.a.primary, "MULTI; INCR $a; INCR $b; EXEC");
+    stage.pass(SECOND_US / 10);
+    let waiting: ConnectionId = stage.send(stage.a.primary, "INCR $a");
+    stage.pass(SECOND_US / 2);
+    assert_eq!(stage.reply(transaction).as_deref(), Some("*2 :1 :2"));
+    assert_eq!(stage.wait(waiting), ":2");
 }

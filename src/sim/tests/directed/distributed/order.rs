@@ -33,6 +33,44 @@ pub(super) fn interrupt_pipelines(mutation: Mutation) {
     }
 }
 
+/// The primary or its follower is lost at each step of a pipeline, whose first script is paused for a while.
+#[test]
+fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
+    let script = |digit: u8, loops: u32| {
+        format!(
+            "EVAL for--[[]]i=1,{loops}--[[]]do--[[]]redis.call('GET',KEYS[1])end;return(redis.call('APPEND',KEYS[1],{digit})) 1 $b"
+        )
+    };
+    let pipeline =
+        format!("APPEND $b 1; GET $b; {}; GET $b; {}; GET $b; APPEND $b 4", script(2, 5_000), script(3, 1));
+    for (hops, variant) in (0..5).flat_map(|hops| (0..5).map(move |variant| (hops, variant))) {
+        let mut stage = Stage::new(Mutation::default());
+        let (primary, follower) = (stage.b.primary, stage.b.follower);
+        assert_eq!(stage.ask("SET $b 0"), "+OK");
+        let client: ConnectionId = stage.send(if variant < 3 { stage.a.primary } else { primary }, &pipeline);
+        stage.pass(hops * HOP_US);
+        match variant {
+            0 => stage.cluster.crash(primary),
+            1 | 3 => stage.cluster.crash(follower),
+            2 => stage.cluster.leave(primary),
+            _ => stage.cluster.pause(primary, 6 * SECOND_US),
+        }
+        stage.pass(20 * SECOND_US);
+        let replies: Vec<String> = stage.connections.take(client);
+        let context = format!("variant {variant} after {hops} hops: {replies:?}");
+        stage.entry = stage.a.primary;
+        let reads = [(&replies[1], '1'), (&replies[3], '2'), (&replies[5], '3'), (&stage.ask("GET $b"), '4')];
+        for (reply, latest) in reads.into_iter().filter(|(reply, _)| !reply.starts_with('-')) {
+            let value: Vec<char> = reply.split(' ').nth(1).expect("a value").chars().collect();
+            assert!(
+                value.is_sorted_by(|a, b| a < b) && value.last() <= Some(&latest),
+                "{reply} in {context}"
+            );
+        }
+        assert!(replies.iter().all(|reply| !reply.starts_with("-ERR")), "{context}");
+    }
+}
+
 /// The client's node has no link to the primary, and the delay of every link varies.
 #[test]
 fn relayed_commands_keep_their_order() {

@@ -7,14 +7,13 @@
 //!
 //! An attempt also fails if its executor turns out to be a bad choice, or if a flush has reached only some of its partitions.
 
-use super::entries::Participants;
 use super::rounds::{Round, Rounds};
 use super::step::{self, Pass, Sender, Step, Terms, TransactionId, Vote};
-use super::{AGAIN_US, Awaited, PATIENCE_US, refuse};
+use super::{AGAIN_US, Awaited, PATIENCE_US, error_reply, refuse};
 use crate::context::{LaneState, Refusal};
 use crate::partition::primary::replies::deliver;
 use crate::partition::primary::{Context, Executed, Primary};
-use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
+use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::command::distributed::{Executor, Form, Plan, Request, too_large};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
@@ -160,11 +159,8 @@ impl Primary {
     fn attempt_of(&mut self, tag: Option<RequestTag>) -> Option<&mut Attempt> {
         let number = |tag: RequestTag| (tag.client, tag.request);
         let wanted = tag.map(number)?;
-        self.coordinator
-            .as_mut()?
-            .attempts
-            .values_mut()
-            .find(|attempt| attempt.exactly_once.map(number) == Some(wanted))
+        let mut attempts = self.coordinator.as_mut()?.attempts.values_mut();
+        attempts.find(|attempt| attempt.exactly_once.map(number) == Some(wanted))
     }
 
     /// Begins an attempt under a new id, so that the late steps of earlier attempts cannot affect it.
@@ -190,17 +186,10 @@ impl Primary {
             };
             let borrowed: &[u8] =
                 if index == plan.executor && pass != Pass::LockOnly { &rounds.borrowed } else { &[] };
-            let (sender, terms) = (
-                attempt.sender(id, index),
-                attempt.has_terms.then_some(Terms { pass, time_ms: rounds.time_ms }),
-            );
-            let call = sender.prepare(
-                cx,
-                &plan.fragments[index].request,
-                (attempt.places, terms, borrowed),
-                attempt.proto,
-                patience_us,
-            );
+            let sender: Sender = attempt.sender(id, index);
+            let terms: Option<Terms> = attempt.has_terms.then_some(Terms { pass, time_ms: rounds.time_ms });
+            let (request, prepare) = (&plan.fragments[index].request, (attempt.places, terms, borrowed));
+            let call: StepId = sender.prepare(cx, request, prepare, attempt.proto, patience_us);
             self.coordinator().calls.insert(call, (id, Awaited::Vote(sender.to, index, sender.is_read)));
         }
         self.keep(id, attempt);
@@ -217,7 +206,6 @@ impl Primary {
         from: Sender,
         index: usize,
         reply: &ReplyBytes,
-        is_sealed: bool,
     ) {
         let id: TransactionId = from.id;
         let Some(mut attempt) = self.coordinator().attempts.remove(&id) else {
@@ -227,8 +215,7 @@ impl Primary {
             }
             return;
         };
-        let mut out: Vec<u8> = Vec::new();
-        let counted: Result<(), CommandError> = match Vote::parse(reply) {
+        let out: Vec<u8> = match Vote::parse(reply) {
             _ if reply.outcome() != OpOutcome::Answered => {
                 return self.retry(cx, (id, attempt), index, reply);
             }
@@ -236,26 +223,23 @@ impl Primary {
             Some((Vote::Swapped, _)) => return hand_over(cx.lane, id, attempt),
             Some((Vote::Stuck, _)) => return give_up(cx, id, attempt, WaitReason::StuckLock),
             Some((Vote::Changed, _)) => {
+                let mut out: Vec<u8> = Vec::new();
                 ReplyWriter::new(&mut out, attempt.proto).null_array();
-                Ok(())
+                out
             }
-            None => {
-                out.extend_from_slice(reply);
-                Ok(())
-            }
+            None => reply.to_vec(),
             Some((yes, rest)) => match attempt.rounds.note_yes(&attempt.plan, index, yes, rest) {
-                Ok(0) => return self.continue_attempt(cx, id, attempt, is_sealed),
+                Ok(0) => return self.continue_attempt(cx, id, attempt),
                 Ok(refused_bytes) => {
                     attempt.abort(cx.lane, id);
                     match attempt.choose_executor(cx.lane, index, refused_bytes) {
                         Ok(()) => return self.start_attempt(cx, attempt),
-                        Err(error) => Err(error),
+                        Err(error) => error_reply(attempt.proto, &error),
                     }
                 }
-                Err(error) => Err(error),
+                Err(error) => error_reply(attempt.proto, &error),
             },
         };
-        counted.unwrap_or_else(|error| ReplyWriter::new(&mut out, attempt.proto).error(&error.to_string()));
         cx.lane.stats.transactions_aborted += 1;
         attempt.abort(cx.lane, id);
         // A vote that ends a transaction has waited like the reply to a read, so it holds by itself.
@@ -263,13 +247,7 @@ impl Primary {
     }
 
     /// Takes the next step after a yes.
-    fn continue_attempt(
-        &mut self,
-        cx: &mut Context<'_>,
-        id: TransactionId,
-        mut attempt: Attempt,
-        is_sealed: bool,
-    ) {
+    fn continue_attempt(&mut self, cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
         if attempt.rounds.unanswered > 0 {
             return self.keep(id, attempt);
         }
@@ -284,18 +262,9 @@ impl Primary {
         if let Some(round) = attempt.rounds.next(&attempt.plan) {
             return self.ask_participants(cx, id, attempt, round);
         }
-        let mut out: Vec<u8> = Vec::new();
-        let participants: Option<Participants> =
-            match attempt.rounds.tally(&attempt.plan, attempt.form, attempt.proto) {
-                Ok((reply, participants)) => {
-                    out = reply;
-                    participants
-                }
-                Err(error) => {
-                    ReplyWriter::new(&mut out, attempt.proto).error(&error.to_string());
-                    None
-                }
-            };
+        let tallied = attempt.rounds.tally(&attempt.plan, attempt.form, attempt.proto);
+        let (mut out, participants) =
+            tallied.unwrap_or_else(|error| (error_reply(attempt.proto, &error), None));
         if attempt.is_read() {
             for (index, token) in attempt.rounds.tokens().into_iter().enumerate() {
                 let call = attempt.sender(id, index).release(cx, token);
@@ -304,7 +273,7 @@ impl Primary {
             (attempt.rounds.unanswered, attempt.reply) = (attempt.plan.fragments.len(), out);
             return self.keep(id, attempt);
         }
-        if is_sealed || !self.may_write(cx) {
+        if cx.is_sealed || !self.may_write(cx) {
             return hand_over(cx.lane, id, attempt);
         }
         let (op, reply_to) = (attempt.as_op(cx.id), attempt.client.reply_to);
@@ -433,9 +402,6 @@ fn hand_over(lane: &mut LaneState, id: TransactionId, mut attempt: Attempt) {
 fn give_up(cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt, reason: WaitReason) {
     attempt.abort(cx.lane, id);
     cx.lane.stats.transactions_aborted += 1;
-    cx.lane.refuse(
-        attempt.client.reply_to,
-        cx.id,
-        Refusal::to(attempt.client.reply_to, attempt.client.op.encoded(), reason),
-    );
+    let Parked { reply_to, op, .. } = attempt.client;
+    cx.lane.refuse(reply_to, cx.id, Refusal::to(reply_to, op.encoded(), reason));
 }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `p` and the transaction's id | The locked keys, and the changes that `COMMIT` applies |
 //! | `d` and the transaction's id | The participants, each with the changes to the keys that it has lent |
-//! | `f` | The [`FlushMark`] of a recent flush |
+//! | `f` | The [`FlushMark`] of each recent flush |
 
 use super::locks::Held;
 use super::step::{TransactionId, encode};
@@ -16,7 +16,7 @@ use ringdove_core::ids::{MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Notice;
 use ringdove_store::record::Effect;
-use ringdove_store::{Arena, EntryKind, Keyspace};
+use ringdove_store::{Arena, EntryKind, EntryView, Keyspace};
 use std::collections::BTreeMap;
 
 /// The participants that have yet to commit, each with the encoded changes to the keys that it has lent.
@@ -48,25 +48,15 @@ pub(super) fn get<'a>(cx: &'a Context<'_>, kind: Kind, id: TransactionId) -> Opt
 
 /// Stores an entry.
 pub(super) fn put(keys: &mut Keyspace<'_>, kind: Kind, id: TransactionId, value: &[u8]) {
-    let (map, key) = (MapId::TRANSACTIONS, &key_of(kind, id));
-    keys.apply_stored(Effect::Put {
-        map,
-        key,
-        value,
-        kind: EntryKind::String,
-        expire_at_ms: 0,
-        version: Version(0),
-    });
+    let (map, key, kind) = (MapId::TRANSACTIONS, &key_of(kind, id), EntryKind::String);
+    keys.apply_stored(Effect::Put { map, key, value, kind, expire_at_ms: 0, version: Version(0) });
 }
 
 /// Deletes an entry. A record is logged even if there is no entry, so that the step is a write. That record also removes
 /// an entry that only a former primary has, if the partition is ever recovered from that primary's replica.
 pub(super) fn delete(keys: &mut Keyspace<'_>, kind: Kind, id: TransactionId) {
-    keys.apply_stored(Effect::Delete {
-        map: MapId::TRANSACTIONS,
-        key: &key_of(kind, id),
-        version: Version(0),
-    });
+    let (map, key) = (MapId::TRANSACTIONS, &key_of(kind, id));
+    keys.apply_stored(Effect::Delete { map, key, version: Version(0) });
 }
 
 /// Encodes changes as their notices, followed by their records. Empty changes may also be encoded as no bytes.
@@ -119,36 +109,26 @@ fn decode_decided(value: &[u8]) -> Option<Participants> {
 impl Replica {
     /// The number of prepared transactions and of decisions that the replica stores.
     pub fn transaction_entries(&self, arena: &Arena) -> usize {
-        match self.shard.len_of(MapId::TRANSACTIONS) {
-            count if count == 0 || self.shard.is_paused() => count,
-            count => {
-                count
-                    - usize::from(
-                        self.shard.get(arena, KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY)).is_some(),
-                    )
-            }
-        }
+        let count: usize = self.shard.len_of(MapId::TRANSACTIONS);
+        let marks = || self.shard.get(arena, KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY));
+        count - usize::from(count > 0 && !self.shard.is_paused() && marks().is_some())
     }
 }
 
 /// Decodes all entries of the partition.
 pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
-    let (mut entries, mut invalid, now_us) = (Vec::new(), 0, cx.lane.view.now.mono_us);
-    cx.replica
-        .shard
-        .entries_of(&cx.lane.memory.arena, MapId::TRANSACTIONS)
-        .filter(|view| view.key != FlushMark::KEY)
-        .for_each(|view| {
-            let decoded =
-                postcard::from_bytes::<(u8, TransactionId)>(view.key).ok().and_then(|(kind, id)| {
-                    Some(match kind == Kind::Prepared as u8 {
-                        true => (id, Entry::Prepared(held_of(view.value.whole_string()?, now_us)?)),
-                        false => (id, Entry::Decided(decode_decided(view.value.whole_string()?)?)),
-                    })
-                });
-            invalid += u64::from(decoded.is_none());
-            entries.extend(decoded);
-        });
+    let decode = |view: EntryView<'_>| {
+        let ((kind, id), value) =
+            (postcard::from_bytes::<(u8, _)>(view.key).ok()?, view.value.whole_string()?);
+        Some(match kind == Kind::Prepared as u8 {
+            true => (id, Entry::Prepared(held_of(value, cx.lane.view.now.mono_us)?)),
+            false => (id, Entry::Decided(decode_decided(value)?)),
+        })
+    };
+    let stored = cx.replica.shard.entries_of(&cx.lane.memory.arena, MapId::TRANSACTIONS);
+    let entries: Vec<(TransactionId, Entry)> =
+        stored.filter(|view| view.key != FlushMark::KEY).filter_map(decode).collect();
+    let invalid: usize = cx.replica.transaction_entries(&cx.lane.memory.arena) - entries.len();
     if invalid > 0 {
         tracing::error!(partition = %cx.id, invalid, "the stored state of some transactions cannot be decoded; ignoring it");
         cx.lane.stats.invariant_alarms += 1;

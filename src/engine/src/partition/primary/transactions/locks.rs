@@ -21,7 +21,7 @@ use ringdove_store::record;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The locks of one transaction.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Held {
     /// The hash of each key's name, and the [`KeyRef::hash`] of the key in its map.
     keys: Vec<(u64, u64)>,
@@ -52,27 +52,15 @@ fn name_hash(key: &[u8]) -> u64 {
 
 impl Held {
     /// The locks on `set`, for a transaction whose commit applies `records`.
-    pub fn new(set: &LockSet<'_>, mut records: &[u8], lends: bool, now_us: u64) -> Held {
+    pub fn new(set: &LockSet<'_>, records: &[u8], lends: bool, now_us: u64) -> Held {
         let may_change: bool = lends || !records.is_empty();
         // A script may have changed keys that it has not named.
-        let unnamed = std::iter::from_fn(|| record::decode(&mut records).ok().filter(|_| set.is_whole));
+        let unnamed = record::effects(records).take_while(|_| set.is_whole);
         let all =
             set.keys.iter().copied().chain(unnamed.filter_map(|effect| Some((effect.map(), effect.key()?))));
         let (maps, keys) = all.map(|(map, key)| (map, (name_hash(key), KeyRef::new(map, key).hash))).unzip();
-        let ask_at_us: u64 = now_us + super::AGAIN_US;
-        Held {
-            keys,
-            is_whole: set.is_whole,
-            maps,
-            may_change,
-            token: None,
-            notices: Vec::new(),
-            writer: None,
-            since_us: now_us,
-            ask_at_us,
-            asking: None,
-            is_stuck: false,
-        }
+        let (since_us, ask_at_us) = (now_us, now_us + super::AGAIN_US);
+        Held { keys, is_whole: set.is_whole, maps, may_change, since_us, ask_at_us, ..Held::default() }
     }
 
     /// The [`KeyRef::hash`] of each locked key, or only `None` if all keys are locked.

@@ -91,83 +91,23 @@ enum Awaited {
 
 /// Appends the error for a transaction that has changed nothing.
 fn refuse(op: &Op<'_>, error: &CommandError, out: &mut Vec<u8>) -> Executed {
-    ReplyWriter::new(out, op.proto).error(&error.to_string());
+    out.extend(error_reply(op.proto, error));
     Executed::Done
 }
 
-impl Partition {
-    /// Executes a step of a distributed transaction.
-    #[inline(never)]
-    pub(super) fn execute_step(
-        &mut self,
-        lane: &mut LaneState,
-        op: &Op<'_>,
-        (reply_to, deadline_us): (ReplyTo, u64),
-        out: &mut Vec<u8>,
-    ) -> Executed {
-        let is_sealed: bool = self.promised > self.epoch;
-        let Some((primary, mut cx)) = self.as_primary(lane) else {
-            return Executed::NotNow(WaitReason::NoPrimary);
-        };
-        let step: Option<Step<'_>> = Step::parse(op.args);
-        let obstacle: Option<WaitReason> = if is_sealed {
-            Some(WaitReason::Failover)
-        } else if primary.has_paused_script() {
-            Some(WaitReason::Script)
-        } else if cx.lane.view.table.level < Level::TRANSACTIONS {
-            Some(WaitReason::Level)
-        } else {
-            match step {
-                // Releasing locks is safe once the outcome is known, so it needs no more replicas than reads do.
-                Some(Step::Commit { .. } | Step::Abort { .. }) => {
-                    primary.obstacle_to_housekeeping(&cx).filter(|_| op.spec.is_write())
-                }
-                // Only some answers are writes.
-                Some(Step::Outcome { .. }) => None,
-                _ => primary.obstacle_to(&cx, op),
-            }
-        };
-        if let Some(reason) = obstacle {
-            return Executed::NotNow(reason);
-        }
-        if op.spec.may_be_long(op.args) && cx.steps_of(op, false) > cx.lane.short_steps_max() {
-            return Executed::Long;
-        }
-        let cx = &mut cx;
-        let executed: Executed = match step {
-            None => refuse(op, &CommandError::Syntax, out),
-            Some(Step::Run { form, words }) => {
-                primary.run_transaction(cx, op, (form, words), (reply_to, deadline_us), out)
-            }
-            Some(Step::Prepare(prepare)) => primary.prepare(cx, op, &prepare, reply_to, out),
-            Some(Step::Release { id, token }) => {
-                primary.release_read_locks(cx, op, (id, Some(token)), reply_to, out)
-            }
-            Some(Step::Abort { id } | Step::Commit { id, .. }) if !op.spec.is_write() => {
-                primary.release_read_locks(cx, op, (id, None), reply_to, out)
-            }
-            Some(Step::Commit { id, changes }) => {
-                primary.commit_or_abort(cx, op, (id, Some(changes)), reply_to, out)
-            }
-            Some(Step::Abort { id }) => primary.commit_or_abort(cx, op, (id, None), reply_to, out),
-            Some(Step::Outcome { id }) => primary.report_outcome(cx, op, id, reply_to, out),
-            Some(Step::Probe) => {
-                primary.conclude_read(cx, (op, reply_to), &LockSet::default(), step::DONE, out)
-            }
-        };
-        if primary.has_to_serve() {
-            primary.serve(cx);
-        }
-        executed
-    }
+fn error_reply(proto: Proto, error: &CommandError) -> Vec<u8> {
+    let mut reply: Vec<u8> = Vec::new();
+    ReplyWriter::new(&mut reply, proto).error(&error.to_string());
+    reply
+}
 
+impl Partition {
     /// Handles the answer to a step that this partition has sent. An earlier primary's steps are ignored.
     pub fn step_answered(&mut self, lane: &mut LaneState, call: StepId, reply: &ReplyBytes) {
-        let is_sealed: bool = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         match primary.coordinator.as_mut().and_then(|coordinator| coordinator.calls.remove(&call)) {
             Some((id, Awaited::Vote(to, index, is_read))) => {
-                primary.count_vote(&mut cx, Sender { id, is_read, to }, index, reply, is_sealed)
+                primary.count_vote(&mut cx, Sender { id, is_read, to }, index, reply)
             }
             Some((id, Awaited::Release(index))) => primary.release_answered(&mut cx, id, index, reply),
             Some((id, Awaited::Probe)) => primary.probe_answered(&mut cx, id, reply),
@@ -178,11 +118,10 @@ impl Partition {
 
     /// Runs the timers of the transactions that this partition coordinates or has prepared.
     pub(super) fn tick_transactions(&mut self, lane: &mut LaneState) {
-        let is_sealed: bool = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.ask_for_outcomes(&mut cx);
         primary.tick_attempts(&mut cx);
-        if !is_sealed {
+        if !cx.is_sealed {
             primary.tick_decisions(&mut cx);
         }
         primary
@@ -205,6 +144,64 @@ impl Partition {
 }
 
 impl Primary {
+    /// Executes a step of a distributed transaction.
+    #[inline(never)]
+    pub(super) fn execute_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        (reply_to, deadline_us): (ReplyTo, u64),
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let step: Option<Step<'_>> = Step::parse(op.args);
+        let obstacle: Option<WaitReason> = if cx.is_sealed {
+            Some(WaitReason::Failover)
+        } else if self.has_paused_script() {
+            Some(WaitReason::Script)
+        } else if cx.lane.view.table.level < Level::TRANSACTIONS {
+            Some(WaitReason::Level)
+        } else {
+            match step {
+                // Releasing locks is safe once the outcome is known, so it needs no more replicas than reads do.
+                Some(Step::Commit { .. } | Step::Abort { .. }) => {
+                    self.obstacle_to_housekeeping(cx).filter(|_| op.spec.is_write())
+                }
+                // Only some answers are writes.
+                Some(Step::Outcome { .. }) => None,
+                _ => self.obstacle_to(cx, op),
+            }
+        };
+        if let Some(reason) = obstacle {
+            return Executed::NotNow(reason);
+        }
+        if op.spec.may_be_long(op.args) && cx.steps_of(op, false) > cx.lane.short_steps_max() {
+            return Executed::Long;
+        }
+        let executed: Executed = match step {
+            None => refuse(op, &CommandError::Syntax, out),
+            Some(Step::Run { form, words }) => {
+                self.run_transaction(cx, op, (form, words), (reply_to, deadline_us), out)
+            }
+            Some(Step::Prepare(prepare)) => self.prepare(cx, op, &prepare, reply_to, out),
+            Some(Step::Release { id, token }) => {
+                self.release_read_locks(cx, op, (id, Some(token)), reply_to, out)
+            }
+            Some(Step::Abort { id } | Step::Commit { id, .. }) if !op.spec.is_write() => {
+                self.release_read_locks(cx, op, (id, None), reply_to, out)
+            }
+            Some(Step::Commit { id, changes }) => {
+                self.commit_or_abort(cx, op, (id, Some(changes)), reply_to, out)
+            }
+            Some(Step::Abort { id }) => self.commit_or_abort(cx, op, (id, None), reply_to, out),
+            Some(Step::Outcome { id }) => self.report_outcome(cx, op, id, reply_to, out),
+            Some(Step::Probe) => self.conclude_read(cx, (op, reply_to), &LockSet::default(), step::DONE, out),
+        };
+        if self.has_to_serve() {
+            self.serve(cx);
+        }
+        executed
+    }
+
     fn coordinator(&mut self) -> &mut Coordinator {
         self.coordinator.get_or_insert_default()
     }

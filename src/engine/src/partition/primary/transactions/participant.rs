@@ -4,11 +4,10 @@ use super::entries::{self, Kind};
 use super::locks::Held;
 use super::step::{self, Facts, Pass, Prepare, Sender, TransactionId, Vote};
 use super::trials::{NoTrial, time_of_trial};
-use super::{AGAIN_US, refuse};
+use super::{AGAIN_US, error_reply, refuse};
 use crate::partition::RecordWork;
 use crate::partition::primary::{Context, Executed, Primary};
 use crate::waiting::{ReplyTo, StepId, WaitReason};
-use ringdove_commands::command::CommandError;
 use ringdove_commands::command::distributed::{FlushMark, Form, LockSet, Request, Trial, WrittenKeys};
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::mutants::Mutant;
@@ -16,10 +15,8 @@ use ringdove_core::notifications::Notice;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::{Keyspace, record};
 
-pub(super) fn apply(keys: &mut Keyspace<'_>, mut records: &[u8]) {
-    while let Ok(effect) = record::decode(&mut records) {
-        keys.apply_stored(effect);
-    }
+pub(super) fn apply(keys: &mut Keyspace<'_>, records: &[u8]) {
+    record::effects(records).for_each(|effect| keys.apply_stored(effect));
 }
 
 impl Primary {
@@ -32,8 +29,8 @@ impl Primary {
         reply_to: ReplyTo,
         out: &mut Vec<u8>,
     ) -> Executed {
-        let start: usize = out.len();
-        let mut reply = ReplyWriter::new(out, op.proto);
+        let (start, mut replies): (usize, Vec<u8>) = (out.len(), Vec::new());
+        let mut reply = ReplyWriter::new(&mut replies, op.proto);
         let (mut trial, locks, now_ms) =
             (Trial::default(), request.lock_set(cx.id), cx.lane.view.now.wall_ms);
         let is_free: Result<(), NoTrial> = self.check_locks(cx, &locks, !op.spec.is_write());
@@ -48,19 +45,17 @@ impl Primary {
                 trial = ran;
             }
         }
-        out.extend_from_slice(&trial.replies);
+        replies.append(&mut trial.replies);
         if trial.has_unnamed_reads {
-            let mut reply: Vec<u8> = out.split_off(start);
-            WrittenKeys::ALL.wrap(&mut reply);
-            out.append(&mut reply);
+            WrittenKeys::ALL.wrap(&mut replies);
         }
         let (logged, ()) = self.with_keyspace(cx, |keys| apply(keys, &trial.own.records));
         let executed: Executed = match trial.own.is_empty() || !op.spec.is_write() {
-            true => {
-                let reply: Vec<u8> = out.split_off(start);
-                self.conclude_read(cx, (op, reply_to), &locks, &reply, out)
+            true => self.conclude_read(cx, (op, reply_to), &locks, &replies, out),
+            false => {
+                out.append(&mut replies);
+                self.conclude_write(cx, op, reply_to, logged, out, start)
             }
-            false => self.conclude_write(cx, op, reply_to, logged, out, start),
         };
         publish(cx, trial.own.notices);
         executed
@@ -111,7 +106,7 @@ impl Primary {
             }
             // The error may depend on what the commands have read.
             Err(NoTrial::Refused(error)) => {
-                return self.conclude_read(cx, client, &locks, &error_reply(op, &error), out);
+                return self.conclude_read(cx, client, &locks, &error_reply(op.proto, &error), out);
             }
         };
         let lends: bool = !is_read && (request.lends() || pass == Pass::LockOnly);
@@ -127,23 +122,18 @@ impl Primary {
         }
         let mut vote: Vec<u8> = Vec::new();
         if terms.is_some() {
-            let flush: Option<u64> = self.with_keyspace(cx, |keys| FlushMark::of(keys)).1.map(|mark| mark.0);
-            let mut facts = Facts {
-                time_ms,
-                valid_until_ms: trial.valid_until_ms,
-                flush,
-                token: held.token.unwrap_or(0),
-                written: Vec::new(),
-            };
-            for (&partition, changes) in
-                trial.foreign.iter().chain([(&cx.id, &trial.own)]).filter(|_| request.writer.is_some())
-            {
-                WrittenKeys::list(&changes.records, partition, &mut facts.written);
+            let (_, flushes) =
+                self.with_keyspace(cx, |keys| FlushMark::all(keys).iter().map(|mark| mark.0).collect());
+            let mut written: Vec<u8> = Vec::new();
+            let changes = trial.foreign.iter().chain([(&cx.id, &trial.own)]);
+            for (&partition, changes) in changes.filter(|_| request.writer.is_some()) {
+                WrittenKeys::list(&changes.records, partition, &mut written);
             }
             if trial.has_unnamed_reads {
-                facts.written.extend_from_slice(WrittenKeys::ALL.0);
+                written.extend_from_slice(WrittenKeys::ALL.0);
             }
-            vote = Vote::Facts(facts).to_bytes();
+            let (valid_until_ms, token) = (trial.valid_until_ms, held.token.unwrap_or(0));
+            vote = Vote::Facts(Facts { time_ms, valid_until_ms, flushes, token, written }).to_bytes();
         }
         vote.extend(Vote::yes(!trial.own.is_empty(), out_of_memory, &trial.foreign, &trial.replies));
         self.locks.get_or_insert_default().insert(id, held);
@@ -178,13 +168,8 @@ impl Primary {
         }
         let is_kept: bool =
             (held.is_some() && held == token) || cx.lane.view.config.mutation.is(Mutant::TrustReadLocks);
-        self.conclude_read(
-            cx,
-            (op, reply_to),
-            &LockSet::default(),
-            if is_kept { step::DONE } else { step::ABORTED },
-            out,
-        )
+        let reply: &[u8] = if is_kept { step::DONE } else { step::ABORTED };
+        self.conclude_read(cx, (op, reply_to), &LockSet::default(), reply, out)
     }
 
     /// Takes their locks from the transactions that only read some of the keys in `set`, which makes them start again.
@@ -301,10 +286,4 @@ pub(super) fn publish(cx: &mut Context<'_>, notices: Vec<Notice>) {
     if !notices.is_empty() {
         cx.lane.notifications.get_or_insert_default().add_notices(cx.id, cx.replica.last, notices);
     }
-}
-
-fn error_reply(op: &Op<'_>, error: &CommandError) -> Vec<u8> {
-    let mut reply: Vec<u8> = Vec::new();
-    refuse(op, error, &mut reply);
-    reply
 }

@@ -135,8 +135,8 @@ impl Rounds {
 
     /// Whether a flush that began within the last `ms` has reached only some of the participants that have voted.
     pub fn straddles_flush(&self, ms: u64) -> bool {
-        let mut marks =
-            self.facts().map(|facts| facts.flush.filter(|&mark| FlushMark(mark).is_within(ms, self.time_ms)));
+        let is_recent = |mark: &&u64| FlushMark(**mark).is_within(ms, self.time_ms);
+        let mut marks = self.facts().map(|facts| facts.flushes.iter().filter(is_recent).collect::<Vec<_>>());
         marks.next().is_some_and(|first| marks.any(|other| other != first))
     }
 

@@ -103,8 +103,8 @@ pub(super) struct Facts {
     pub time_ms: u64,
     /// The commands might have another result from this time on.
     pub valid_until_ms: u64,
-    /// The partition's [`FlushMark`](ringdove_commands::command::distributed::FlushMark).
-    pub flush: Option<u64>,
+    /// The [`FlushMark`](ringdove_commands::command::distributed::FlushMark) of each recent flush of the partition.
+    pub flushes: Vec<u64>,
     /// Identifies the locks of a transaction that only reads.
     pub token: u64,
     /// The keys that the commands change, if the transaction names its writer.
@@ -123,13 +123,8 @@ impl<'a> Step<'a> {
             [b"RUN", form, ref words @ ..] => Step::Run { form: Form::parse(form)?, words },
             [b"PREPARE", head, borrowed, ref words @ ..] => {
                 let ((id, places), terms) = postcard::take_from_bytes(head).ok()?;
-                Step::Prepare(Prepare {
-                    id,
-                    places,
-                    terms: postcard::from_bytes(terms).ok(),
-                    borrowed,
-                    words,
-                })
+                let terms: Option<Terms> = postcard::from_bytes(terms).ok();
+                Step::Prepare(Prepare { id, places, terms, borrowed, words })
             }
             [b"COMMIT", head, changes] => Step::Commit { id: id(head)?, changes },
             [b"ABORT", head] => Step::Abort { id: id(head)? },
@@ -196,13 +191,8 @@ impl Sender {
 
     /// Sends `ABORT`, and ignores the answer. If the step is lost, the participant asks for the outcome.
     pub fn abort(self, lane: &mut LaneState) {
-        self.send(
-            lane,
-            StepId::IGNORED,
-            (&[b"ABORT", &encode(&self.id)], Proto::Resp3),
-            true,
-            self.patience_us(lane),
-        );
+        let words: &[&[u8]] = &[b"ABORT", &encode(&self.id)];
+        self.send(lane, StepId::IGNORED, (words, Proto::Resp3), true, self.patience_us(lane));
     }
 
     fn send_ahead(self, cx: &mut Context<'_>, words: &[&[u8]]) -> StepId {
@@ -225,19 +215,12 @@ impl Sender {
         overtakes: bool,
         patience_us: u64,
     ) {
-        let (spec, map) = (
-            if self.is_read { READ_SPEC } else { SPEC },
-            if overtakes { MapId::TRANSACTIONS } else { MapId(0) },
-        );
+        let spec = if self.is_read { READ_SPEC } else { SPEC };
+        let map: MapId = if overtakes { MapId::TRANSACTIONS } else { MapId(0) };
         let args: &[&[u8]] = &[&[spec.name.as_bytes()], words].concat();
         let op = OwnedOp::new(&Op::new(spec, self.to, map, proto, args), &lane.view.table.places);
-        let deadline_us: u64 = lane.view.now.mono_us + patience_us;
-        lane.outbox.send_step(Parked {
-            reply_to: call.reply_to(),
-            op,
-            deadline_us,
-            reason: WaitReason::Order,
-        });
+        let (reply_to, deadline_us) = (call.reply_to(), lane.view.now.mono_us + patience_us);
+        lane.outbox.send_step(Parked { reply_to, op, deadline_us, reason: WaitReason::Order });
     }
 }
 
