@@ -37,18 +37,12 @@ pub enum ScriptSource {
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    caller("eval", ScriptSource::Body, Flags::NONE, "2.6.0", "Run a Lua script atomically")
-        .with_level(Level::SCRIPTS, "Scripts and functions"),
-    caller("eval_ro", ScriptSource::Body, Flags::READONLY, "7.0.0", "Run a Lua script that only reads")
-        .with_level(Level::SCRIPTS, "Scripts and functions"),
-    caller("evalsha", ScriptSource::Hash, Flags::NONE, "2.6.0", "Run a cached Lua script atomically")
-        .with_level(Level::SCRIPTS, "Scripts and functions"),
-    caller("evalsha_ro", ScriptSource::Hash, Flags::READONLY, "7.0.0", "Run a cached Lua script that only reads")
-        .with_level(Level::SCRIPTS, "Scripts and functions"),
-    caller("fcall", ScriptSource::Function, Flags::NONE, "7.0.0", "Call a function of a loaded library atomically")
-        .with_level(Level::SCRIPTS, "Scripts and functions"),
-    caller("fcall_ro", ScriptSource::Function, Flags::READONLY, "7.0.0", "Call a function that only reads")
-        .with_level(Level::SCRIPTS, "Scripts and functions"),
+    caller("eval", ScriptSource::Body, Flags::NONE, "2.6.0", "Run a Lua script atomically"),
+    caller("eval_ro", ScriptSource::Body, Flags::READONLY, "7.0.0", "Run a Lua script that only reads"),
+    caller("evalsha", ScriptSource::Hash, Flags::NONE, "2.6.0", "Run a cached Lua script atomically"),
+    caller("evalsha_ro", ScriptSource::Hash, Flags::READONLY, "7.0.0", "Run a cached Lua script that only reads"),
+    caller("fcall", ScriptSource::Function, Flags::NONE, "7.0.0", "Call a function of a loaded library atomically"),
+    caller("fcall_ro", ScriptSource::Function, Flags::READONLY, "7.0.0", "Call a function that only reads"),
     CommandSpec::session(Group::RINGDOVE, "rd.eval", -2, Flags::NONE, SessionOp::Help, "0.2.0", "A container for the operations in which nodes send scripts to a partition")
         .with_subcommands(&[
             READ,
@@ -75,6 +69,7 @@ const fn caller(
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_changes(changes)
         .with_route(Route::Script(source))
+        .with_level(Level::SCRIPTS, "Scripts and functions")
 }
 
 /// The row of a subcommand of `RD.EVAL`. It lacks `DENYOOM`, so that a script can release a lock when memory is full.
