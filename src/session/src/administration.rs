@@ -1,12 +1,11 @@
 //! SAVE, WAITAOF and the related commands. Ringdove takes no snapshots: the journal plays the part of Redis's
 //! append-only file, and "saving" syncs the journals of all replicas.
 
-use super::answer::Answer;
+use super::answer::{Answer, Context};
 use super::host::{Host, NodeTask};
 use super::info::REDIS_VERSION;
 use ringdove_commands::command::{AdminOp, CommandError};
 use ringdove_core::number::parse_integer;
-use ringdove_core::resp::ReplyWriter;
 
 const DOVE: &str = r"    __
    (o \___
@@ -17,10 +16,9 @@ const DOVE: &str = r"    __
 
 /// Answers one of these commands, or returns the task that the node performs for it.
 pub(crate) fn administer(
+    cx: &mut Context<'_, impl Host>,
     op: AdminOp,
     args: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
     let is = |arg: &[u8], word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
     let task = match (op, &args[1..]) {
@@ -31,7 +29,7 @@ pub(crate) fn administer(
         (AdminOp::WaitAof, [local, replicas, timeout]) => wait_for_disks(local, replicas, timeout)?,
         (AdminOp::BgSave | AdminOp::WaitAof, _) => return Err(CommandError::Syntax),
         (AdminOp::ReplicaOf, [no, one]) if is(no, "NO") && is(one, "ONE") => {
-            reply.ok();
+            cx.reply.ok();
             return Ok(Answer::Written);
         }
         (AdminOp::ReplicaOf, _) => {
@@ -41,12 +39,12 @@ pub(crate) fn administer(
         }
         (AdminOp::Lolwut, _) => {
             let version = env!("CARGO_PKG_VERSION");
-            reply.verbatim(format!("{DOVE}ringdove {version}, Redis ver. {REDIS_VERSION}\n").as_bytes());
+            cx.reply.verbatim(format!("{DOVE}ringdove {version}, Redis ver. {REDIS_VERSION}\n").as_bytes());
             return Ok(Answer::Written);
         }
     };
     match task {
-        _ if host.keeps_data() => {}
+        _ if cx.host.keeps_data() => {}
         NodeTask::WaitForDisks { needs_local: false, .. } => {}
         NodeTask::WaitForDisks { .. } => {
             return Err(CommandError::err(
@@ -70,10 +68,22 @@ fn wait_for_disks(local: &[u8], replicas: &[u8], timeout: &[u8]) -> Result<NodeT
     if parse_integer(replicas).is_none_or(|replicas| replicas < 0) {
         return Err(CommandError::err("value is out of range, must be positive"));
     }
-    let timeout_ms = parse_integer(timeout)
-        .ok_or_else(|| CommandError::err("timeout is not an integer or out of range"))?;
-    let timeout_ms = u64::try_from(timeout_ms).map_err(|_| CommandError::err("timeout is negative"))?;
-    Ok(NodeTask::WaitForDisks { needs_local: local == 1, timeout_ms })
+    Ok(NodeTask::WaitForDisks { needs_local: local == 1, timeout_ms: timeout_ms(timeout)? })
+}
+
+/// Answers WAIT. Every acknowledged write is already on every in-sync replica, so there is nothing to wait for.
+pub(crate) fn wait(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
+    parse_integer(args[1]).ok_or(CommandError::NotInteger)?;
+    timeout_ms(args[2])?;
+    cx.reply.integer(super::cluster::replicas_in_sync(cx.host.table()) as i64);
+    Ok(())
+}
+
+/// Parses a timeout in milliseconds.
+pub(crate) fn timeout_ms(text: &[u8]) -> Result<u64, CommandError> {
+    let ms =
+        parse_integer(text).ok_or_else(|| CommandError::err("timeout is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| CommandError::err("timeout is negative"))
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 
 use super::backend::ClusterRequest;
 use super::host::{Host, NodeTask};
+use super::reply::ReplyExt;
 use super::state::Session;
 use super::telemetry::Telemetry;
-use super::{acl, calls, client, cluster, config, hello, info, monitoring, olric, pubsub, transaction};
-use super::{administration, sentinel};
+use super::{acl, administration, calls, client, cluster, config, hello, info, monitoring, olric};
+use super::{pubsub, sentinel, transaction};
 use ringdove_commands::command::{
     CommandError, CommandSpec, DMapOp, ScriptingOp, SessionOp, answer_anywhere, database, lookup, write_all,
-    write_docs, write_help, write_info, write_keys, write_list,
+    write_docs, write_help, write_info, write_keys, write_keys_and_flags, write_list,
 };
 use ringdove_core::catalog::CatalogChange;
 use ringdove_core::database::{DATABASES, DatabaseMaps};
@@ -20,6 +21,14 @@ use ringdove_core::resp::ReplyWriter;
 
 /// The longest DEBUG SLEEP, in seconds.
 const SLEEP_S_MAX: f64 = 3_600.0;
+
+/// What a session command works with.
+pub(crate) struct Context<'a, H> {
+    pub session: &'a mut Session,
+    pub telemetry: &'a Telemetry,
+    pub host: &'a mut H,
+    pub reply: ReplyWriter<'a>,
+}
 
 /// What the connection has to do after [`answer`] returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,70 +72,62 @@ pub(crate) enum Answer {
 
 /// Runs a session command and writes its reply. If the command fails, the caller writes the error.
 pub(crate) fn answer(
-    session: &mut Session,
+    cx: &mut Context<'_, impl Host>,
     spec: &'static CommandSpec,
     op: SessionOp,
     args: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
     use SessionOp as Op;
-    session.sentinel_use.note(op);
+    cx.session.sentinel_use.note(op);
+    let is_for_sentinel = sentinel::is_sentinel_connection(cx.session);
     match op {
-        Op::Info if sentinel::is_sentinel_connection(session) => info::sentinel_info(&args[1..], host, reply),
-        Op::Role if sentinel::is_sentinel_connection(session) => sentinel::role(host, reply),
-        Op::Ping if pubsub::is_resp2_subscriber(session) && args.len() <= 2 => {
-            pubsub::pong(args.get(1).copied().unwrap_or_default(), reply);
+        Op::Info if is_for_sentinel => info::sentinel_info(&args[1..], cx.host, &mut cx.reply),
+        Op::Role if is_for_sentinel => sentinel::role(cx.host, &mut cx.reply),
+        Op::Ping if pubsub::is_resp2_subscriber(cx.session) && args.len() <= 2 => {
+            // The reply has the form of a message.
+            cx.reply.bulk_array([b"pong", args.get(1).copied().unwrap_or_default()].iter());
         }
         Op::Select => {
-            session.select(database(args[1])?, host.table())?;
-            reply.ok();
+            cx.session.select(database(args[1])?, cx.host.table())?;
+            cx.reply.ok();
         }
-        Op::SwapDb => return swap(&args[1..], reply),
+        Op::SwapDb => return swap(&args[1..], &mut cx.reply),
         Op::Asking | Op::Echo | Op::Ping | Op::ReadOnly | Op::ReadWrite | Op::Time => {
-            answer_anywhere(op, args, host.now(), reply)?;
-            match op {
-                Op::ReadOnly => session.info.read_only = true,
-                Op::ReadWrite => session.info.read_only = false,
-                _ => {}
+            answer_anywhere(op, args, cx.host.now(), &mut cx.reply)?;
+            if matches!(op, Op::ReadOnly | Op::ReadWrite) {
+                cx.session.info.read_only = op == Op::ReadOnly;
             }
         }
         Op::Quit => {
-            reply.ok();
+            cx.reply.ok();
             return Ok(Answer::Close);
         }
         Op::Reset => {
-            session.reset(host.password());
-            pubsub::end(session, host);
-            client::reset(session, host.backend());
-            reply.simple("RESET");
+            cx.session.reset(cx.host);
+            cx.reply.simple("RESET");
             return Ok(Answer::AlwaysSent);
         }
         Op::Hello => {
-            hello::hello(session, args, telemetry, host, reply)?;
-            pubsub::update_access(session);
+            hello::hello(cx, args)?;
+            pubsub::update_access(cx.session);
             return Ok(Answer::Handshake);
         }
-        Op::Auth => hello::auth(session, args, telemetry, host, reply)?,
-        Op::Wait => wait(args, host, reply)?,
-        Op::Info => return Ok(info::info(&args[1..], telemetry, host, reply)),
-        Op::Admin(op) => return administration::administer(op, args, host, reply),
-        Op::Sentinel(op) => return sentinel::sentinel(op, args, host, reply),
+        Op::Auth => hello::auth(cx, args)?,
+        Op::Wait => administration::wait(cx, args)?,
+        Op::Info => return Ok(info::info(cx, &args[1..])),
+        Op::Admin(op) => return administration::administer(cx, op, args),
+        Op::Sentinel(op) => return sentinel::sentinel(op, args, cx.host, &mut cx.reply),
         Op::Help => {
             let container = spec.name.split('|').next().unwrap_or_default();
-            match lookup(container.as_bytes()) {
-                Some(container) => write_help(reply, container),
-                None => return Err(CommandError::Syntax),
-            }
+            write_help(&mut cx.reply, lookup(container.as_bytes()).ok_or(CommandError::Syntax)?);
         }
-        Op::Command => write_all(reply),
-        Op::CommandCount => reply.integer(ringdove_commands::command::all().count() as i64),
-        Op::CommandDocs => write_docs(reply, &args[2..]),
-        Op::CommandInfo => write_info(reply, &args[2..]),
-        Op::CommandList => write_list(reply, &args[2..])?,
-        Op::CommandGetKeysAndFlags => ringdove_commands::command::write_keys_and_flags(reply, &args[2..])?,
-        Op::CommandGetKeys => write_keys(reply, &args[2..])?,
+        Op::Command => write_all(&mut cx.reply),
+        Op::CommandCount => cx.reply.integer(ringdove_commands::command::all().count() as i64),
+        Op::CommandDocs => write_docs(&mut cx.reply, &args[2..]),
+        Op::CommandInfo => write_info(&mut cx.reply, &args[2..]),
+        Op::CommandList => write_list(&mut cx.reply, &args[2..])?,
+        Op::CommandGetKeysAndFlags => write_keys_and_flags(&mut cx.reply, &args[2..])?,
+        Op::CommandGetKeys => write_keys(&mut cx.reply, &args[2..])?,
         Op::ClientGetName
         | Op::ClientGetRedir
         | Op::ClientId
@@ -144,83 +145,91 @@ pub(crate) fn answer(
         | Op::ClientTracking
         | Op::ClientUnblock
         | Op::ClientUnpause
-        | Op::ClientTrackingInfo => return client::client(session, op, args, host, reply),
-        Op::ConfigGet => config::get(&args[2..], telemetry, host, reply),
+        | Op::ClientTrackingInfo => return client::client(cx, op, args),
+        Op::ConfigGet => config::get(cx, &args[2..]),
         Op::ConfigSet => {
-            let answer = config::set(&args[2..], telemetry, host, reply)?;
-            return Ok(acl::after_config_set(answer, &args[2..], host, reply));
+            let answer = config::set(cx, &args[2..])?;
+            return Ok(acl::after_config_set(cx, answer, &args[2..]));
         }
-        Op::ConfigRewrite => return config::rewrite(telemetry, host, reply),
-        Op::ConfigStored => config::list_stored(host, reply),
-        Op::ConfigUnset => return config::unset(&args[2..], telemetry, host, reply),
+        Op::ConfigRewrite => return config::rewrite(cx),
+        Op::ConfigStored => config::list_stored(cx.host, &mut cx.reply),
+        Op::ConfigUnset => return config::unset(cx, &args[2..]),
         Op::ConfigResetStat => {
-            host.reset_stats();
-            telemetry.reset();
-            reply.ok();
+            cx.host.reset_stats();
+            cx.telemetry.reset();
+            cx.reply.ok();
         }
-        Op::Acl(op) => return acl::acl(session, op, args, telemetry, host, reply),
+        Op::Acl(op) => return acl::acl(cx, op, args),
         Op::Scripting(op) => return Ok(Answer::Scripting(op)),
-        Op::LastSave
-        | Op::LatencyDoctor
-        | Op::LatencyGraph
-        | Op::LatencyHistogram
-        | Op::LatencyHistory
-        | Op::LatencyLatest
-        | Op::LatencyReset
-        | Op::MemoryDoctor
-        | Op::MemoryMallocStats
-        | Op::MemoryPurge
-        | Op::MemoryStats
-        | Op::ModuleList
-        | Op::Role
-        | Op::SlowlogGet
-        | Op::SlowlogLen
-        | Op::SlowlogReset => monitoring::monitoring(op, args, telemetry, host, reply)?,
+        Op::LastSave => cx.reply.count(cx.host.stats().saves.last_s.unwrap_or(cx.telemetry.started_s)),
+        Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => cx.reply.array(0),
+        // No events are recorded, so there is nothing to reset.
+        Op::LatencyReset => cx.reply.integer(0),
+        Op::LatencyGraph => {
+            let event = String::from_utf8_lossy(args[2]);
+            return Err(CommandError::err(format_args!("No samples available for event '{event}'")));
+        }
+        Op::LatencyDoctor => cx.reply.verbatim(monitoring::LATENCY_DIAGNOSIS),
+        Op::LatencyHistogram => monitoring::histogram(&args[2..], cx.telemetry, &mut cx.reply),
+        Op::MemoryDoctor => cx.reply.verbatim(monitoring::diagnosis(cx.host).as_bytes()),
+        Op::MemoryMallocStats => cx.reply.verbatim(b"Stats not supported for the current allocator"),
+        // Freed memory is returned every second anyway.
+        Op::MemoryPurge => cx.reply.ok(),
+        Op::MemoryStats => monitoring::memory_stats(cx.host, &mut cx.reply),
+        Op::Role => monitoring::role(&mut cx.reply),
+        Op::SlowlogGet => monitoring::slow_commands(cx, &args[2..])?,
+        Op::SlowlogLen => cx.reply.count(cx.telemetry.with_logs(|logs| logs.slow.entries().len()) as u64),
+        Op::SlowlogReset => {
+            cx.telemetry.with_logs(|logs| logs.slow.shorten(0));
+            cx.reply.ok();
+        }
         Op::ClusterFailureReports => {
-            cluster::check_known(args[2], host.table())?;
-            reply.integer(0);
+            cluster::check_known(args[2], cx.host.table())?;
+            cx.reply.integer(0);
         }
         Op::ClusterReplicas => {
-            cluster::check_known(args[2], host.table())?;
-            reply.array(0);
+            cluster::check_known(args[2], cx.host.table())?;
+            cx.reply.array(0);
         }
-        Op::ClusterLinks => cluster::links(host, reply),
-        Op::ClusterInfo => cluster::info(host, reply),
-        Op::ClusterKeySlot => reply.integer(i64::from(Slot::of(args[2]).0)),
-        Op::ClusterMyId => reply.bulk(cluster::redis_id(host.me()).as_bytes()),
-        Op::ClusterNodes => cluster::nodes(host, reply),
-        Op::ClusterShards => cluster::shards(host, reply),
-        Op::ClusterSlots => cluster::slots(host, reply),
+        Op::ClusterLinks => cluster::links(cx.host, &mut cx.reply),
+        Op::ClusterInfo => cluster::info(cx.host, &mut cx.reply),
+        Op::ClusterKeySlot => cx.reply.integer(i64::from(Slot::of(args[2]).0)),
+        Op::ClusterMyId => cx.reply.bulk(cluster::redis_id(cx.host.me()).as_bytes()),
+        Op::ClusterNodes => cluster::nodes(cx.host, &mut cx.reply),
+        Op::ClusterShards => cluster::shards(cx.host, &mut cx.reply),
+        Op::ClusterSlots => cluster::slots(cx.host, &mut cx.reply),
         Op::Distributed => return Err(CommandError::err("RD.TX is only for use between nodes")),
-        Op::AcceptLoss => drop(calls::accept_loss(args, host.backend(), reply)?),
-        Op::Leave => drop(calls::leave(host.backend(), reply)?),
-        Op::Forget => drop(calls::forget(args, host.backend(), reply)),
-        Op::DebugSleep => return debug_delay_us(args[2], host).map(Answer::Sleep),
+        Op::AcceptLoss => drop(calls::accept_loss(args, cx.host.backend(), &mut cx.reply)?),
+        Op::Leave => drop(calls::leave(cx.host.backend(), &mut cx.reply)?),
+        Op::Forget => drop(calls::forget(args, cx.host.backend(), &mut cx.reply)),
+        Op::DebugSleep => return debug_delay_us(args[2], cx.host).map(Answer::Sleep),
         Op::DebugStallJob => {
-            let us = debug_delay_us(args[2], host)?;
-            host.stall_next_job(us);
-            reply.ok();
+            let us = debug_delay_us(args[2], cx.host)?;
+            cx.host.stall_next_job(us);
+            cx.reply.ok();
         }
         Op::DMap(op) => return Ok(Answer::Translate(op)),
-        Op::OlricMembers => olric::members(host, reply),
-        Op::OlricRoutingTable => olric::routing_table(host, reply)?,
-        Op::OlricStats => olric::stats(args, host, reply)?,
+        Op::OlricMembers => olric::members(cx.host, &mut cx.reply),
+        Op::OlricRoutingTable => olric::routing_table(cx.host, &mut cx.reply)?,
+        Op::OlricStats => olric::stats(cx, args)?,
         Op::Publish(kind) => return Ok(Answer::Publish(kind)),
-        Op::Subscribe(kind) => return pubsub::subscribe(session, kind, &args[1..], host, reply),
-        Op::Unsubscribe(kind) => return Ok(pubsub::unsubscribe(session, kind, &args[1..], host, reply)),
-        Op::PubSubChannels(kind) => return pubsub::names(kind, &args[2..], host, reply),
-        Op::PubSubNumPat => return pubsub::names(Kind::Pattern, &[], host, reply),
-        Op::PubSubNumSub(kind) => return pubsub::subscribers(kind, &args[2..], host, reply),
+        Op::Subscribe(kind) => return pubsub::subscribe(cx, kind, &args[1..]),
+        Op::Unsubscribe(kind) => return Ok(pubsub::unsubscribe(cx, kind, &args[1..])),
+        Op::PubSubChannels(kind) => return pubsub::names(cx, kind, &args[2..]),
+        Op::PubSubNumPat => return pubsub::names(cx, Kind::Pattern, &[]),
+        Op::PubSubNumSub(kind) => return pubsub::subscribers(cx, kind, &args[2..]),
         Op::Monitor => return Ok(Answer::AskNodes(ClusterRequest::Monitor)),
-        Op::Multi => transaction::multi(session, reply),
-        Op::Discard => transaction::discard(session, reply)?,
+        Op::Multi => transaction::multi(cx.session, &mut cx.reply),
+        Op::Discard => transaction::discard(cx.session, &mut cx.reply)?,
         Op::Exec => return Ok(Answer::Exec),
         // This error doesn't abort the transaction.
-        Op::Watch if session.is_in_transaction() => reply.error("ERR WATCH inside MULTI is not allowed"),
+        Op::Watch if cx.session.is_in_transaction() => {
+            cx.reply.error("ERR WATCH inside MULTI is not allowed")
+        }
         Op::Watch => return Ok(Answer::Watch),
         Op::Unwatch => {
-            session.unwatch();
-            reply.ok();
+            cx.session.unwatch();
+            cx.reply.ok();
         }
     }
     Ok(Answer::Written)
@@ -247,18 +256,6 @@ fn swap(args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<Answer, CommandEr
         ));
     }
     Ok(Answer::Swap(databases))
-}
-
-/// Answers WAIT. Every acknowledged write is already on every in-sync replica, so there is nothing to wait for.
-fn wait(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
-    parse_integer(args[1]).ok_or(CommandError::NotInteger)?;
-    match parse_integer(args[2]) {
-        None => return Err(CommandError::err("timeout is not an integer or out of range")),
-        Some(timeout_ms) if timeout_ms < 0 => return Err(CommandError::err("timeout is negative")),
-        Some(_) => {}
-    }
-    reply.integer(cluster::replicas_in_sync(host.table()) as i64);
-    Ok(())
 }
 
 /// Parses the argument of DEBUG SLEEP or DEBUG STALL-JOB, if the node allows those commands.

@@ -44,30 +44,23 @@ pub(crate) fn submit(
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Submitted {
-    let result = match op {
+    let error = match op {
         ScriptingOp::Kill => return backend.kill_scripts(op_id, out),
-        ScriptingOp::Debug => debug(args[2]),
+        ScriptingOp::Debug if is(args[2], "no") => {
+            ReplyWriter::new(out, proto).ok();
+            return Submitted::Done;
+        }
+        ScriptingOp::Debug if is(args[2], "yes") || is(args[2], "sync") => {
+            CommandError::err("ringdove has no Lua debugger, so only SCRIPT DEBUG NO is accepted")
+        }
+        ScriptingOp::Debug => CommandError::err("Use SCRIPT DEBUG YES/SYNC/NO"),
         ScriptingOp::Catalog(op) => match parse(op, args, proto, backend) {
             Ok(command) => return backend.use_catalog(op_id, command, out),
-            Err(error) => Err(error),
+            Err(error) => error,
         },
     };
-    let mut reply = ReplyWriter::new(out, proto);
-    match result {
-        Ok(()) => reply.ok(),
-        Err(error) => reply.error(&error.to_string()),
-    }
+    ReplyWriter::new(out, proto).error(&error.to_string());
     Submitted::Done
-}
-
-fn debug(mode: &[u8]) -> Result<(), CommandError> {
-    if is(mode, "no") {
-        Ok(())
-    } else if is(mode, "yes") || is(mode, "sync") {
-        Err(CommandError::err("ringdove has no Lua debugger, so only SCRIPT DEBUG NO is accepted"))
-    } else {
-        Err(CommandError::err("Use SCRIPT DEBUG YES/SYNC/NO"))
-    }
 }
 
 fn parse(

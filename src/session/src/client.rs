@@ -2,7 +2,7 @@
 
 mod kill;
 
-use super::answer::Answer;
+use super::answer::{Answer, Context};
 use super::backend::{Backend, ClientRequest, ClusterRequest};
 use super::host::{ClientInfo, ConnectionId, Host};
 use super::state::{ReplyMode, Session};
@@ -12,82 +12,78 @@ use ringdove_core::clients::{ClientType, Pause, PauseMode, Question, TrackingMod
 use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Counts;
-use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
 pub(crate) fn client(
-    session: &mut Session,
+    cx: &mut Context<'_, impl Host>,
     op: SessionOp,
     args: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
-    session.info.watched = session.watched_count();
+    cx.session.info.watched = cx.session.watched_count();
     match op {
-        SessionOp::ClientId => reply.count(session.info.id.0),
-        SessionOp::ClientGetRedir => reply.integer(tracking::redirect_of(session.info.tracking.as_ref())),
-        SessionOp::ClientTracking => return tracking::tracking(session, args, host.backend(), reply),
-        SessionOp::ClientTrackingInfo => tracking::write_info(session, reply),
-        SessionOp::ClientCaching => {
-            tracking::caching(session, args[2])?;
-            reply.ok();
+        SessionOp::ClientId => cx.reply.count(cx.session.info.id.0),
+        SessionOp::ClientGetRedir => {
+            cx.reply.integer(tracking::redirect_of(cx.session.info.tracking.as_ref()))
         }
-        SessionOp::ClientPause => return pause(args, host),
-        SessionOp::ClientUnpause if host.table().level >= Level::FEEDS => {
+        SessionOp::ClientTracking => return tracking::tracking(cx, args),
+        SessionOp::ClientTrackingInfo => tracking::write_info(cx.session, &mut cx.reply),
+        SessionOp::ClientCaching => {
+            tracking::caching(cx.session, args[2])?;
+            cx.reply.ok();
+        }
+        SessionOp::ClientPause => return pause(args, cx.host),
+        SessionOp::ClientUnpause if cx.host.table().level >= Level::FEEDS => {
             return Ok(Answer::Catalog(Pause::end()));
         }
         // Valkey's only capability concerns redirects from replicas, which no node sends.
-        SessionOp::ClientUnpause | SessionOp::ClientCapa => reply.ok(),
+        SessionOp::ClientUnpause | SessionOp::ClientCapa => cx.reply.ok(),
         SessionOp::ClientUnblock => return unblock(args),
-        SessionOp::ClientGetName if session.info.name.is_empty() => reply.null(),
-        SessionOp::ClientGetName => reply.bulk(session.info.name.as_bytes()),
+        SessionOp::ClientGetName if cx.session.info.name.is_empty() => cx.reply.null(),
+        SessionOp::ClientGetName => cx.reply.bulk(cx.session.info.name.as_bytes()),
         SessionOp::ClientSetName => {
-            session.info.name = check_name(args[2])?;
-            reply.ok();
+            cx.session.info.name = check_name(args[2])?;
+            cx.reply.ok();
         }
         SessionOp::ClientSetInfo => {
-            set_info(session, args[2], args[3])?;
-            reply.ok();
+            set_info(cx.session, args[2], args[3])?;
+            cx.reply.ok();
         }
         SessionOp::ClientInfo => {
             let mut text = String::new();
-            write_line(&mut text, &session.info, host.now());
-            reply.verbatim(text.as_bytes());
+            write_line(&mut text, &cx.session.info, cx.host.now());
+            cx.reply.verbatim(text.as_bytes());
         }
-        SessionOp::ClientList => list(session, &args[2..], host, reply)?,
-        SessionOp::ClientKill => return kill::kill(session, &args[2..], host, reply),
+        SessionOp::ClientList => list(cx, &args[2..])?,
+        SessionOp::ClientKill => return kill::kill(cx, &args[2..]),
         SessionOp::ClientNoTouch => {
-            session.info.no_touch = on_or_off(args[2])?;
-            host.backend().request(ClientRequest::NoTouch(session.info.no_touch));
-            reply.ok();
+            cx.session.info.no_touch = on_or_off(args[2])?;
+            cx.host.backend().request(ClientRequest::NoTouch(cx.session.info.no_touch));
+            cx.reply.ok();
         }
         SessionOp::ClientNoEvict => {
-            session.info.no_evict = on_or_off(args[2])?;
-            reply.ok();
+            cx.session.info.no_evict = on_or_off(args[2])?;
+            cx.reply.ok();
         }
-        _ => return reply_mode(session, args[2], reply),
+        _ => return reply_mode(cx, args[2]),
     }
     Ok(Answer::Written)
 }
 
-fn reply_mode(
-    session: &mut Session,
-    mode: &[u8],
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
+fn reply_mode(cx: &mut Context<'_, impl Host>, mode: &[u8]) -> Result<Answer, CommandError> {
     if mode.eq_ignore_ascii_case(b"ON") {
-        session.replies = ReplyMode::On;
-        reply.ok();
+        cx.session.replies = ReplyMode::On;
+        cx.reply.ok();
         return Ok(Answer::AlwaysSent);
     }
     if mode.eq_ignore_ascii_case(b"OFF") {
-        session.replies = ReplyMode::Off;
+        cx.session.replies = ReplyMode::Off;
     } else if !mode.eq_ignore_ascii_case(b"SKIP") {
         return Err(CommandError::Syntax);
-    } else if session.replies != ReplyMode::Off {
-        session.replies = ReplyMode::SkipNext;
+    } else if cx.session.replies != ReplyMode::Off {
+        cx.session.replies = ReplyMode::SkipNext;
     }
     Ok(Answer::Silent)
 }
@@ -120,10 +116,8 @@ fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), Co
     } else if option.eq_ignore_ascii_case(b"LIB-VER") {
         (&mut session.info.lib_version, "lib-ver")
     } else {
-        return Err(CommandError::err(format_args!(
-            "Unrecognized option '{}'",
-            String::from_utf8_lossy(option)
-        )));
+        let option = String::from_utf8_lossy(option);
+        return Err(CommandError::err(format_args!("Unrecognized option '{option}'")));
     };
     let error =
         || CommandError::err(format_args!("{name} cannot contain spaces, newlines or special characters."));
@@ -152,34 +146,27 @@ fn parse_id(text: &[u8]) -> Option<ConnectionId> {
     parse_integer(text).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0).map(ConnectionId)
 }
 
-fn list(
-    session: &Session,
-    args: &[&[u8]],
-    host: &impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+fn list(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
     let (mut ids, mut wanted) = (None::<BTreeSet<ConnectionId>>, None);
     match args {
         [] => {}
-        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => {
-            wanted = Some(parse_type(kind)?);
-        }
+        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => wanted = Some(parse_type(kind)?),
         [option, list @ ..] if option.eq_ignore_ascii_case(b"ID") && !list.is_empty() => {
             let parsed: Option<BTreeSet<_>> = list.iter().map(|id| parse_id(id)).collect();
             ids = Some(parsed.ok_or_else(|| CommandError::err("Invalid client ID"))?);
         }
         _ => return Err(CommandError::Syntax),
     }
-    let (mut text, now) = (String::new(), host.now());
+    let (mut text, now) = (String::new(), cx.host.now());
     let mut show = |info: &ClientInfo| {
         let is_wanted = wanted.is_none_or(|wanted| wanted == type_of(info));
         if is_wanted && ids.as_ref().is_none_or(|ids| ids.contains(&info.id)) {
             write_line(&mut text, info, now);
         }
     };
-    show(&session.info);
-    host.clients(&mut show);
-    reply.verbatim(text.as_bytes());
+    show(&cx.session.info);
+    cx.host.clients(&mut show);
+    cx.reply.verbatim(text.as_bytes());
     Ok(())
 }
 
@@ -192,16 +179,12 @@ fn pause(args: &[&[u8]], host: &impl Host) -> Result<Answer, CommandError> {
         [_] => return Err(CommandError::err("CLIENT PAUSE mode must be WRITE or ALL")),
         _ => return Err(CommandError::Arity("client|pause")),
     };
-    let ms = parse_integer(args[2])
-        .ok_or_else(|| CommandError::err("timeout is not an integer or out of range"))?;
-    let ms = u64::try_from(ms).map_err(|_| CommandError::err("timeout is negative"))?;
     let now_ms = host.now().wall_ms;
-    if now_ms.saturating_add(ms) > i64::MAX as u64 {
+    let until_ms = now_ms.saturating_add(super::administration::timeout_ms(args[2])?);
+    if until_ms > i64::MAX as u64 {
         return Err(CommandError::err("timeout is out of range"));
     }
-    Ok(Answer::Catalog(
-        Pause { mode, until_ms: now_ms.saturating_add(ms) }.start(&host.table().catalog, now_ms),
-    ))
+    Ok(Answer::Catalog(Pause { mode, until_ms }.start(&host.table().catalog, now_ms)))
 }
 
 /// CLIENT UNBLOCK: `id [TIMEOUT|ERROR]`.
@@ -215,17 +198,6 @@ fn unblock(args: &[&[u8]]) -> Result<Answer, CommandError> {
     };
     let connection = ConnectionId(parse_integer(args[2]).ok_or(CommandError::NotInteger)? as u64);
     Ok(Answer::AskNodes(ClusterRequest::Ask(Question::Unblock { connection, fails })))
-}
-
-/// RESET: ends tracking and MONITOR.
-pub(crate) fn reset(session: &mut Session, backend: &mut impl Backend) {
-    tracking::stop(session, backend);
-    if std::mem::take(&mut session.info.no_touch) {
-        backend.request(ClientRequest::NoTouch(false));
-    }
-    if std::mem::take(&mut session.info.is_monitor) {
-        backend.request(ClientRequest::StopMonitoring);
-    }
 }
 
 /// One line of CLIENT LIST. Fields without a counterpart here have the values that Redis has for

@@ -4,6 +4,7 @@
 //! holds replicas for many other nodes, which Redis's model cannot express.
 
 use super::host::{LinkInfo, NodeInfo};
+use super::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
 use ringdove_core::resp::ReplyWriter;
@@ -75,18 +76,12 @@ pub(crate) fn links(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     for LinkInfo { node, since_us, queued_bytes } in links {
         let age_ms = now.mono_us.saturating_sub(since_us) / 1_000;
         reply.map(6);
-        reply.bulk(b"direction");
-        reply.bulk(b"to");
-        reply.bulk(b"node");
-        reply.bulk(redis_id(node).as_bytes());
-        reply.bulk(b"create-time");
-        reply.count(now.wall_ms.saturating_sub(age_ms));
-        reply.bulk(b"events");
-        reply.bulk(b"rw");
-        for name in ["send-buffer-allocated", "send-buffer-used"] {
-            reply.bulk(name.as_bytes());
-            reply.count(queued_bytes as u64);
-        }
+        reply.field("direction").bulk(b"to");
+        reply.field("node").bulk(redis_id(node).as_bytes());
+        reply.field("create-time").count(now.wall_ms.saturating_sub(age_ms));
+        reply.field("events").bulk(b"rw");
+        reply.field("send-buffer-allocated").count(queued_bytes as u64);
+        reply.field("send-buffer-used").count(queued_bytes as u64);
     }
 }
 
@@ -167,14 +162,12 @@ pub(crate) fn shards(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     for member in table.members.values() {
         let own: Vec<_> = ranges.iter().filter(|range| range.primary == member.node).collect();
         reply.map(2);
-        reply.bulk(b"slots");
-        reply.array(own.len() * 2);
+        reply.field("slots").array(own.len() * 2);
         for range in own {
             reply.integer(i64::from(range.first.0));
             reply.integer(i64::from(range.last.0));
         }
-        reply.bulk(b"nodes");
-        reply.array(1);
+        reply.field("nodes").array(1);
         shard_node(member, reply);
     }
 }
@@ -182,18 +175,11 @@ pub(crate) fn shards(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
 fn shard_node(member: &Member, reply: &mut ReplyWriter<'_>) {
     let host = host_of(member.resp);
     reply.map(7);
-    reply.bulk(b"id");
-    reply.bulk(redis_id(member.node).as_bytes());
-    reply.bulk(b"port");
-    reply.integer(i64::from(member.resp.port()));
-    reply.bulk(b"ip");
-    reply.bulk(host.as_bytes());
-    reply.bulk(b"endpoint");
-    reply.bulk(host.as_bytes());
-    reply.bulk(b"role");
-    reply.bulk(b"master");
-    reply.bulk(b"replication-offset");
-    reply.integer(0);
-    reply.bulk(b"health");
-    reply.bulk(if member.status == MemberStatus::Down { b"fail" } else { b"online" });
+    reply.field("id").bulk(redis_id(member.node).as_bytes());
+    reply.field("port").integer(i64::from(member.resp.port()));
+    reply.field("ip").bulk(host.as_bytes());
+    reply.field("endpoint").bulk(host.as_bytes());
+    reply.field("role").bulk(b"master");
+    reply.field("replication-offset").integer(0);
+    reply.field("health").bulk(if member.status == MemberStatus::Down { b"fail" } else { b"online" });
 }

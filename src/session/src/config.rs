@@ -6,14 +6,14 @@ mod stored;
 pub use stored::StoredParameters;
 pub(crate) use stored::{list as list_stored, rewrite, unset};
 
-use super::answer::Answer;
+use super::answer::{Answer, Context};
 use super::host::{ConfigSetError, Host, NodeInfo};
+use super::reply::ReplyExt;
 use super::telemetry::Telemetry;
 use ringdove_commands::command::CommandError;
 use ringdove_core::glob::glob_matches_any_case;
 use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
-use ringdove_core::resp::ReplyWriter;
 
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const SLOW_LEN_MAX: &str = "slowlog-max-len";
@@ -48,17 +48,12 @@ fn canonical_name(name: &[u8]) -> String {
 fn visit_all(telemetry: &Telemetry, node_info: &impl NodeInfo, visit: &mut dyn FnMut(&str, &str)) {
     node_info.config(visit);
     visit(SLOWER_THAN, &telemetry.slower_than_us().to_string());
-    visit(SLOW_LEN_MAX, &telemetry.slow_len_max().to_string());
+    visit(SLOW_LEN_MAX, &telemetry.with_logs(|logs| logs.slow_len_max).to_string());
 }
 
-pub(crate) fn get(
-    patterns: &[&[u8]],
-    telemetry: &Telemetry,
-    node_info: &impl NodeInfo,
-    reply: &mut ReplyWriter<'_>,
-) {
+pub(crate) fn get(cx: &mut Context<'_, impl Host>, patterns: &[&[u8]]) {
     let mut found = Vec::new();
-    visit_all(telemetry, node_info, &mut |name, value| {
+    visit_all(cx.telemetry, cx.host, &mut |name, value| {
         let old_names = OLD_NAMES.iter().filter(|(_, current)| *current == name).map(|(old, _)| *old);
         for name in old_names.chain([name]) {
             if patterns.iter().any(|pattern| glob_matches_any_case(pattern, name.as_bytes())) {
@@ -66,10 +61,9 @@ pub(crate) fn get(
             }
         }
     });
-    reply.map(found.len());
+    cx.reply.map(found.len());
     for (name, value) in found {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
+        cx.reply.field(&name).bulk(value.as_bytes());
     }
 }
 
@@ -88,12 +82,7 @@ fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, CommandError> {
     Ok(Some(number))
 }
 
-pub(crate) fn set(
-    args: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
+pub(crate) fn set(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<Answer, CommandError> {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::Arity("config|set"));
     }
@@ -107,18 +96,16 @@ pub(crate) fn set(
     }
     let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
     let parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
-    let answer = apply(parameters, telemetry, host)?;
+    let answer = apply(parameters, cx.telemetry, cx.host)?;
     // Any node may be the primary of a stream, so all nodes need the same size of blocks.
     if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN)
-        && host.table().level >= Level::STREAMS
+        && cx.host.table().level >= Level::STREAMS
     {
-        return Ok(stored::configure(
-            [(names.swap_remove(at), Some(values[at].to_string()))].into_iter(),
-            reply,
-        ));
+        let change = (names.swap_remove(at), Some(values[at].to_string()));
+        return Ok(stored::configure([change].into_iter(), &mut cx.reply));
     }
     if answer == Answer::Written {
-        reply.ok();
+        cx.reply.ok();
     }
     Ok(answer)
 }

@@ -1,24 +1,18 @@
 //! HELLO and AUTH.
 
+use super::answer::Context;
 use super::client::check_name;
 use super::host::Host;
 use super::info::REDIS_VERSION;
-use super::state::Session;
-use super::telemetry::Telemetry;
+use super::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::number::parse_integer;
-use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::resp::Proto;
 
 /// HELLO: `[version [AUTH user password] [SETNAME name]]`.
-pub(crate) fn hello(
-    session: &mut Session,
-    args: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hello(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
     let proto = match args.get(1).map(|version| parse_integer(version)) {
-        None => session.info.proto,
+        None => cx.session.info.proto,
         Some(Some(2)) => Proto::Resp2,
         Some(Some(3)) => Proto::Resp3,
         Some(Some(_)) => return Err(CommandError::Text("NOPROTO unsupported protocol version".to_owned())),
@@ -44,9 +38,9 @@ pub(crate) fn hello(
         };
     }
     if let Some((user, password)) = credentials {
-        session.authenticate(user, password, telemetry, host)?;
+        cx.session.authenticate(user, password, cx.telemetry, cx.host)?;
     }
-    if !session.is_authenticated() && !super::sentinel::is_admitted(session, host) {
+    if !cx.session.is_authenticated() && !super::sentinel::is_admitted(cx.session, cx.host) {
         return Err(CommandError::Text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
@@ -55,39 +49,26 @@ pub(crate) fn hello(
         ));
     }
     if let Some(name) = name {
-        session.info.name = check_name(name)?;
+        cx.session.info.name = check_name(name)?;
     }
-    session.info.proto = proto;
-    reply.proto = proto;
-    reply.map(7);
-    reply.bulk(b"server");
-    reply.bulk(b"redis");
-    reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
-    reply.bulk(b"proto");
-    reply.integer(if proto == Proto::Resp3 { 3 } else { 2 });
-    reply.bulk(b"id");
-    reply.count(session.info.id.0);
-    reply.bulk(b"mode");
-    reply.bulk(host.mode().as_str().as_bytes());
-    reply.bulk(b"role");
-    reply.bulk(b"master");
-    reply.bulk(b"modules");
-    reply.array(0);
+    cx.session.info.proto = proto;
+    cx.reply.proto = proto;
+    cx.reply.map(7);
+    cx.reply.field("server").bulk(b"redis");
+    cx.reply.field("version").bulk(REDIS_VERSION.as_bytes());
+    cx.reply.field("proto").integer(if proto == Proto::Resp3 { 3 } else { 2 });
+    cx.reply.field("id").count(cx.session.info.id.0);
+    cx.reply.field("mode").bulk(cx.host.mode().as_str().as_bytes());
+    cx.reply.field("role").bulk(b"master");
+    cx.reply.field("modules").array(0);
     Ok(())
 }
 
 /// AUTH: `[user] password`.
-pub(crate) fn auth(
-    session: &mut Session,
-    args: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn auth(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
     match args {
-        [_, password] if !session.is_default_open(host) || host.is_sentinel_password(password) => {
-            session.authenticate(b"default", password, telemetry, host)?
+        [_, password] if !cx.session.is_default_open(cx.host) || cx.host.is_sentinel_password(password) => {
+            cx.session.authenticate(b"default", password, cx.telemetry, cx.host)?
         }
         [_, _] => {
             return Err(CommandError::err(
@@ -95,9 +76,9 @@ pub(crate) fn auth(
                  configuration is correct?",
             ));
         }
-        [_, user, password] => session.authenticate(user, password, telemetry, host)?,
+        [_, user, password] => cx.session.authenticate(user, password, cx.telemetry, cx.host)?,
         _ => return Err(CommandError::Syntax),
     }
-    reply.ok();
+    cx.reply.ok();
     Ok(())
 }

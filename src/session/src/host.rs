@@ -91,10 +91,6 @@ pub trait NodeInfo {
     fn stats(&self) -> Stats;
     /// The node's `requirepass`, which is the password of the default user until ACL gives that user another one.
     fn password(&self) -> Option<&[u8]>;
-    /// Whether the cluster has a user of this name.
-    fn has_user(&self, name: &[u8]) -> bool {
-        super::acl::find_user(&self.table().catalog, name).is_some()
-    }
     /// Calls `visit` with the CONFIG name and the value of every parameter.
     fn config(&self, visit: &mut dyn FnMut(&str, &str));
     /// Calls `visit` for every *other* connection.

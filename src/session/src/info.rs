@@ -1,8 +1,8 @@
 //! The INFO command, with the sections and field names of Redis.
 
 use super::ServerMode;
-use super::answer::Answer;
-use super::host::{JournalStats, NodeInfo, NodeTask, Stats};
+use super::answer::{Answer, Context};
+use super::host::{Host, JournalStats, NodeInfo, NodeTask, Stats};
 use super::keyspace::{KeyCounts, PartialInfo};
 use super::telemetry::Telemetry;
 use ringdove_commands::command::info::{Text, build, cluster, text_of};
@@ -42,26 +42,21 @@ const SECTIONS: [(&str, bool, Section); 13] = [
 ];
 
 /// INFO: the named sections, or the default ones.
-pub(crate) fn info(
-    names: &[&[u8]],
-    telemetry: &Telemetry,
-    node_info: &impl NodeInfo,
-    reply: &mut ReplyWriter<'_>,
-) -> Answer {
-    let sources = Sources { node_info, stats: node_info.stats(), telemetry };
+pub(crate) fn info(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Answer {
+    let sources = Sources { node_info: cx.host, stats: cx.host.stats(), telemetry: cx.telemetry };
     let mut text = text_of(names, SECTIONS, |text, section| section(text, &sources));
     if text.ends_with(KEYSPACE_TITLE) {
         // A single server shows all keys, and a node of a cluster shows its own.
-        let (table, me) = (node_info.table(), node_info.me());
+        let (table, me) = (cx.host.table(), cx.host.me());
         let is_elsewhere =
             table.partitions.iter().any(|held| held.primary != me && table.is_live(held.primary));
-        if node_info.mode() == ServerMode::Standalone && is_elsewhere {
-            return Answer::Task(NodeTask::FinishInfo(PartialInfo { text, proto: reply.proto }));
+        if cx.host.mode() == ServerMode::Standalone && is_elsewhere {
+            return Answer::Task(NodeTask::FinishInfo(PartialInfo { text, proto: cx.reply.proto }));
         }
         let Stats { databases: keys, expiring, subexpiring, .. } = sources.stats;
         KeyCounts { keys, expiring, subexpiring }.write_lines(&mut text);
     }
-    reply.verbatim(text.as_bytes());
+    cx.reply.verbatim(text.as_bytes());
     Answer::Written
 }
 
@@ -168,7 +163,7 @@ fn persistence(text: &mut Text, Sources { telemetry, stats, .. }: &Sources<'_>) 
     }
     text.line("rdb_changes_since_last_save", 0);
     text.line("rdb_bgsave_in_progress", u8::from(stats.saves.is_running));
-    text.line("rdb_last_save_time", stats.saves.last_s.unwrap_or(telemetry.started_s()));
+    text.line("rdb_last_save_time", stats.saves.last_s.unwrap_or(telemetry.started_s));
     text.line("rdb_last_bgsave_status", if stats.saves.has_failed { "err" } else { "ok" });
     text.line("rdb_saves", stats.saves.count);
     text.line("rdb_last_bgsave_time_sec", -1);
@@ -191,7 +186,7 @@ fn persistence(text: &mut Text, Sources { telemetry, stats, .. }: &Sources<'_>) 
 fn loading(text: &mut Text, telemetry: &Telemetry, journal: &JournalStats) {
     let JournalStats { replay_bytes, replayed_bytes, replay_ms, .. } = *journal;
     let left_bytes = replay_bytes.saturating_sub(replayed_bytes);
-    text.line("loading_start_time", telemetry.started_s());
+    text.line("loading_start_time", telemetry.started_s);
     text.line("loading_total_bytes", replay_bytes);
     text.line("loading_loaded_bytes", replayed_bytes);
     let percent = replayed_bytes as f64 * 100.0 / replay_bytes.max(1) as f64;
@@ -222,11 +217,10 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("tracking_total_items", stats.tracking.readers);
     text.line("tracking_total_prefixes", stats.tracking.prefixes);
     text.line("total_error_replies", telemetry.commands().errors.values().sum::<u64>());
-    let denials = telemetry.with_acl_log(|log| log.denials);
-    text.line("acl_access_denied_auth", denials.auth);
-    text.line("acl_access_denied_cmd", denials.command);
-    text.line("acl_access_denied_key", denials.key);
-    text.line("acl_access_denied_channel", denials.channel);
+    let denials = telemetry.with_logs(|logs| logs.acl.denials);
+    for (reason, count) in ["auth", "cmd", "key", "channel"].into_iter().zip(denials) {
+        text.line(&format!("acl_access_denied_{reason}"), count);
+    }
 }
 
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {

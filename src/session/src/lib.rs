@@ -48,6 +48,7 @@ mod olric;
 mod pubsub;
 #[cfg(test)]
 mod pubsub_tests;
+mod reply;
 mod script_cache;
 pub mod sentinel;
 mod state;
@@ -63,17 +64,16 @@ mod transaction_tests;
 #[cfg(test)]
 mod turn_tests;
 
-pub use acl::{AclLog, Denials, NO_ACL_FILE, UsersState};
+pub use acl::{NO_ACL_FILE, UsersState};
 pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
 pub use calls::{Call, Calls};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};
 pub use connection::{Connection, ConnectionLimits};
 pub use host::{
-    ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,
-    Stats, Submitted,
+    ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, NodeTask,
+    Op, OpId, SaveStats, Stats, Submitted,
 };
-pub use host::{NodeTask, SaveStats};
 pub use keyspace::{KeyCounts, PartialInfo};
 pub use ringdove_commands::command::ServerMode;
 pub use script_cache::{ScriptCache, ScriptLocation};

@@ -1,9 +1,11 @@
 //! The commands that monitoring tools send when they connect and at each scrape, except INFO. A command for a feature
 //! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
 
+use super::answer::Context;
 use super::host::{Host, NodeInfo};
-use super::telemetry::{SlowCommand, Telemetry};
-use ringdove_commands::command::{CommandError, SessionOp};
+use super::reply::ReplyExt;
+use super::telemetry::{Logs, SlowCommand, Telemetry};
+use ringdove_commands::command::CommandError;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 
@@ -13,58 +15,21 @@ const SLOW_SHOWN: usize = 10;
 const OVERHEAD_RATIO: f64 = 1.5;
 /// MEMORY DOCTOR ignores an overhead up to this, in bytes.
 const OVERHEAD_BYTES: u64 = 64 << 20;
+/// The report of LATENCY DOCTOR.
+pub(crate) const LATENCY_DIAGNOSIS: &[u8] =
+    b"Latency events are not recorded. SLOWLOG GET has the commands that took long, INFO latencystats and \
+      LATENCY HISTOGRAM have the latencies of all.\n";
 
-/// Answers a monitoring command.
-pub(crate) fn monitoring(
-    op: SessionOp,
-    args: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
-    use SessionOp as Op;
-    match op {
-        Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => reply.array(0),
-        Op::LastSave => reply.count(host.stats().saves.last_s.unwrap_or(telemetry.started_s())),
-        // No events are recorded, so there is nothing to reset.
-        Op::LatencyReset => reply.integer(0),
-        Op::LatencyGraph => {
-            let event = String::from_utf8_lossy(args[2]);
-            return Err(CommandError::err(format_args!("No samples available for event '{event}'")));
-        }
-        Op::LatencyDoctor => reply.verbatim(
-            b"Latency events are not recorded. SLOWLOG GET has the commands that took long, INFO latencystats and \
-              LATENCY HISTOGRAM have the latencies of all.\n",
-        ),
-        Op::LatencyHistogram => histogram(&args[2..], telemetry, reply),
-        // Each node is the primary of some partitions and a replica of others, which Redis's model cannot express.
-        Op::Role => {
-            reply.array(3);
-            reply.bulk(b"master");
-            reply.integer(0);
-            reply.array(0);
-        }
-        Op::SlowlogGet => slow_commands(&args[2..], telemetry, reply)?,
-        Op::SlowlogLen => reply.integer(telemetry.with_slow(|slow| slow.entries().len()) as i64),
-        Op::SlowlogReset => {
-            telemetry.forget_slow();
-            reply.ok();
-        }
-        Op::MemoryDoctor => reply.verbatim(diagnosis(host).as_bytes()),
-        Op::MemoryMallocStats => reply.verbatim(b"Stats not supported for the current allocator"),
-        // Freed memory is returned every second anyway.
-        Op::MemoryPurge => reply.ok(),
-        Op::MemoryStats => memory_stats(host, reply),
-        _ => return Err(CommandError::Syntax),
-    }
-    Ok(())
+/// ROLE. Each node is the primary of some partitions and a replica of others, which Redis's model cannot express.
+pub(crate) fn role(reply: &mut ReplyWriter<'_>) {
+    reply.array(3);
+    reply.bulk(b"master");
+    reply.integer(0);
+    reply.array(0);
 }
 
-fn slow_commands(
-    args: &[&[u8]],
-    telemetry: &Telemetry,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+/// SLOWLOG GET: `[count]`.
+pub(crate) fn slow_commands(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
     let count = match args {
         [] => SLOW_SHOWN,
         [count] => match parse_integer(count) {
@@ -74,24 +39,23 @@ fn slow_commands(
         },
         _ => return Err(CommandError::Syntax),
     };
-    telemetry.with_slow(|slow| {
-        reply.array(slow.entries().len().min(count));
+    cx.telemetry.with_logs(|Logs { slow, .. }| {
+        cx.reply.array(slow.entries().len().min(count));
         for SlowCommand { id, began_s, us, args, client, client_name } in slow.entries().take(count) {
-            reply.array(6);
-            reply.count(*id);
-            reply.count(*began_s);
-            reply.count(*us);
-            reply.array(args.len());
-            args.iter().for_each(|arg| reply.bulk(arg));
-            reply.bulk(client.to_string().as_bytes());
-            reply.bulk(client_name.as_bytes());
+            cx.reply.array(6);
+            cx.reply.count(*id);
+            cx.reply.count(*began_s);
+            cx.reply.count(*us);
+            cx.reply.bulk_array(args.iter());
+            cx.reply.bulk(client.to_string().as_bytes());
+            cx.reply.bulk(client_name.as_bytes());
         }
     });
     Ok(())
 }
 
 /// Writes the reply to LATENCY HISTOGRAM for the named commands, or for all commands if `names` is empty.
-fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>) {
+pub(crate) fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>) {
     let is_wanted = |name: &str| {
         let container = name.split('|').next().unwrap_or_default();
         let names_it = |wanted: &&[u8]| {
@@ -104,13 +68,10 @@ fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>
         commands.iter().filter(|(name, figures)| figures.calls() > 0 && is_wanted(name)).collect();
     reply.map(commands.len());
     for (name, figures) in commands {
-        reply.bulk(name.as_bytes());
-        reply.map(2);
-        reply.bulk(b"calls");
-        reply.count(figures.calls());
-        reply.bulk(b"histogram_usec");
+        reply.field(name).map(2);
+        reply.field("calls").count(figures.calls());
         let doublings = figures.durations.doublings();
-        reply.map(doublings.len());
+        reply.field("histogram_usec").map(doublings.len());
         for (us, count) in doublings {
             reply.count(us);
             reply.count(count);
@@ -123,7 +84,7 @@ fn ratio(part: u64, whole: u64) -> f64 {
 }
 
 /// Returns the report of MEMORY DOCTOR.
-fn diagnosis(node_info: &impl NodeInfo) -> String {
+pub(crate) fn diagnosis(node_info: &impl NodeInfo) -> String {
     let stats = node_info.stats();
     let (used, resident, max) =
         (stats.memory_used_bytes, stats.memory_resident_bytes, stats.memory_max_bytes);
@@ -145,7 +106,7 @@ fn diagnosis(node_info: &impl NodeInfo) -> String {
 }
 
 /// MEMORY STATS: the fields of Redis. Fields that have no counterpart in ringdove are zero.
-fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+pub(crate) fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let stats = node_info.stats();
     let (used, resident) = (stats.memory_used_bytes, stats.memory_resident_bytes);
     let peak = stats.memory_peak_bytes.max(used);
@@ -185,11 +146,9 @@ fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     ];
     reply.map(integers.len() + doubles.len());
     for (name, value) in integers {
-        reply.bulk(name.as_bytes());
-        reply.count(value);
+        reply.field(name).count(value);
     }
     for (name, value) in doubles {
-        reply.bulk(name.as_bytes());
-        reply.double(value);
+        reply.field(name).double(value);
     }
 }

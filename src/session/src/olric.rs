@@ -10,7 +10,7 @@
 //!
 //! - `arguments.rs`: numbers, times and options as Olric parses them; `words.rs`: commands for partitions.
 //! - `work.rs`: the steps of each command; `scan.rs`: those of `DM.SCAN`.
-//! - `translation.rs`: runs the steps. `connection/olric.rs` waits for the replies.
+//! - `translation.rs`: finds the command's map, and runs the steps.
 //! - `entry.rs`, `errors.rs`: values and errors in the form that Olric's clients expect.
 //! - `cluster.rs`, `stats.rs`: commands that are answered at once.
 
@@ -29,4 +29,4 @@ mod work;
 pub(crate) use cluster::{members, routing_table};
 pub(crate) use errors::translate as translate_error;
 pub(crate) use stats::stats;
-pub(crate) use translation::{Progress, Translation, map_name};
+pub(crate) use translation::{Translation, is_olric_command};

@@ -1,14 +1,15 @@
 //! SUBSCRIBE, PUBSUB and related commands. (PUBLISH may have to wait for other nodes: `connection/messages.rs`.)
 
-use super::answer::Answer;
+use super::answer::{Answer, Context};
 use super::backend::ClusterRequest;
 use super::host::Host;
+use super::reply::ReplyExt;
 use super::state::{Access, Session};
-use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp};
+use ringdove_commands::command::{CommandError, Route, SessionOp};
 use ringdove_core::clients::Question;
 use ringdove_core::limits::BATCH_BYTES_MAX;
-use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Registry, SubscribeError};
-use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, SubscribeError};
+use ringdove_core::resp::Proto;
 
 /// The confirmations for the beginning and the end of a subscription of this kind.
 fn confirmations(kind: Kind) -> [&'static [u8]; 2] {
@@ -21,76 +22,55 @@ fn confirmations(kind: Kind) -> [&'static [u8]; 2] {
 
 /// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE: confirms each name.
 pub(crate) fn subscribe(
-    session: &mut Session,
+    cx: &mut Context<'_, impl Host>,
     kind: Kind,
     names: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
-    let (sink, registry) = (session.info.id.0, host.registry());
+    let (sink, registry) = (cx.session.info.id.0, cx.host.registry());
     // A client that has not authenticated only gets here as a client of Sentinel.
-    let is_for_sentinel = !session.is_authenticated();
+    let is_for_sentinel = !cx.session.is_authenticated();
     if is_for_sentinel { registry.admit_to_sentinel(sink, names) } else { registry.admit(sink, names) }?;
     if kind == Kind::Pattern && names.iter().any(|name| super::sentinel::is_event(name)) {
         registry.note_sentinel_client();
     }
     for name in names {
         match is_for_sentinel {
-            true => registry.subscribe_to_sentinel(sink, kind, name),
-            false => registry.subscribe(sink, kind, name),
+            true => cx.host.registry().subscribe_to_sentinel(sink, kind, name),
+            false => cx.host.registry().subscribe(sink, kind, name),
         }
-        confirm(session, kind, confirmations(kind)[0], Some(name), registry, reply);
+        confirm(cx, kind, confirmations(kind)[0], Some(name));
     }
-    update_access(session);
+    update_access(cx.session);
     Ok(Answer::Confirmed)
 }
 
 /// UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE: ends the subscriptions to the given names, or all subscriptions if `names`
 /// is empty. Sends one confirmation per name. If there was no subscription to end, sends one confirmation without a
 /// name.
-pub(crate) fn unsubscribe(
-    session: &mut Session,
-    kind: Kind,
-    names: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Answer {
-    let (sink, confirmation) = (session.info.id.0, confirmations(kind)[1]);
-    let all: Vec<_> =
-        if names.is_empty() { host.registry().names_of(sink, kind).cloned().collect() } else { Vec::new() };
+pub(crate) fn unsubscribe(cx: &mut Context<'_, impl Host>, kind: Kind, names: &[&[u8]]) -> Answer {
+    let (sink, confirmation) = (cx.session.info.id.0, confirmations(kind)[1]);
+    let all: Vec<_> = if names.is_empty() {
+        cx.host.registry().names_of(sink, kind).cloned().collect()
+    } else {
+        Vec::new()
+    };
     for name in all.iter().map(|name| &name[..]).chain(names.iter().copied()) {
-        host.registry().unsubscribe(sink, kind, name);
-        confirm(session, kind, confirmation, Some(name), host.registry(), reply);
+        cx.host.registry().unsubscribe(sink, kind, name);
+        confirm(cx, kind, confirmation, Some(name));
     }
     if all.is_empty() && names.is_empty() {
-        confirm(session, kind, confirmation, None, host.registry(), reply);
+        confirm(cx, kind, confirmation, None);
     }
-    update_access(session);
+    update_access(cx.session);
     Answer::Confirmed
 }
 
-fn confirm(
-    session: &mut Session,
-    kind: Kind,
-    confirmation: &[u8],
-    name: Option<&[u8]>,
-    registry: &Registry,
-    reply: &mut ReplyWriter<'_>,
-) {
-    session.info.subscriptions = registry.counts(session.info.id.0);
-    reply.push(3);
-    reply.bulk(confirmation);
-    match name {
-        Some(name) => reply.bulk(name),
-        None => reply.null(),
-    }
-    reply.integer(session.info.subscriptions.reported_for(kind) as i64);
-}
-
-/// RESET: ends all subscriptions.
-pub(crate) fn end(session: &mut Session, host: &mut impl Host) {
-    host.registry().close(session.info.id.0);
-    session.info.subscriptions = Default::default();
+fn confirm(cx: &mut Context<'_, impl Host>, kind: Kind, confirmation: &[u8], name: Option<&[u8]>) {
+    cx.session.info.subscriptions = cx.host.registry().counts(cx.session.info.id.0);
+    cx.reply.push(3);
+    cx.reply.bulk(confirmation);
+    cx.reply.bulk_or_null(name);
+    cx.reply.integer(cx.session.info.subscriptions.reported_for(kind) as i64);
 }
 
 /// Updates the set of commands that the client may run, after its subscriptions or its protocol have changed. RESP2
@@ -112,27 +92,11 @@ pub(crate) fn is_for_subscribers(route: Route) -> bool {
     matches!(route, Route::Session(Op::Subscribe(_) | Op::Unsubscribe(_) | Op::Ping | Op::Quit | Op::Reset))
 }
 
-/// The error for a command that a RESP2 subscriber may not run.
-pub(crate) fn subscriber_error(spec: &CommandSpec) -> CommandError {
-    CommandError::err(format_args!(
-        "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
-        spec.name
-    ))
-}
-
-/// PING of a subscriber that uses RESP2. The reply has the form of a message.
-pub(crate) fn pong(text: &[u8], reply: &mut ReplyWriter<'_>) {
-    reply.array(2);
-    reply.bulk(b"pong");
-    reply.bulk(text);
-}
-
 /// PUBSUB CHANNELS, SHARDCHANNELS and NUMPAT: the names that have subscribers.
 pub(crate) fn names(
+    cx: &mut Context<'_, impl Host>,
     kind: Kind,
     args: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
     if args.len() > 1 {
         return Err(CommandError::Syntax);
@@ -140,28 +104,27 @@ pub(crate) fn names(
     if args.first().is_some_and(|pattern| pattern.len() > NAME_BYTES_MAX) {
         return Err(SubscribeError::NameTooLong.into());
     }
-    Ok(ask(Question::Names(kind, args.first().map(|pattern| pattern.to_vec())), host, reply))
+    Ok(ask(cx, Question::Names(kind, args.first().map(|pattern| pattern.to_vec()))))
 }
 
 /// PUBSUB NUMSUB and SHARDNUMSUB: the number of subscribers of each channel.
 pub(crate) fn subscribers(
+    cx: &mut Context<'_, impl Host>,
     kind: Kind,
     names: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
     if names.iter().map(|name| name.len()).sum::<usize>() > BATCH_BYTES_MAX {
         return Err(CommandError::err("the names of the channels exceed 8 MiB; ask for fewer at a time"));
     }
-    Ok(ask(Question::Subscribers(kind, names.iter().map(|name| name.to_vec()).collect()), host, reply))
+    Ok(ask(cx, Question::Subscribers(kind, names.iter().map(|name| name.to_vec()).collect())))
 }
 
 /// Asks all nodes, unless this node only serves clients for Redis Cluster. Those clients ask each node themselves, and
 /// add up the replies.
-fn ask(question: Question, host: &mut impl Host, reply: &mut ReplyWriter<'_>) -> Answer {
-    if !host.redirects() {
+fn ask(cx: &mut Context<'_, impl Host>, question: Question) -> Answer {
+    if !cx.host.redirects() {
         return Answer::AskNodes(ClusterRequest::Ask(question));
     }
-    question.write_reply(&question.answer(host.registry()).unwrap_or_default(), reply);
+    question.write_reply(&question.answer(cx.host.registry()).unwrap_or_default(), &mut cx.reply);
     Answer::Written
 }

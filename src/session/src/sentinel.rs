@@ -7,6 +7,7 @@
 use super::answer::Answer;
 use super::cluster::redis_id;
 use super::host::{Host, NodeInfo, NodeTask};
+use super::reply::ReplyExt;
 use super::state::Session;
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SentinelOp, SessionOp};
 use ringdove_core::ids::NodeId;
@@ -151,10 +152,7 @@ fn write_reply(
         (.., None) => {
             return Err(CommandError::Text(format!("IDONTKNOW This node is {condition}: ask another node")));
         }
-        (SentinelOp::MasterAddress, _, Some(master)) => {
-            reply.array(2);
-            address(master).iter().for_each(|part| reply.bulk(part.as_bytes()));
-        }
+        (SentinelOp::MasterAddress, _, Some(master)) => reply.bulk_array(address(master).iter()),
         (SentinelOp::Master, Some(name), Some(master)) => describe_master(name, master, host, reply),
         (SentinelOp::Replicas, ..) => reply.array(0),
         (SentinelOp::Sentinels, ..) => {
@@ -185,8 +183,7 @@ fn describe(name: &str, member: &Member, flags: &str, more: &[(&str, String)], r
     let fields = [("name", name), ("ip", &ip), ("port", &port), ("runid", &id), ("flags", flags)];
     reply.map(fields.len() + more.len());
     for (field, value) in fields.into_iter().chain(more.iter().map(|(field, value)| (*field, &**value))) {
-        reply.bulk(field.as_bytes());
-        reply.bulk(value.as_bytes());
+        reply.field(field).bulk(value.as_bytes());
     }
 }
 
@@ -246,8 +243,7 @@ pub(crate) fn role(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let names = node_info.master_names();
     reply.array(2);
     reply.bulk(b"sentinel");
-    reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    reply.bulk_array(names.iter());
 }
 
 /// Whether a channel or a pattern matches only events of Sentinel, and none of the application's channels.

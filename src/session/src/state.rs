@@ -1,8 +1,9 @@
 //! The server's state for a client.
 
 use super::acl::Login;
+use super::backend::{Backend, ClientRequest};
 use super::hooks::Hooks;
-use super::host::{ClientInfo, ConnectionId};
+use super::host::{ClientInfo, ConnectionId, Host};
 use super::pubsub;
 use super::transaction::Transaction;
 use ringdove_commands::command::{CommandError, CommandSpec, Flags};
@@ -134,7 +135,10 @@ impl Session {
                 Err(CommandError::Text("NOAUTH Authentication required.".to_owned()))
             }
             Access::Subscriber if !pubsub::is_for_subscribers(spec.route) => {
-                Err(pubsub::subscriber_error(spec))
+                Err(CommandError::err(format_args!(
+                    "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                    spec.name
+                )))
             }
             _ => Ok(()),
         }
@@ -153,17 +157,26 @@ impl Session {
     }
 
     /// RESET: restores the state after connecting, except for the name and version of the client library.
-    pub(crate) fn reset(&mut self, password: Option<&[u8]>) {
+    pub(crate) fn reset(&mut self, host: &mut impl Host) {
         self.info.proto = Proto::Resp2;
         self.info.name.clear();
         self.info.no_evict = false;
         self.info.read_only = false;
         (self.info.database, self.info.map) = (0, MapId(0));
-        self.access = Access::initial(password);
+        self.access = Access::initial(host.password());
         (self.info.user, self.login) = (DEFAULT_USER.to_owned(), Login::default());
         self.hooks.set(Hooks::RESTRICTED, true);
         self.replies = ReplyMode::On;
         self.has_sentinel_password = false;
         self.transaction = None;
+        host.registry().close(self.info.id.0);
+        self.info.subscriptions = Default::default();
+        super::tracking::stop(self, host.backend());
+        if std::mem::take(&mut self.info.no_touch) {
+            host.backend().request(ClientRequest::NoTouch(false));
+        }
+        if std::mem::take(&mut self.info.is_monitor) {
+            host.backend().request(ClientRequest::StopMonitoring);
+        }
     }
 }

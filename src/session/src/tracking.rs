@@ -1,10 +1,12 @@
 //! CLIENT TRACKING and the related subcommands. The node decides which keys to invalidate (see `node/clients.rs` in the
 //! engine), and `connection/oversight.rs` registers the keys that the client reads.
 
-use super::answer::Answer;
+use super::answer::{Answer, Context};
 use super::backend::{Backend, ClientRequest, ClusterRequest};
 use super::client::on_or_off;
 use super::hooks::Hooks;
+use super::host::Host;
+use super::reply::ReplyExt;
 use super::state::Session;
 use ringdove_commands::command::CommandError;
 use ringdove_core::clients::{ConnectionId, TrackingMode, TrackingOptions};
@@ -17,12 +19,7 @@ const PREFIXES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 1 << 10;
 
 /// CLIENT TRACKING: `ON|OFF [REDIRECT id] [PREFIX prefix]… [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`.
-pub(crate) fn tracking(
-    session: &mut Session,
-    args: &[&[u8]],
-    backend: &mut impl Backend,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
+pub(crate) fn tracking(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<Answer, CommandError> {
     let (mut options, mut prefixes) = (TrackingOptions::default(), Vec::new());
     let [mut broadcast, mut opt_in, mut opt_out] = [false; 3];
     let mut rest = args[3..].iter().copied();
@@ -45,11 +42,11 @@ pub(crate) fn tracking(
         }
     }
     if !on_or_off(args[2])? {
-        stop(session, backend);
-        reply.ok();
+        stop(cx.session, cx.host.backend());
+        cx.reply.ok();
         return Ok(Answer::Written);
     }
-    let current = session.info.tracking.as_ref();
+    let current = cx.session.info.tracking.as_ref();
     if !broadcast && !prefixes.is_empty() {
         return Err(CommandError::err("PREFIX option requires BCAST mode to be enabled"));
     }
@@ -170,13 +167,8 @@ pub(crate) fn write_info(session: &Session, reply: &mut ReplyWriter<'_>) {
         ("broken_redirect", session.info.is_redirect_broken),
     ];
     reply.map(3);
-    reply.bulk(b"flags");
-    reply.set(flags.iter().filter(|(_, is_set)| *is_set).count());
+    reply.field("flags").set(flags.iter().filter(|(_, is_set)| *is_set).count());
     flags.iter().filter(|(_, is_set)| *is_set).for_each(|(flag, _)| reply.bulk(flag.as_bytes()));
-    reply.bulk(b"redirect");
-    reply.integer(redirect_of(options));
-    reply.bulk(b"prefixes");
-    let prefixes = options.map_or(&[][..], |options| &options.prefixes);
-    reply.array(prefixes.len());
-    prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+    reply.field("redirect").integer(redirect_of(options));
+    reply.field("prefixes").bulk_array(options.map_or(&[][..], |options| &options.prefixes).iter());
 }

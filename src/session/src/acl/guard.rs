@@ -40,14 +40,8 @@ impl Session {
         }
         let Err(denial) = checked else { return Ok(()) };
         let context = if self.is_in_transaction() { "multi" } else { "toplevel" };
-        self.log_denial(
-            Reason::of(denial.lack),
-            context,
-            &denial.object,
-            user.name.as_bytes(),
-            telemetry,
-            host.now(),
-        );
+        let reason = Reason::of(denial.lack);
+        self.log_denial(reason, context, &denial.object, user.name.as_bytes(), telemetry, host.now());
         let error = denial.error(&user.name);
         if !ends_transaction {
             return Err(error);
@@ -57,13 +51,9 @@ impl Session {
     }
 
     fn check_queued(&self, user: &User) -> Result<(), Denial> {
-        let Some(transaction) = &self.transaction else { return Ok(()) };
-        let mut at = 0;
-        while let Some(args) = transaction.commands.next(&mut at) {
-            // Only valid commands are queued.
-            resolve(&args).map_or(Ok(()), |spec| check_permission(user, spec, &args))?;
-        }
-        Ok(())
+        // Only valid commands are queued.
+        self.queued_commands()
+            .try_for_each(|args| resolve(&args).map_or(Ok(()), |spec| check_permission(user, spec, &args)))
     }
 
     /// Decides what a client may do while its node does not know the cluster's users.
@@ -90,7 +80,7 @@ impl Session {
             // A cluster that has lost members for good may depend on this command to start again.
             Route::Session(Op::AcceptLoss) if is_loading => true,
             Route::Session(_) if spec.flags.has(Flags::ADMIN) => {
-                node_has_password && self.login.has_password()
+                node_has_password && self.login.password.is_some()
             }
             Route::Session(_) => !spec.is_write(),
             _ => false,

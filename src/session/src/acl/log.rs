@@ -1,6 +1,7 @@
 //! The commands and logins that a node has denied, as ACL LOG shows them.
 
 use crate::client::write_line;
+use crate::reply::ReplyExt;
 use crate::state::Session;
 use crate::telemetry::Telemetry;
 use ringdove_commands::command::permissions::Lack;
@@ -16,7 +17,7 @@ const GROUPING_MS: u64 = 60_000;
 /// The beginning of the error that a script gets for a denied command.
 const SCRIPT_FAILURE: &[u8] = b"-ERR ACL failure in script: ";
 
-/// What was denied.
+/// What was denied. The order is that of [`AclLog::denials`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
     Auth,
@@ -33,19 +34,6 @@ impl Reason {
             Lack::Channel => Reason::Channel,
         }
     }
-}
-
-/// The number of denials of each kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Denials {
-    /// Failed logins.
-    pub auth: u64,
-    /// Commands that the user may not run.
-    pub command: u64,
-    /// Commands on a key that the user may not access.
-    pub key: u64,
-    /// Commands on a channel that the user may not access.
-    pub channel: u64,
 }
 
 /// The fields in which equal denials agree.
@@ -70,34 +58,22 @@ struct Entry {
 
 /// The latest denials of a node, newest first.
 #[derive(Debug, Default)]
-pub struct AclLog {
+pub(crate) struct AclLog {
     entries: VecDeque<Entry>,
     next_id: u64,
-    /// The totals, which ACL LOG RESET does not change.
-    pub denials: Denials,
+    /// The totals of denied logins, commands, keys and channels. ACL LOG RESET does not change them.
+    pub denials: [u64; 4],
 }
 
 impl AclLog {
     fn add(&mut self, event: Event, client: String, now_ms: u64) {
-        *match event.reason {
-            Reason::Auth => &mut self.denials.auth,
-            Reason::Command => &mut self.denials.command,
-            Reason::Key => &mut self.denials.key,
-            Reason::Channel => &mut self.denials.channel,
-        } += 1;
+        self.denials[event.reason as usize] += 1;
         let is_same = |entry: &Entry| entry.event == event && now_ms <= entry.updated_ms + GROUPING_MS;
         let earlier = self.entries.iter().position(is_same).and_then(|at| self.entries.remove(at));
         let (id, count, created_ms) =
-            earlier.map_or((self.next_id, 0, now_ms), |old| (old.id, old.count, old.created_ms));
+            earlier.map_or((self.next_id, 1, now_ms), |old| (old.id, old.count + 1, old.created_ms));
         self.next_id = self.next_id.max(id + 1);
-        self.entries.push_front(Entry {
-            event,
-            id,
-            count: count + 1,
-            client,
-            created_ms,
-            updated_ms: now_ms,
-        });
+        self.entries.push_front(Entry { event, id, count, client, created_ms, updated_ms: now_ms });
         self.entries.truncate(LEN_MAX);
     }
 
@@ -117,28 +93,16 @@ impl AclLog {
                 Reason::Channel => "channel",
             };
             reply.map(10);
-            reply.bulk(b"count");
-            reply.count(*count);
-            let texts = [
-                ("reason", reason.as_bytes()),
-                ("context", event.context.as_bytes()),
-                ("object", &event.object),
-                ("username", &event.user),
-            ];
-            for (name, text) in texts {
-                reply.bulk(name.as_bytes());
-                reply.bulk(text);
-            }
-            reply.bulk(b"age-seconds");
-            reply.double(now.wall_ms.saturating_sub(*updated_ms) as f64 / 1e3);
-            reply.bulk(b"client-info");
-            reply.bulk(client.trim_end().as_bytes());
-            for (name, number) in
-                [("entry-id", id), ("timestamp-created", created_ms), ("timestamp-last-updated", updated_ms)]
-            {
-                reply.bulk(name.as_bytes());
-                reply.count(*number);
-            }
+            reply.field("count").count(*count);
+            reply.field("reason").bulk(reason.as_bytes());
+            reply.field("context").bulk(event.context.as_bytes());
+            reply.field("object").bulk(&event.object);
+            reply.field("username").bulk(&event.user);
+            reply.field("age-seconds").double(now.wall_ms.saturating_sub(*updated_ms) as f64 / 1e3);
+            reply.field("client-info").bulk(client.trim_end().as_bytes());
+            reply.field("entry-id").count(*id);
+            reply.field("timestamp-created").count(*created_ms);
+            reply.field("timestamp-last-updated").count(*updated_ms);
         }
     }
 }
@@ -156,7 +120,8 @@ impl Session {
         let mut client = String::new();
         write_line(&mut client, &self.info, now);
         let (object, user) = (object.to_vec(), user[..user.len().min(NAME_BYTES_MAX)].to_vec());
-        telemetry.with_acl_log(|log| log.add(Event { reason, context, object, user }, client, now.wall_ms));
+        let event = Event { reason, context, object, user };
+        telemetry.with_logs(|logs| logs.acl.add(event, client, now.wall_ms));
     }
 
     /// Logs a denial if an error reply says that one has ended the client's script. The primary does not tell the name of
@@ -171,10 +136,8 @@ impl Session {
             Some([b'c', ..]) => (Reason::Channel, None),
             None if text.starts_with(b"User ") => {
                 let rest = text.get(self.info.user.len() + "User ".len()..).unwrap_or_default();
-                (
-                    Reason::Command,
-                    rest.split(|&byte| byte == b'\'').nth(1).filter(|name| name.len() <= NAME_BYTES_MAX),
-                )
+                let name = rest.split(|&byte| byte == b'\'').nth(1);
+                (Reason::Command, name.filter(|name| name.len() <= NAME_BYTES_MAX))
             }
             _ => (Reason::Key, None),
         };

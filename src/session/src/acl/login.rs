@@ -10,10 +10,8 @@ use crate::hooks::Hooks;
 use crate::state::{Access, Session};
 use crate::{Backend, Host, Telemetry};
 use bytes::Bytes;
-use ringdove_commands::command::CommandError;
-use ringdove_commands::command::lookup;
-use ringdove_commands::command::permissions::check_permission;
-use ringdove_commands::command::permissions::hash_password;
+use ringdove_commands::command::permissions::{check_permission, hash_password};
+use ringdove_commands::command::{CommandError, lookup};
 use ringdove_core::acl::{DEFAULT_USER, KeyAccess, PasswordHash, User};
 use ringdove_core::catalog::{UserId, UsersVersion};
 use ringdove_core::ids::{Incarnation, TableVersion};
@@ -58,7 +56,7 @@ pub(crate) struct Login {
     /// The cluster in which the login was verified, and the ID of the user's entry if it had one.
     verified: Option<(Incarnation, Option<UserId>)>,
     /// The password with which the client has authenticated.
-    password: Option<PasswordHash>,
+    pub(super) password: Option<PasswordHash>,
     pub(super) users: UsersState,
     /// The user, unless it may do everything.
     pub restricted: Option<RunAs>,
@@ -69,11 +67,6 @@ impl Login {
     #[inline(always)]
     pub fn is_current(&self, table: &Table) -> bool {
         self.seen == Some((table.incarnation, table.catalog.users_version()))
-    }
-
-    /// Whether the client has sent a password.
-    pub(super) fn has_password(&self) -> bool {
-        self.password.is_some()
     }
 }
 

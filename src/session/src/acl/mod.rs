@@ -11,14 +11,13 @@ mod login;
 #[cfg(test)]
 mod tests;
 
-pub use log::{AclLog, Denials};
+pub(crate) use log::AclLog;
 pub use login::UsersState;
 pub(super) use login::{Login, Revoked, RunAs};
 
-use super::answer::Answer;
+use super::answer::{Answer, Context};
 use super::host::{Host, NodeInfo};
-use super::state::Session;
-use super::telemetry::Telemetry;
+use super::reply::ReplyExt;
 use ringdove_commands::command::permissions::{
     check_permission, hash_password, parse_rules, parse_user_name,
 };
@@ -40,57 +39,52 @@ const PASSWORD_BITS_MAX: i64 = 4_096;
 
 /// Answers an ACL subcommand.
 pub(super) fn acl(
-    session: &Session,
+    cx: &mut Context<'_, impl Host>,
     op: AclOp,
     args: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
     match (op, &args[2..]) {
-        (AclOp::Cat, []) => write_categories(reply),
-        (AclOp::Cat, [category]) => write_category(reply, category)?,
-        (AclOp::DelUser, names) => return delete_users(names, host, reply),
-        (AclOp::DryRun, [name, command @ ..]) => dry_run(name, command, &host.table().catalog, reply)?,
-        (AclOp::GenPass, []) => generate_password(256, host, reply)?,
-        (AclOp::GenPass, [bits]) => generate_password(integer(bits)?, host, reply)?,
-        (AclOp::GetUser, [name]) => match find_user(&host.table().catalog, name) {
-            Some(user) => write_user(&as_shown(&user, host), reply),
-            None => reply.null(),
+        (AclOp::Cat, []) => write_categories(&mut cx.reply),
+        (AclOp::Cat, [category]) => write_category(&mut cx.reply, category)?,
+        (AclOp::DelUser, names) => return delete_users(cx, names),
+        (AclOp::DryRun, [name, command @ ..]) => dry_run(cx, name, command)?,
+        (AclOp::GenPass, []) => generate_password(cx, 256)?,
+        (AclOp::GenPass, [bits]) => generate_password(cx, integer(bits)?)?,
+        (AclOp::GetUser, [name]) => match find_user(&cx.host.table().catalog, name) {
+            Some(user) => write_user(&as_shown(&user, cx.host), &mut cx.reply),
+            None => cx.reply.null(),
         },
         (AclOp::List, _) => {
-            let users = all_users(&host.table().catalog);
-            reply.array(users.len());
-            users.iter().for_each(|user| reply.bulk(&as_shown(user, host).line()));
+            let users = all_users(&cx.host.table().catalog);
+            cx.reply.bulk_array(users.iter().map(|user| as_shown(user, cx.host).line()));
         }
         (AclOp::Load, _) => {
-            let users = host.load_acl_file().map_err(CommandError::err)?;
+            let users = cx.host.load_acl_file().map_err(CommandError::err)?;
             return change(UserChange::Load(users));
         }
-        (AclOp::Log, []) => telemetry.with_acl_log(|log| log.write(LOG_COUNT, host.now(), reply)),
+        (AclOp::Log, []) => write_log(cx, LOG_COUNT),
         (AclOp::Log, [reset]) if reset.eq_ignore_ascii_case(b"RESET") => {
-            telemetry.with_acl_log(AclLog::clear);
-            reply.ok();
+            cx.telemetry.with_logs(|logs| logs.acl.clear());
+            cx.reply.ok();
         }
-        (AclOp::Log, [count]) => {
-            let count = integer(count)?;
-            telemetry.with_acl_log(|log| log.write(count, host.now(), reply));
-        }
+        (AclOp::Log, [count]) => write_log(cx, integer(count)?),
         (AclOp::Save, _) => {
-            let users: Vec<_> = host.table().catalog.users().map(|user| as_saved(user, host)).collect();
-            host.save_acl_file(&users).map_err(CommandError::err)?;
+            let users: Vec<_> = cx.host.table().catalog.users().map(|user| as_saved(user, cx.host)).collect();
+            cx.host.save_acl_file(&users).map_err(CommandError::err)?;
             return change(UserChange::Saved(users));
         }
-        (AclOp::SetUser, [name, rules @ ..]) => return set_user(name, rules, host),
+        (AclOp::SetUser, [name, rules @ ..]) => return set_user(name, rules, cx.host),
         (AclOp::Users, _) => {
-            let users = all_users(&host.table().catalog);
-            reply.array(users.len());
-            users.iter().for_each(|user| reply.bulk(user.name.as_bytes()));
+            cx.reply.bulk_array(all_users(&cx.host.table().catalog).iter().map(|user| &user.name))
         }
-        (AclOp::WhoAmI, _) => reply.bulk(session.info.user.as_bytes()),
+        (AclOp::WhoAmI, _) => cx.reply.bulk(cx.session.info.user.as_bytes()),
         _ => return Err(CommandError::Syntax),
     }
     Ok(Answer::Written)
+}
+
+fn write_log(cx: &mut Context<'_, impl Host>, count: i64) {
+    cx.telemetry.with_logs(|logs| logs.acl.write(count, cx.host.now(), &mut cx.reply));
 }
 
 fn integer(text: &[u8]) -> Result<i64, CommandError> {
@@ -149,76 +143,59 @@ fn set_user(name: &[u8], words: &[&[u8]], node: &impl NodeInfo) -> Result<Answer
     change(UserChange::Set(name.to_owned(), rules))
 }
 
-fn delete_users(
-    names: &[&[u8]],
-    node: &impl NodeInfo,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
+fn delete_users(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<Answer, CommandError> {
     if names.contains(&DEFAULT_USER.as_bytes()) {
         return Err(CommandError::err("The 'default' user cannot be removed"));
     }
-    if node.table().level < Level::USERS {
-        reply.integer(0);
+    if cx.host.table().level < Level::USERS {
+        cx.reply.integer(0);
         return Ok(Answer::Written);
     }
     change(UserChange::Delete(names.iter().filter_map(|name| stored_name(name)).map(str::to_owned).collect()))
 }
 
-fn dry_run(
-    name: &[u8],
-    args: &[&[u8]],
-    catalog: &Catalog,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+fn dry_run(cx: &mut Context<'_, impl Host>, name: &[u8], args: &[&[u8]]) -> Result<(), CommandError> {
     let not_found = |kind: &str, name: &[u8]| {
         let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
         CommandError::err(format_args!("{kind} '{name}' not found"))
     };
-    let user = find_user(catalog, name).ok_or_else(|| not_found("User", name))?;
+    let user = find_user(&cx.host.table().catalog, name).ok_or_else(|| not_found("User", name))?;
     let spec = resolve(args).map_err(|error| match error {
         CommandError::Arity(_) => error,
         _ => not_found("Command", args[0]),
     })?;
     match check_permission(&user, spec, args) {
-        Ok(()) => reply.ok(),
-        Err(denial) => reply.bulk(denial.detailed(&user.name).as_bytes()),
+        Ok(()) => cx.reply.ok(),
+        Err(denial) => cx.reply.bulk(denial.detailed(&user.name).as_bytes()),
     }
     Ok(())
 }
 
-fn generate_password(
-    bits: i64,
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+fn generate_password(cx: &mut Context<'_, impl Host>, bits: i64) -> Result<(), CommandError> {
     if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
         return Err(CommandError::err(format_args!(
             "ACL GENPASS argument must be the number of bits for the output password, a positive number up to \
              {PASSWORD_BITS_MAX}"
         )));
     }
-    let random = host.secure_random((bits as usize).div_ceil(4));
+    let random = cx.host.secure_random((bits as usize).div_ceil(4));
     let random =
         random.ok_or_else(|| CommandError::err("this node has no secure source of random numbers"))?;
     let digits: Vec<u8> = random.iter().map(|byte| b"0123456789abcdef"[usize::from(byte & 15)]).collect();
-    reply.bulk(&digits);
+    cx.reply.bulk(&digits);
     Ok(())
 }
 
 fn write_user(user: &User, reply: &mut ReplyWriter<'_>) {
     reply.map(6);
-    reply.bulk(b"flags");
-    reply.set(1 + usize::from(user.needs_no_password));
+    reply.field("flags").set(1 + usize::from(user.needs_no_password));
     reply.bulk(if user.is_enabled { b"on" } else { b"off" });
     if user.needs_no_password {
         reply.bulk(b"nopass");
     }
-    reply.bulk(b"passwords");
-    reply.array(user.passwords.len());
-    user.passwords.iter().for_each(|hash| reply.bulk(hash.to_hex().as_bytes()));
+    reply.field("passwords").bulk_array(user.passwords.iter().map(|hash| hash.to_hex()));
     write_selector(&user.root, reply);
-    reply.bulk(b"selectors");
-    reply.array(user.selectors.len());
+    reply.field("selectors").array(user.selectors.len());
     for selector in &user.selectors {
         reply.map(3);
         write_selector(selector, reply);
@@ -226,26 +203,15 @@ fn write_user(user: &User, reply: &mut ReplyWriter<'_>) {
 }
 
 fn write_selector(selector: &Selector, reply: &mut ReplyWriter<'_>) {
-    let parts = [
-        ("commands", selector.commands_text()),
-        ("keys", selector.keys_text()),
-        ("channels", selector.channels_text()),
-    ];
-    for (name, rules) in parts {
-        reply.bulk(name.as_bytes());
-        reply.bulk(&rules);
-    }
+    reply.field("commands").bulk(&selector.commands_text());
+    reply.field("keys").bulk(&selector.keys_text());
+    reply.field("channels").bulk(&selector.channels_text());
 }
 
 /// Completes a successful CONFIG SET. If the default user has passwords of its own, a new `requirepass` replaces them
 /// on all nodes, as it does in Redis, and the reply waits for that.
-pub(super) fn after_config_set(
-    answer: Answer,
-    args: &[&[u8]],
-    node: &impl NodeInfo,
-    reply: &mut ReplyWriter<'_>,
-) -> Answer {
-    let default = node.table().catalog.user(DEFAULT_USER);
+pub(super) fn after_config_set(cx: &mut Context<'_, impl Host>, answer: Answer, args: &[&[u8]]) -> Answer {
+    let default = cx.host.table().catalog.user(DEFAULT_USER);
     let has_own = default.is_some_and(|(_, user)| !user.uses_node_password || !user.passwords.is_empty());
     let rules =
         match args.chunks_exact(2).find(|pair| has_own && pair[0].eq_ignore_ascii_case(b"requirepass")) {
@@ -253,6 +219,6 @@ pub(super) fn after_config_set(
             Some([_, password]) => vec![Rule::ResetPasswords, Rule::AddPassword(hash_password(password))],
             _ => return answer,
         };
-    reply.out.clear();
+    cx.reply.out.clear();
     Answer::Catalog(CatalogChange::Users(UserChange::Set(DEFAULT_USER.to_owned(), rules)))
 }

@@ -14,6 +14,7 @@ use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::table::Table;
 
 /// A distributed transaction that is being built or sent.
 #[derive(Debug)]
@@ -107,16 +108,7 @@ pub(super) fn submit(
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Submitted {
-    let request: Result<Request<'_>, CommandError> = match op.args {
-        args if args.iter().map(|arg| arg.len()).sum::<usize>() > distributed::BYTES_MAX => {
-            Err(distributed::too_large())
-        }
-        [_, b"RUN", _, words @ ..] => Request::parse(words, backend.partition_table()),
-        _ => Err(CommandError::Syntax),
-    };
-    let request: Request<'_> = match request
-        .and_then(|it| if it.writer.is_some() == has_writer { Ok(it) } else { Err(CommandError::Syntax) })
-    {
+    let request: Request<'_> = match parse(op.args, has_writer, backend.partition_table()) {
         Ok(request) => request,
         Err(error) => {
             ReplyWriter::new(out, op.proto).error(&error.to_string());
@@ -127,11 +119,17 @@ pub(super) fn submit(
         (request.home(), !request.has_effects() && backend.level() >= Level::TRANSACTION_TERMS);
     let spec: &'static CommandSpec = if is_read { READ_SPEC } else { SPEC };
     let args: &[&[u8]] = &[&[spec.name.as_bytes()], &op.args[1..]].concat();
-    backend.submit(
-        op_id,
-        Op { spec, partition, map, args, exactly_once: op.exactly_once.filter(|_| !is_read), ..op },
-        out,
-    )
+    let exactly_once = op.exactly_once.filter(|_| !is_read);
+    backend.submit(op_id, Op { spec, partition, map, args, exactly_once, ..op }, out)
+}
+
+fn parse<'a>(args: &'a [&'a [u8]], has_writer: bool, table: &Table) -> Result<Request<'a>, CommandError> {
+    if args.iter().map(|arg| arg.len()).sum::<usize>() > distributed::BYTES_MAX {
+        return Err(distributed::too_large());
+    }
+    let [_, b"RUN", _, words @ ..] = args else { return Err(CommandError::Syntax) };
+    let request: Request<'_> = Request::parse(words, table)?;
+    if request.writer.is_some() == has_writer { Ok(request) } else { Err(CommandError::Syntax) }
 }
 
 /// Invalidates the keys that a tracking client has written, and returns the reply for that client.

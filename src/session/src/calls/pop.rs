@@ -126,12 +126,9 @@ impl Pop {
     /// Handles the reply to an operation. Call [`Pop::advance`] afterwards.
     pub(super) fn take(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], backend: &mut impl Backend) {
         let Some(index) = (op_id.0 - self.first.0).checked_sub(1) else {
-            let reply: &[u8] = if let Attempt::Move(transaction) = &self.attempt {
-                take_written(transaction.is_tracked, outcome, reply, backend)
-            } else {
-                reply
-            };
-            return self.take_try(outcome, reply);
+            let is_tracked: bool =
+                matches!(&self.attempt, Attempt::Move(transaction) if transaction.is_tracked);
+            return self.take_try(outcome, take_written(is_tracked, outcome, reply, backend));
         };
         let Some(source) = self.sources.get_mut(index as usize) else { return };
         source.is_awaited = false;
@@ -194,10 +191,8 @@ impl Pop {
     }
 
     fn spread(&self, backend: &impl Backend) -> Spread {
-        Spread {
-            map: backend.partition_table().places.named(self.name),
-            partitions: backend.partition_count(),
-        }
+        let map: MapId = backend.partition_table().places.named(self.name);
+        Spread { map, partitions: backend.partition_count() }
     }
 
     fn submit_try(&mut self, backend: &mut impl Backend) {
@@ -239,12 +234,7 @@ impl Pop {
         reply: &mut Vec<u8>,
     ) -> Option<OpOutcome> {
         let spec = resolve(args).expect("the command table has the commands of a pop");
-        backend
-            .submit(
-                op_id,
-                Op { is_cancellable: true, ..Op::new(spec, partition, map, self.proto, args) },
-                reply,
-            )
-            .outcome()
+        let op = Op { is_cancellable: true, ..Op::new(spec, partition, map, self.proto, args) };
+        backend.submit(op_id, op, reply).outcome()
     }
 }

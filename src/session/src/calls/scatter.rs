@@ -158,13 +158,9 @@ impl Scatter {
         loop {
             let (index, submitted) = {
                 let Some(part) = self.gather.next_request() else { break };
-                let is_left_out = self.primary.is_some_and(|node| {
-                    backend
-                        .partition_table()
-                        .assignment(part.partition)
-                        .is_none_or(|held| held.primary != node)
-                });
-                if is_left_out {
+                let primary =
+                    || backend.partition_table().assignment(part.partition).map(|held| held.primary);
+                if self.primary.is_some_and(|node| primary() != Some(node)) {
                     out.extend_from_slice(part.reply_without_keys());
                     (part.index, Submitted::Done)
                 } else {

@@ -134,14 +134,8 @@ impl ScriptSender {
             self.without_slot.insert(request.op_id, (request, header, kept));
         } else if let Some(slot) = redirected_slot(&out[start..]) {
             out.truncate(start);
-            return self.send(
-                request,
-                ScriptHeader { slot: Some(slot), ..header },
-                slot,
-                command,
-                backend,
-                out,
-            );
+            let header = ScriptHeader { slot: Some(slot), ..header };
+            return self.send(request, header, slot, command, backend, out);
         }
         submitted
     }

@@ -1,5 +1,6 @@
 //! The replies to the commands that read the catalog.
 
+use crate::reply::ReplyExt;
 use ringdove_core::catalog::Catalog;
 use ringdove_core::glob::glob_matches_any_case;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -7,7 +8,7 @@ use ringdove_core::script::{Library, RunningScript, ScriptHash};
 use ringdove_store::rdb;
 
 /// The name of the only engine for functions.
-const ENGINE: &[u8] = b"LUA";
+const ENGINE: &str = "LUA";
 
 /// A command that reads the catalog.
 #[derive(Debug)]
@@ -65,28 +66,18 @@ impl CatalogQuery {
 
 fn describe(library: &Library, with_code: bool, reply: &mut ReplyWriter<'_>) {
     reply.map(3 + usize::from(with_code));
-    reply.bulk(b"library_name");
-    reply.bulk(library.name.as_bytes());
-    reply.bulk(b"engine");
-    reply.bulk(ENGINE);
-    reply.bulk(b"functions");
-    reply.array(library.functions.len());
+    reply.field("library_name").bulk(library.name.as_bytes());
+    reply.field("engine").bulk(ENGINE.as_bytes());
+    reply.field("functions").array(library.functions.len());
     for function in &library.functions {
         reply.map(3);
-        reply.bulk(b"name");
-        reply.bulk(function.name.as_bytes());
-        reply.bulk(b"description");
-        match &function.description {
-            Some(description) => reply.bulk(description),
-            None => reply.null(),
-        }
-        reply.bulk(b"flags");
-        reply.set(function.flags.names().count());
+        reply.field("name").bulk(function.name.as_bytes());
+        reply.field("description").bulk_or_null(function.description.as_ref());
+        reply.field("flags").set(function.flags.names().count());
         function.flags.names().for_each(|name| reply.simple(name));
     }
     if with_code {
-        reply.bulk(b"library_code");
-        reply.bulk(&library.code);
+        reply.field("library_code").bulk(&library.code);
     }
 }
 
@@ -97,21 +88,13 @@ fn stats(catalog: &Catalog, running: Option<&RunningScript>, reply: &mut ReplyWr
         None => reply.null(),
         Some(RunningScript { command, duration_ms }) => {
             reply.map(3);
-            reply.bulk(b"name");
-            reply.bulk(command.get(1).map_or(&[], Vec::as_slice));
-            reply.bulk(b"command");
-            reply.array(command.len());
-            command.iter().for_each(|word| reply.bulk(word));
-            reply.bulk(b"duration_ms");
-            reply.count(*duration_ms);
+            reply.field("name").bulk(command.get(1).map_or(&[], Vec::as_slice));
+            reply.field("command").bulk_array(command.iter());
+            reply.field("duration_ms").count(*duration_ms);
         }
     }
-    reply.bulk(b"engines");
-    reply.map(1);
-    reply.bulk(ENGINE);
-    reply.map(2);
-    reply.bulk(b"libraries_count");
-    reply.count(catalog.libraries().count() as u64);
-    reply.bulk(b"functions_count");
-    reply.count(catalog.function_count() as u64);
+    reply.field("engines").map(1);
+    reply.field(ENGINE).map(2);
+    reply.field("libraries_count").count(catalog.libraries().count() as u64);
+    reply.field("functions_count").count(catalog.function_count() as u64);
 }

@@ -45,7 +45,7 @@ impl CatalogUpdate {
         // One byte beyond the limit is enough for the compiler to refuse the code.
         let code = code[..code.len().min(SOURCE_BYTES_MAX + 1)].to_vec();
         let change = CatalogChange::AddLibraries(Vec::new(), on_conflict);
-        CatalogUpdate { change, sources: VecDeque::from([code]), is_restore: false, deleted: 0 }
+        CatalogUpdate { sources: VecDeque::from([code]), ..CatalogUpdate::of(change) }
     }
 
     pub(super) fn restore(payload: &[u8], on_conflict: OnConflict) -> Result<CatalogUpdate, CommandError> {
@@ -55,12 +55,8 @@ impl CatalogUpdate {
         // Compressed code counts twice towards the decoder's limit.
         let sources = rdb::functions::decode(payload, 2 * PERMANENT_BYTES_MAX).map_err(CommandError::err)?;
         let change = CatalogChange::AddLibraries(Vec::new(), on_conflict);
-        Ok(CatalogUpdate {
-            change,
-            sources: sources.iter().map(<[u8]>::to_vec).collect(),
-            is_restore: true,
-            deleted: 0,
-        })
+        let sources = sources.iter().map(<[u8]>::to_vec).collect();
+        Ok(CatalogUpdate { sources, is_restore: true, ..CatalogUpdate::of(change) })
     }
 
     /// Checks the client's code, unless `catalog` already has the same code. Returns false if libraries remain to be

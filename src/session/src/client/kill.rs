@@ -1,14 +1,13 @@
 //! CLIENT KILL.
 
 use super::{parse_id, parse_type, type_of};
-use crate::answer::Answer;
+use crate::acl::find_user;
+use crate::answer::{Answer, Context};
 use crate::backend::ClusterRequest;
 use crate::host::{ClientInfo, Host};
-use crate::state::Session;
 use ringdove_commands::command::CommandError;
 use ringdove_core::clients::{KillFilter, Question};
 use ringdove_core::number::parse_integer;
-use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::Now;
 
 /// No address is longer than this, so a filter keeps no more of its argument.
@@ -55,14 +54,12 @@ fn parse(args: &[&[u8]], host: &impl Host) -> Result<(KillFilter, bool), Command
             b"TYPE" => filter.kind = Some(parse_type(value)?),
             b"ADDR" => filter.remote = address(value),
             b"LADDR" => filter.local = address(value),
-            b"USER" if host.has_user(value) => {
-                filter.user = Some(String::from_utf8_lossy(value).into_owned())
-            }
             b"USER" => {
-                return Err(CommandError::err(format_args!(
-                    "No such user '{}'",
-                    String::from_utf8_lossy(value)
-                )));
+                let user = String::from_utf8_lossy(value).into_owned();
+                if find_user(&host.table().catalog, value).is_none() {
+                    return Err(CommandError::err(format_args!("No such user '{user}'")));
+                }
+                filter.user = Some(user);
             }
             b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => skips_sender = true,
             b"SKIPME" if value.eq_ignore_ascii_case(b"no") => skips_sender = false,
@@ -73,25 +70,20 @@ fn parse(args: &[&[u8]], host: &impl Host) -> Result<(KillFilter, bool), Command
 }
 
 /// Closes the selected connections. IDs and users are cluster-wide, so a filter with either applies to all nodes.
-pub(super) fn kill(
-    session: &Session,
-    args: &[&[u8]],
-    host: &mut impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
-    let ((mut filter, skips_sender), now) = (parse(args, host)?, host.now());
-    filter.counts_sender = !skips_sender && session.info.is_killed_by(&filter, now);
-    filter.sender = Some(session.info.id);
+pub(super) fn kill(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<Answer, CommandError> {
+    let ((mut filter, skips_sender), now) = (parse(args, cx.host)?, cx.host.now());
+    filter.counts_sender = !skips_sender && cx.session.info.is_killed_by(&filter, now);
+    filter.sender = Some(cx.session.info.id);
     if filter.id.is_some() || filter.user.is_some() {
         return Ok(Answer::AskNodes(ClusterRequest::Ask(Question::Kill(filter))));
     }
     let mut ids = Vec::new();
-    host.clients(&mut |info| ids.extend(info.is_killed_by(&filter, now).then_some(info.id)));
-    ids.iter().for_each(|&id| host.kill(id));
+    cx.host.clients(&mut |info| ids.extend(info.is_killed_by(&filter, now).then_some(info.id)));
+    ids.iter().for_each(|&id| cx.host.kill(id));
     match (args.len(), ids.len() + usize::from(filter.counts_sender)) {
         (1, 0) => return Err(CommandError::err("No such client")),
-        (1, _) => reply.ok(),
-        (_, count) => reply.integer(count as i64),
+        (1, _) => cx.reply.ok(),
+        (_, count) => cx.reply.integer(count as i64),
     }
     Ok(if filter.counts_sender { Answer::Close } else { Answer::Written })
 }

@@ -4,7 +4,8 @@
 //! else from the default. CONFIG SET overrides that value until the node restarts or the stored value changes.
 
 use super::{EVENTS, apply, visit_all};
-use crate::answer::Answer;
+use crate::answer::{Answer, Context};
+use crate::reply::ReplyExt;
 use crate::{Host, NodeInfo, Telemetry};
 use ringdove_commands::command::CommandError;
 use ringdove_core::acl::DEFAULT_USER;
@@ -88,35 +89,26 @@ impl StoredParameters {
 }
 
 /// CONFIG REWRITE: stores the values that CONFIG SET has changed on this node.
-pub(crate) fn rewrite(
-    telemetry: &Telemetry,
-    host: &impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
-    let default_user = host.table().catalog.user(DEFAULT_USER);
-    if host.has_temporary_password() && default_user.is_none_or(|(_, user)| user.uses_node_password) {
+pub(crate) fn rewrite(cx: &mut Context<'_, impl Host>) -> Result<Answer, CommandError> {
+    let default_user = cx.host.table().catalog.user(DEFAULT_USER);
+    if cx.host.has_temporary_password() && default_user.is_none_or(|(_, user)| user.uses_node_password) {
         return Err(CommandError::err(
             "CONFIG REWRITE stores no passwords, so a restart would undo CONFIG SET requirepass: nothing was stored. \
              Put the password in the file that --require-pass-file names and send SIGHUP, or use ACL SETUSER",
         ));
     }
-    let parameters = host.stored_parameters();
-    let mut changed = current(telemetry, host);
+    let parameters = cx.host.stored_parameters();
+    let mut changed = current(cx.telemetry, cx.host);
     changed.retain(|name, value| parameters.after_restart(name).is_some_and(|later| later != value));
-    Ok(configure(changed.into_iter().map(|(name, value)| (name, Some(value))), reply))
+    Ok(configure(changed.into_iter().map(|(name, value)| (name, Some(value))), &mut cx.reply))
 }
 
 /// CONFIG UNSET: removes stored values. Nodes return to their defaults.
-pub(crate) fn unset(
-    names: &[&[u8]],
-    telemetry: &Telemetry,
-    host: &impl Host,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, CommandError> {
-    let (known, mut removed) = (current(telemetry, host), BTreeSet::new());
+pub(crate) fn unset(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<Answer, CommandError> {
+    let (known, mut removed) = (current(cx.telemetry, cx.host), BTreeSet::new());
     for name in names {
         let name = super::canonical_name(name);
-        if stored_in(&host.table().catalog).any(|(stored, _)| stored == name) {
+        if stored_in(&cx.host.table().catalog).any(|(stored, _)| stored == name) {
             removed.insert(name);
         } else if !known.contains_key(&name) {
             let name: String = name.chars().take(128).collect();
@@ -125,7 +117,7 @@ pub(crate) fn unset(
             )));
         }
     }
-    Ok(configure(removed.into_iter().map(|name| (name, None)), reply))
+    Ok(configure(removed.into_iter().map(|name| (name, None)), &mut cx.reply))
 }
 
 /// CONFIG STORED: the stored parameters and their values.
@@ -133,8 +125,7 @@ pub(crate) fn list(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let catalog = &node_info.table().catalog;
     reply.map(stored_in(catalog).count());
     for (name, value) in stored_in(catalog) {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
+        reply.field(name).bulk(value.as_bytes());
     }
 }
 

@@ -36,7 +36,7 @@ impl Connection {
     /// itself closes the connection.
     pub fn runs_long(&self) -> bool {
         self.pipeline.last_task().is_some_and(|running| match &running.task {
-            Task::Olric(translated) => translated.runs_long(),
+            Task::Olric(translation) => translation.runs_long(),
             task => matches!(task, Task::Exclusive) || running.blocked.is_some(),
         })
     }
@@ -51,9 +51,9 @@ impl Connection {
         }
         for pending in &mut self.pipeline.pending {
             if let State::Task(running) = &mut pending.state
-                && let Task::Olric(translated) = &mut running.task
+                && let Task::Olric(translation) = &mut running.task
             {
-                translated.give_up(host.backend());
+                translation.give_up(host.backend());
             }
         }
     }

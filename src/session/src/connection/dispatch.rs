@@ -2,12 +2,12 @@
 
 use super::task::Task;
 use super::{Pipeline, State, op_id};
-use crate::answer::{Answer, answer};
+use crate::answer::{Answer, Context, answer};
 use crate::batch::Key;
 use crate::calls::{self, Command, Dispatch, FanOut};
-use crate::olric::translate_error;
+use crate::olric::{Translation, translate_error};
 use crate::state::Access;
-use crate::{Backend, Host, cluster};
+use crate::{Backend, Host, OpId, cluster};
 use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, resolve};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, PartitionId, Slot};
@@ -119,7 +119,9 @@ impl Pipeline {
             Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,
             Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
             Dispatch::Answered(_) => self.push_scratch(wants_reply),
-            Dispatch::FanOut(fan_out) => self.follow(Some(Task::FanOut(fan_out)), None, wants_reply),
+            Dispatch::FanOut(fan_out) => {
+                self.follow(Some(Task::FanOut(fan_out)), Submitted::Pending(0), wants_reply)
+            }
         }
         if spec.flags.has(Flags::BLOCKING) && self.is_barred() {
             self.note_blocked(spec, args);
@@ -203,8 +205,9 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
-        let mut reply = ReplyWriter::new(&mut self.scratch, self.session.proto());
-        let outcome = answer(&mut self.session, spec, op, args, &self.telemetry, host, &mut reply);
+        let reply = ReplyWriter::new(&mut self.scratch, self.session.proto());
+        let mut cx = Context { session: &mut self.session, telemetry: &self.telemetry, host, reply };
+        let outcome = answer(&mut cx, spec, op, args);
         if outcome.is_err() {
             self.scratch.clear();
             self.has_run = true;
@@ -237,29 +240,29 @@ impl Pipeline {
                 self.push_scratch(wants_reply);
                 self.closing = true;
             }
-            Answer::Sleep(us) => {
-                host.sleep(op_id(self.next, 0), us);
-                self.follow(Some(Task::Exclusive), None, wants_reply);
-            }
-            Answer::AwaitTable => {
-                host.await_agreement(op_id(self.next, 0));
-                self.follow(Some(Task::Exclusive), None, wants_reply);
-            }
-            Answer::Task(task) => {
-                host.perform(op_id(self.next, 0), task);
-                self.follow(Some(Task::Exclusive), None, wants_reply);
-            }
-            Answer::Swap(databases) => {
-                host.swap(op_id(self.next, 0), databases);
-                self.follow(Some(Task::Exclusive), None, wants_reply);
-            }
+            Answer::Sleep(us) => self.await_host(wants_reply, |op_id| host.sleep(op_id, us)),
+            Answer::AwaitTable => self.await_host(wants_reply, |op_id| host.await_agreement(op_id)),
+            Answer::Task(task) => self.await_host(wants_reply, |op_id| host.perform(op_id, task)),
+            Answer::Swap(databases) => self.await_host(wants_reply, |op_id| host.swap(op_id, databases)),
             Answer::Scripting(op) => self.begin_scripting(op, args, wants_reply, host),
             Answer::Catalog(change) => self.change_catalog(change, wants_reply, host),
             Answer::AskNodes(request) => self.ask_nodes(request, wants_reply, host),
             Answer::Exec => self.exec(wants_reply, host)?,
             Answer::Watch => self.watch(args, wants_reply, host)?,
-            Answer::Translate(op) => self.translate(op, args, wants_reply, host)?,
+            Answer::Translate(op) => {
+                let (map, proto, first) = (self.session.info.map, self.session.proto(), op_id(self.next, 0));
+                let command = Command { spec, map, proto, large: Some(&self.large), args };
+                let (translation, submitted) =
+                    Translation::begin(op, &command, first, host, &mut self.scratch)?;
+                self.follow(Some(Task::Olric(translation)), submitted, wants_reply);
+            }
         }
         Ok(())
+    }
+
+    /// Sends a request to the host, which completes the operation. Later commands wait for that.
+    fn await_host(&mut self, wants_reply: bool, request: impl FnOnce(OpId)) {
+        request(op_id(self.next, 0));
+        self.follow(Some(Task::Exclusive), Submitted::Pending(0), wants_reply);
     }
 }

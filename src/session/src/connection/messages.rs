@@ -1,10 +1,10 @@
 //! The pub/sub part of a connection: it publishes the client's messages, and inserts messages for a subscriber between
 //! the replies.
 
-use super::task::{Progress, Task};
+use super::task::Task;
 use super::{Connection, Pipeline, State, op_id};
 use crate::{Backend, Host, calls};
-use ringdove_commands::op::Splice;
+use ringdove_commands::op::{Splice, Submitted};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::{LARGE_BYTES_MIN, ReplyWriter};
 
@@ -87,7 +87,7 @@ impl Pipeline {
     pub(super) fn confirm_subscriptions(&mut self, host: &mut impl Host) {
         if self.session.is_authenticated() && host.share_subscriptions(op_id(self.next, 0)) {
             let confirmations = std::mem::take(&mut self.scratch);
-            let progress = Progress::Waiting(confirmations.len());
+            let progress = Submitted::Pending(confirmations.len());
             self.follow(Some(Task::Confirm(confirmations)), progress, true);
         } else {
             self.push_scratch(true);

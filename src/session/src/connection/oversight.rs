@@ -59,21 +59,17 @@ impl Pipeline {
 
     #[cold]
     fn hold_if_paused(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
+        use SessionOp as Op;
         let (Some(mode), false) = (host.backend().oversight().pause, args.is_empty()) else { return false };
         let Ok(spec) = resolve(args) else { return false };
         self.is_held = match (spec.route, mode) {
             // A pause survives restarts, so an operator must always be able to log in and end it.
-            (
-                Route::Session(
-                    SessionOp::ClientSetInfo | SessionOp::ClientSetName | SessionOp::ClientUnpause,
-                ),
-                _,
-            ) => false,
+            (Route::Session(Op::ClientSetInfo | Op::ClientSetName | Op::ClientUnpause), _) => false,
             // In Redis, the sentinels are separate processes, which no pause affects.
-            (Route::Session(SessionOp::Sentinel(_)), _) => false,
+            (Route::Session(Op::Sentinel(_)), _) => false,
             _ if spec.flags.has(Flags::NO_AUTH) || !self.session.is_authenticated() => false,
             (_, PauseMode::All) => true,
-            (Route::Session(SessionOp::Exec), PauseMode::Write) => self
+            (Route::Session(Op::Exec), PauseMode::Write) => self
                 .session
                 .queued_commands()
                 .any(|args| resolve(&args).is_ok_and(CommandSpec::is_paused_with_writes)),
@@ -143,11 +139,8 @@ impl Pipeline {
             }
             let spread = Spread { map: host.table().places.map_of(database), ..self.spread(host) };
             for key in spec.keys.of(args) {
-                host.backend().request(ClientRequest::Track {
-                    number: self.next,
-                    partition: spread.partition(key),
-                    key,
-                });
+                let partition = spread.partition(key);
+                host.backend().request(ClientRequest::Track { number: self.next, partition, key });
             }
         }
         is_cached && reads

@@ -12,14 +12,8 @@ impl Pipeline {
     /// Describes the operation of the command that is about to begin.
     pub(super) fn script_request(&self, slot: Option<Slot>) -> ScriptRequest {
         let (map, proto) = (self.session.info.map, self.session.proto());
-        ScriptRequest {
-            op_id: op_id(self.next, 0),
-            slot,
-            map,
-            proto,
-            exactly_once: None,
-            user: self.session.login.restricted.clone(),
-        }
+        let user = self.session.login.restricted.clone();
+        ScriptRequest { op_id: op_id(self.next, 0), slot, map, proto, exactly_once: None, user }
     }
 
     /// Like [`Pipeline::follow`], for an operation that may run scripts. A script that is redirected takes another route.

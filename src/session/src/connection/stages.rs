@@ -9,7 +9,7 @@
 //! The remaining SCRIPT and FUNCTION commands run last, unless the partition has refused the transaction. Other
 //! commands about the server, such as INFO, follow after that (see `Split`).
 
-use super::task::{Progress, Task};
+use super::task::Task;
 use super::transactions::Split;
 use super::{Pipeline, op_id};
 use crate::transaction::{Destination, Transaction, is_server_command};
@@ -19,7 +19,6 @@ use ringdove_commands::command::{
 };
 use ringdove_commands::op::Submitted;
 use ringdove_core::catalog::CatalogChange;
-use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{ReplyWriter, reply_len};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -149,12 +148,8 @@ impl Pipeline {
         host: &mut impl Host,
     ) {
         if op.redefines() && !self.pending.is_empty() {
-            let stages = VecDeque::from([Stage::scripting(0, op, args)]);
-            return self.begin_task(
-                Task::Stages(Stages { remaining: stages, ..Stages::default() }),
-                wants_reply,
-                host,
-            );
+            let stages = Stages { remaining: [Stage::scripting(0, op, args)].into(), ..Stages::default() };
+            return self.begin_task(Task::Stages(stages), wants_reply, host);
         }
         let (op_id, proto) = (op_id(self.next, 0), self.session.proto());
         let submitted = catalog::submit(op_id, op, args, proto, host.backend(), &mut self.scratch);
@@ -179,7 +174,7 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
         out: &mut Vec<u8>,
-    ) -> Progress {
+    ) -> Submitted {
         let proto = self.session.proto();
         while let Some(stage) = stages.remaining.front() {
             let submitted = match stage {
@@ -195,7 +190,7 @@ impl Pipeline {
                 }
             };
             if let Submitted::Pending(_) = submitted {
-                return Progress::Waiting(0);
+                return Submitted::Pending(0);
             }
             let reply = std::mem::take(&mut self.scratch);
             self.end_stage(stages, &reply, host);
@@ -205,7 +200,7 @@ impl Pipeline {
         if let Some(commands) = unfinished {
             self.split = Some(Split::after_exec(commands, out.split_off(header_len(out)), wants_reply));
         }
-        Progress::Done(OpOutcome::Answered)
+        Submitted::Done
     }
 
     /// Stores the reply to the current stage.

@@ -4,12 +4,12 @@
 //! for each other. Any other command is a [`Task`], and [`Task::order`] alone decides what it waits for and what waits for it.
 
 use super::blocked::Blocked;
-use super::olric::Translated;
 use super::stages::Stages;
 use super::{Pending, Pipeline, State, op_id};
 use crate::backend::{Backend, ClusterRequest};
 use crate::calls::{FanOut, take_written};
 use crate::host::{Host, OpId};
+use crate::olric::Translation;
 use ringdove_commands::op::Submitted;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
@@ -24,7 +24,7 @@ pub(super) enum Task {
     /// WATCH waits for the versions of this many keys, which arrive in parts if the keys are in several slots.
     Watch(usize, Option<FanOut>),
     /// Runs an Olric command.
-    Olric(Translated),
+    Olric(Translation),
     /// Waits until the other nodes have noted a change of subscriptions, and then sends this reply.
     Confirm(Vec<u8>),
     /// Waits for the answers of all nodes.
@@ -50,7 +50,7 @@ impl Task {
             // A distributed transaction reaches its partitions through its coordinator, not by the connection's routes.
             Task::Stages(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_)) => Order::Alone,
             Task::FanOut(fan_out) if !fan_out.has_more() => Order::Free,
-            Task::Olric(translated) if !translated.has_later_steps => Order::Free,
+            Task::Olric(translation) if !translation.has_later_steps => Order::Free,
             Task::Confirm(_) => Order::Free,
             Task::Exclusive | Task::FanOut(_) | Task::Watch(..) | Task::Olric(_) | Task::Ask(_) => {
                 Order::HoldsBack
@@ -72,39 +72,17 @@ pub(super) struct Running {
     is_overtaken: bool,
 }
 
-/// The state of a task after it has started, or has received a reply.
-pub(super) enum Progress {
-    /// The task waits, and this many bytes of its reply are held.
-    Waiting(usize),
-    /// The reply has been appended to the output.
-    Done(OpOutcome),
-}
-
-impl From<Option<OpOutcome>> for Progress {
-    fn from(outcome: Option<OpOutcome>) -> Progress {
-        outcome.map_or(Progress::Waiting(0), Progress::Done)
-    }
-}
-
-impl From<Submitted> for Progress {
-    fn from(submitted: Submitted) -> Progress {
-        if let Submitted::Pending(bytes) = submitted {
-            Progress::Waiting(bytes)
-        } else {
-            submitted.outcome().into()
-        }
-    }
+/// The state of a task that has ended with `outcome`, or that waits if there is none.
+fn progress_of(outcome: Option<OpOutcome>) -> Submitted {
+    outcome.map_or(Submitted::Pending(0), Submitted::of)
 }
 
 impl Pipeline {
     /// The last pending command, if it is a task.
     #[inline(always)]
     pub(super) fn last_task(&self) -> Option<&Running> {
-        if let Some(Pending { state: State::Task(running), .. }) = self.pending.back() {
-            Some(running)
-        } else {
-            None
-        }
+        let State::Task(running) = &self.pending.back()?.state else { return None };
+        Some(running)
     }
 
     /// Whether the next command has to wait for a task. No command begins after such a task, so it is the last one.
@@ -117,18 +95,17 @@ impl Pipeline {
     pub(super) fn begin_task(&mut self, mut task: Task, wants_reply: bool, host: &mut impl Host) {
         let has_started: bool = self.pending.is_empty() || task.order() != Order::Alone;
         let mut reply: Vec<u8> = std::mem::take(&mut self.scratch);
-        let progress: Progress = match has_started {
+        let progress: Submitted = match has_started {
             true => self.start(&mut task, op_id(self.next, 0), wants_reply, host, &mut reply),
-            false => Progress::Waiting(0),
+            false => Submitted::Pending(0),
         };
         self.scratch = reply;
         let is_overtaken: bool = has_started
             && task.order() == Order::Alone
             && host.backend().mutation().is(Mutant::OvertakeTransaction);
-        let is_done: bool = matches!(progress, Progress::Done(_));
         self.follow(Some(task), progress, wants_reply);
         match self.pending.back_mut() {
-            _ if is_done => drop(self.resume_split(host)),
+            _ if progress.outcome().is_some() => drop(self.resume_split(host)),
             Some(Pending { state: State::Task(running), .. }) => {
                 (running.has_started, running.is_overtaken) = (has_started, is_overtaken)
             }
@@ -138,8 +115,8 @@ impl Pipeline {
 
     /// Sends the reply in `scratch` if a command that has just started is done, and otherwise queues the command. Without a
     /// task, the command waits for one operation.
-    pub(super) fn follow(&mut self, task: Option<Task>, progress: impl Into<Progress>, wants_reply: bool) {
-        let Progress::Waiting(bytes) = progress.into() else { return self.push_scratch(wants_reply) };
+    pub(super) fn follow(&mut self, task: Option<Task>, progress: Submitted, wants_reply: bool) {
+        let Submitted::Pending(bytes) = progress else { return self.push_scratch(wants_reply) };
         let running = |task: Task| {
             Box::new(Running { task, bytes, blocked: None, has_started: true, is_overtaken: false })
         };
@@ -147,7 +124,7 @@ impl Pipeline {
         self.push(task.map(running).map_or(State::Waiting(bytes), State::Task), wants_reply);
     }
 
-    /// Submits the first operations of a task.
+    /// Submits the first operations of a task. Unless the task is pending, its reply has been appended to `out`.
     fn start(
         &mut self,
         task: &mut Task,
@@ -155,12 +132,12 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
         out: &mut Vec<u8>,
-    ) -> Progress {
-        let progress: Progress = match task {
-            Task::FanOut(fan_out) => fan_out.start(host.backend(), out).into(),
+    ) -> Submitted {
+        let progress: Submitted = match task {
+            Task::FanOut(fan_out) => progress_of(fan_out.start(host.backend(), out)),
             Task::Stages(stages) => self.run_stages(stages, op_id, wants_reply, host, out),
             // The other tasks are created when their first operation has been submitted.
-            _ => Progress::Waiting(0),
+            _ => Submitted::Pending(0),
         };
         self.note_script_reply(out, host);
         progress
@@ -174,19 +151,21 @@ impl Pipeline {
         answer: (OpId, OpOutcome, &[u8]),
         host: &mut impl Host,
         out: &mut Vec<u8>,
-    ) -> Progress {
+    ) -> Submitted {
         let (op_id, outcome, reply) = answer;
         match task {
             Task::Exclusive => out.extend_from_slice(reply),
-            Task::FanOut(fan_out) => return fan_out.take(op_id, outcome, reply, host.backend(), out).into(),
+            Task::FanOut(fan_out) => {
+                return progress_of(fan_out.take(op_id, outcome, reply, host.backend(), out));
+            }
             Task::Watch(count, None) => *out = self.session.take_versions(*count, reply),
             Task::Watch(count, Some(fan_out)) => {
                 match fan_out.take(op_id, outcome, reply, host.backend(), out) {
                     Some(_) => *out = self.session.take_versions(*count, out),
-                    None => return Progress::Waiting(0),
+                    None => return Submitted::Pending(0),
                 }
             }
-            Task::Olric(translated) => return translated.take(answer, host, out),
+            Task::Olric(translation) => return translation.take(answer, host, out),
             Task::Confirm(confirmations) => out.append(confirmations),
             Task::Ask(request) => {
                 self.end_request(request, !reply.starts_with(b"-"));
@@ -198,7 +177,7 @@ impl Pipeline {
                 return self.run_stages(stages, op_id, self.pending[at].wants_reply, host, out);
             }
         }
-        Progress::Done(outcome)
+        Submitted::of(outcome)
     }
 
     /// Starts the first pending command, if it is a task that has waited for the earlier ones.
@@ -220,7 +199,7 @@ impl Pipeline {
         &mut self,
         at: usize,
         host: &mut H,
-        step: impl FnOnce(&mut Pipeline, &mut Task, &mut H, &mut Vec<u8>) -> Progress,
+        step: impl FnOnce(&mut Pipeline, &mut Task, &mut H, &mut Vec<u8>) -> Submitted,
     ) {
         let State::Task(mut running) = std::mem::replace(&mut self.pending[at].state, State::Waiting(0))
         else {
@@ -228,14 +207,15 @@ impl Pipeline {
         };
         self.pending_bytes -= running.bytes;
         let mut reply: Vec<u8> = Vec::new();
-        match (step(self, &mut running.task, host, &mut reply), running.blocked.take()) {
-            (Progress::Waiting(bytes), blocked) => {
-                self.pending_bytes += bytes;
-                (running.bytes, running.blocked) = (bytes, blocked);
-                self.pending[at].state = State::Task(running);
-            }
-            (Progress::Done(_), None) => self.store_reply(at, &reply, host.now()),
-            (Progress::Done(outcome), Some(blocked)) => self.end_blocked(at, blocked, (outcome, reply), host),
+        let progress: Submitted = step(self, &mut running.task, host, &mut reply);
+        if let Submitted::Pending(bytes) = progress {
+            self.pending_bytes += bytes;
+            running.bytes = bytes;
+            self.pending[at].state = State::Task(running);
+        } else if let Some((blocked, outcome)) = running.blocked.zip(progress.outcome()) {
+            self.end_blocked(at, blocked, (outcome, reply), host);
+        } else {
+            self.store_reply(at, &reply, host.now());
         }
     }
 }

@@ -415,7 +415,7 @@ impl Pipeline {
             _ => None,
         };
         if task.is_some() {
-            self.follow(task, None, wants_reply);
+            self.follow(task, Submitted::Pending(0), wants_reply);
         } else {
             self.scratch = self.session.take_versions(keys.len(), &self.scratch);
             self.push_scratch(wants_reply);

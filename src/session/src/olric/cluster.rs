@@ -7,6 +7,7 @@
 //! During an upgrade, nodes of earlier builds are not listed, because they don't know Olric's commands.
 
 use crate::host::NodeInfo;
+use crate::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;
@@ -101,10 +102,8 @@ pub(crate) fn routing_table(
         let backups: Vec<&Member> = backups.filter_map(|node| table.members.get(node)).collect();
         reply.array(3);
         reply.integer(number as i64);
-        reply.array(usize::from(owner.is_some()));
-        owner.into_iter().for_each(|owner| reply.bulk(name(owner).as_bytes()));
-        reply.array(backups.len());
-        backups.into_iter().for_each(|backup| reply.bulk(name(backup).as_bytes()));
+        reply.bulk_array(owner.into_iter().map(name));
+        reply.bulk_array(backups.into_iter().map(name));
     }
     Ok(())
 }

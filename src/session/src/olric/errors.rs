@@ -1,7 +1,5 @@
 //! Errors in Olric's form. Its clients identify them by the first word.
 
-use ringdove_core::resp::ReplyWriter;
-
 pub(super) const KEY_NOT_FOUND: &str = "KEYNOTFOUND key not found";
 pub(super) const KEY_FOUND: &str = "KEYFOUND key found";
 pub(super) const KEY_TOO_LARGE: &str = "KEYTOOLARGE key too large";
@@ -13,16 +11,6 @@ pub(super) const CONTENDED: &str =
 
 /// The beginning of a partition's error for a value above the maximum length.
 const VALUE_TOO_LONG: &str = "ERR string exceeds maximum allowed size";
-
-/// Whether a partition's error means that the key holds a value of another type, which is a lock.
-pub(super) fn is_wrong_type(error: &str) -> bool {
-    error.starts_with("WRONGTYPE")
-}
-
-/// Writes a ringdove error in Olric's form.
-pub(super) fn write(error: &str, reply: &mut ReplyWriter<'_>) {
-    reply.error(&translate(error));
-}
 
 /// A ringdove error in Olric's form. The text after the first word stays the same.
 pub(crate) fn translate(error: &str) -> String {

@@ -2,7 +2,8 @@
 
 use super::arguments::invalid;
 use super::words::Words;
-use super::work::Next;
+use super::work::{Next, Step};
+use crate::reply::ReplyExt;
 use regex::bytes::{Regex, RegexBuilder};
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::PartitionId;
@@ -23,7 +24,7 @@ const CURSOR_BITS: u32 = 32;
 /// The arguments of DM.SCAN, and the state of the scan.
 #[derive(Debug)]
 pub(super) struct Scan {
-    partition: PartitionId,
+    pub partition: PartitionId,
     cursor: u64,
     count: usize,
     expression: Option<Regex>,
@@ -71,11 +72,6 @@ impl Scan {
         if self.expression.is_some() { MATCHED_MAX } else { COUNT_MAX }
     }
 
-    /// The partition to scan.
-    pub fn partition(&self) -> PartitionId {
-        self.partition
-    }
-
     /// The first request to the partition. Replies at once if there can be no keys.
     pub fn begin<'a>(&self, reply: &mut ReplyWriter<'_>) -> Next<'a> {
         if self.is_for_replica || self.cursor >> CURSOR_BITS != 0 {
@@ -88,28 +84,24 @@ impl Scan {
     /// Handles the partition's reply, `[next cursor, entries visited, keys]`. If the page has no matching keys and the
     /// scan is not finished, requests a larger page, up to the maximum count. Empty pages are common, because the
     /// entries of all maps are interleaved.
-    pub fn take<'a>(&mut self, answer: Reply, reply: &mut ReplyWriter<'_>) -> Next<'a> {
-        let Some((next, mut keys)) = page(answer) else {
-            reply.error(&CommandError::UnexpectedReply.to_string());
-            return Next::Done;
-        };
+    pub fn take<'a>(&mut self, answer: Reply, reply: &mut ReplyWriter<'_>) -> Step<'a> {
+        let (next, mut keys) = page(answer).ok_or(CommandError::UnexpectedReply)?;
         if let Some(expression) = &self.expression {
             keys.retain(|key| expression.is_match(key));
         }
         if keys.is_empty() && next != 0 && self.count < self.count_max() {
             (self.cursor, self.count) = (next, (self.count * 4).min(self.count_max()));
-            return self.begin(reply);
+            return Ok(self.begin(reply));
         }
         write(next, &keys, reply);
-        Next::Done
+        Ok(Next::Done)
     }
 }
 
 pub(super) fn write(next: u64, keys: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     reply.array(2);
     reply.bulk(next.to_string().as_bytes());
-    reply.array(keys.len());
-    keys.iter().for_each(|key| reply.bulk(key));
+    reply.bulk_array(keys.iter());
 }
 
 fn page(answer: Reply) -> Option<(u64, Vec<Vec<u8>>)> {

@@ -5,10 +5,10 @@
 
 use super::arguments::invalid;
 use super::cluster::{birth_ns, by_birth, coordinator, member_id, name};
-use crate::host::{LocalReplica, NodeInfo};
+use crate::answer::Context;
+use crate::host::{Host, LocalReplica};
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::NodeId;
-use ringdove_core::resp::ReplyWriter;
 use serde_json::{Map, Value, json};
 
 /// The maximum number of map lengths in a reply. Each map's length is listed per partition, so a thousand maps in a
@@ -19,17 +19,14 @@ const MAPS_SHOWN_MAX: usize = 4_096;
 ///
 /// # Errors
 /// If an argument is unknown.
-pub(crate) fn stats(
-    args: &[&[u8]],
-    node_info: &impl NodeInfo,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn stats(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
     let shows_runtime = match args {
         [_] => false,
         [_, option] if *option == b"CR" => true,
         [_, option, ..] => return Err(invalid(option)),
         [] => return Err(CommandError::Syntax),
     };
+    let node_info = &*cx.host;
     let (table, figures) = (node_info.table(), node_info.stats());
     let shown = |node: NodeId| match table.members.get(&node) {
         Some(member) => {
@@ -112,6 +109,6 @@ pub(crate) fn stats(
             "psubscribers_total": figures.patterns,
         },
     });
-    reply.bulk(stats.to_string().as_bytes());
+    cx.reply.bulk(stats.to_string().as_bytes());
     Ok(())
 }

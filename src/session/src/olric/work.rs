@@ -1,10 +1,11 @@
 //! The steps of each command: the requests to the key's partition, and the handling of its replies.
 
-use super::arguments::{self, Expiry, KEY_BYTES_MAX, PutOptions, invalid};
+use super::arguments::{self, Expiry, KEY_BYTES_MAX, PutOptions, integer, invalid, seconds};
 use super::entry::Entry;
-use super::errors::{self, KEY_FOUND, KEY_NOT_FOUND, KEY_TOO_LARGE, LOCK_NOT_ACQUIRED, NO_SUCH_LOCK};
+use super::errors::{KEY_FOUND, KEY_NOT_FOUND, KEY_TOO_LARGE, LOCK_NOT_ACQUIRED, NO_SUCH_LOCK};
 use super::scan::{self, Scan};
 use super::words::Words;
+use crate::reply::ReplyExt;
 use ringdove_commands::command::{CommandError, DMapOp};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::resp::{Reply, ReplyWriter};
@@ -84,11 +85,16 @@ pub(super) enum AddStep {
 pub(super) enum Next<'a> {
     /// Send this request to the partition.
     Send(Words<'a>),
-    /// Continue after this many microseconds.
-    Sleep(u64),
+    /// Continue after other connections have had their turn.
+    Yield,
+    /// `DM.DESTROY` has emptied the map. The reply is not written yet.
+    Emptied,
     /// The whole reply is written.
     Done,
 }
+
+/// The result of handling a reply. An error ends the command, and the client receives it in Olric's form.
+pub(super) type Step<'a> = Result<Next<'a>, CommandError>;
 
 impl Work {
     /// Parses a command. `entropy` provides the token of a lock.
@@ -111,10 +117,10 @@ impl Work {
             // for it.
             DMapOp::Destroy if args.len() > 2 => return Err(invalid(args[2])),
             DMapOp::Destroy => Work::Destroy { partition: 0, partition_count, is_flushing: true },
-            DMapOp::Expire => Work::Expire { ms: arguments::seconds(args[3])? },
-            DMapOp::PExpire => Work::Expire { ms: arguments::integer(args[3])? },
+            DMapOp::Expire => Work::Expire { ms: seconds(args[3])? },
+            DMapOp::PExpire => Work::Expire { ms: integer(args[3])? },
             DMapOp::Incr | DMapOp::Decr => Work::Add {
-                amount: arguments::integer(args[3])?,
+                amount: integer(args[3])?,
                 subtracts: op == DMapOp::Decr,
                 step: AddStep::AtPartition,
             },
@@ -128,22 +134,18 @@ impl Work {
             }
             DMapOp::Lock => Work::lock(args, entropy)?,
             DMapOp::Unlock => Work::Unlock { token: arguments::token(args[3])? },
-            DMapOp::LockLease => {
-                Work::Lease { token: arguments::token(args[3])?, ms: arguments::seconds(args[4])? }
-            }
-            DMapOp::PLockLease => {
-                Work::Lease { token: arguments::token(args[3])?, ms: arguments::integer(args[4])? }
-            }
+            DMapOp::LockLease => Work::Lease { token: arguments::token(args[3])?, ms: seconds(args[4])? },
+            DMapOp::PLockLease => Work::Lease { token: arguments::token(args[3])?, ms: integer(args[4])? },
             DMapOp::Scan => Work::Scan(Box::new(Scan::new(args)?)),
         })
     }
 
     fn lock(args: &[&[u8]], mut entropy: impl FnMut() -> u64) -> Result<Work, CommandError> {
-        let wait_ms = arguments::seconds(args[3])?;
+        let wait_ms = seconds(args[3])?;
         let ms = match &args[4..] {
             [] => 0,
-            [unit, time] if unit.eq_ignore_ascii_case(b"EX") => arguments::seconds(time)?,
-            [unit, time] if unit.eq_ignore_ascii_case(b"PX") => arguments::integer(time)?,
+            [unit, time] if unit.eq_ignore_ascii_case(b"EX") => seconds(time)?,
+            [unit, time] if unit.eq_ignore_ascii_case(b"PX") => integer(time)?,
             [option, ..] => return Err(invalid(option)),
         };
         if ms < 0 {
@@ -159,7 +161,7 @@ impl Work {
     /// the partition.
     pub fn partition(&self) -> Option<PartitionId> {
         match self {
-            Work::Scan(scan) => Some(scan.partition()),
+            Work::Scan(scan) => Some(scan.partition),
             Work::Destroy { partition, .. } => Some(PartitionId(*partition)),
             _ => None,
         }
@@ -179,13 +181,8 @@ impl Work {
     }
 
     /// Whether the command may wait for a lock that another client holds.
-    fn waits_for_lock(&self) -> bool {
+    pub fn waits_for_lock(&self) -> bool {
         matches!(self, Work::Lock { wait_ms: 1.., is_cancelled: false, .. })
-    }
-
-    /// Whether the command may take long.
-    pub fn runs_long(&self) -> bool {
-        self.waits_for_lock() || matches!(self, Work::Destroy { .. })
     }
 
     /// Cancels the command of a client that has disconnected. `DM.DESTROY` empties no further partitions, and `DM.LOCK`
@@ -210,11 +207,7 @@ impl Work {
             Work::Destroy { .. } => reply.ok(),
             Work::Unlock { .. } | Work::Lease { .. } => reply.error(NO_SUCH_LOCK),
             Work::Scan(_) => scan::write(0, &[], reply),
-            Work::Cas { .. } if !args[VALUE].is_empty() => {
-                reply.array(2);
-                reply.integer(0);
-                reply.null();
-            }
+            Work::Cas { .. } if !args[VALUE].is_empty() => write_swap(false, None, args[KEY], reply),
             _ => return false,
         }
         true
@@ -256,13 +249,11 @@ impl Work {
     }
 
     /// Handles the partition's reply to the latest request, and returns the next step.
-    pub fn take<'a>(&mut self, args: &[&'a [u8]], answer: Reply, reply: &mut ReplyWriter<'_>) -> Next<'a> {
+    pub fn take<'a>(&mut self, args: &[&'a [u8]], answer: Reply, reply: &mut ReplyWriter<'_>) -> Step<'a> {
         let key = args.get(KEY).copied().unwrap_or_default();
         match (self, answer) {
-            (Work::Put(PutOptions { nx: true, .. }), Reply::Error(error))
-                if errors::is_wrong_type(&error) =>
-            {
-                reply.error(KEY_FOUND);
+            (Work::Put(PutOptions { nx: true, .. }), answer) if is_wrong_type(&answer) => {
+                reply.error(KEY_FOUND)
             }
             (Work::Put(_), Reply::Simple(_)) => reply.ok(),
             (Work::Put(options), Reply::Null) => {
@@ -272,46 +263,40 @@ impl Work {
             (Work::Get { reads_lock, .. }, answer) if !*reads_lock && indicates_lock(&answer) => {
                 *reads_lock = true;
                 let words = Words::transaction("READ", key).command([b"RD.LOCKINFO", key]);
-                return Next::Send(words.command([b"PEXPIRETIME", key]).command([b"RD.VERSION", key]));
+                return Ok(Next::Send(words.command([b"PEXPIRETIME", key]).command([b"RD.VERSION", key])));
             }
-            (Work::Get { raw, reads_lock: true }, Reply::Array(parts)) => match lock_of(parts) {
-                Ok(Some(entry)) if *raw => reply.bulk(&entry.encode(key)),
-                Ok(Some(entry)) => reply.bulk(&entry.value),
-                Ok(None) => reply.error(KEY_NOT_FOUND),
-                Err(error) => errors::write(&error, reply),
+            (Work::Get { raw, reads_lock: true }, Reply::Array(parts)) => match lock_of(parts)? {
+                Some(entry) if *raw => reply.bulk(&entry.encode(key)),
+                Some(entry) => reply.bulk(&entry.value),
+                None => reply.error(KEY_NOT_FOUND),
             },
             (Work::Get { raw: false, .. }, Reply::Bulk(value)) => reply.bulk(&value),
             (Work::Get { .. }, Reply::Null) => reply.error(KEY_NOT_FOUND),
-            (Work::Get { .. }, Reply::Array(parts)) => match entry_of(parts) {
-                Ok(Some(entry)) => reply.bulk(&entry.encode(key)),
-                Ok(None) => reply.error(KEY_NOT_FOUND),
-                Err(error) => errors::write(&error, reply),
+            (Work::Get { .. }, Reply::Array(parts)) => match entry_of(parts)? {
+                Some(entry) => reply.bulk(&entry.encode(key)),
+                None => reply.error(KEY_NOT_FOUND),
             },
 
             (Work::GetPut { .. }, Reply::Bulk(value)) => reply.bulk(&value),
             (Work::GetPut { .. }, Reply::Null) => reply.null(),
-            (Work::GetPut { .. }, Reply::Array(parts)) => match entry_of(parts) {
-                Ok(Some(entry)) => reply.bulk(&entry.encode(key)),
-                Ok(None) => reply.null(),
-                Err(error) => errors::write(&error, reply),
-            },
+            (Work::GetPut { .. }, Reply::Array(parts)) => write_entry(entry_of(parts)?, key, reply),
 
             (Work::Del, Reply::Integer(count)) => reply.integer(count),
             (Work::Destroy { partition, partition_count, is_flushing }, Reply::Simple(_)) => {
                 *is_flushing = !*is_flushing;
                 *partition += u16::from(!*is_flushing);
-                match *partition < *partition_count {
-                    true if *is_flushing => return Next::Send(Words::of("FLUSHDB")),
-                    true => return Next::Sleep(0),
-                    false => reply.ok(),
-                }
+                return Ok(match *partition < *partition_count {
+                    true if *is_flushing => Next::Send(Words::of("FLUSHDB")),
+                    true => Next::Yield,
+                    false => Next::Emptied,
+                });
             }
 
             (Work::Expire { .. }, Reply::Integer(done)) => write_found(done == 1, reply),
             (Work::Expire { .. }, Reply::Array(parts)) => match &parts[..] {
-                [Reply::Error(error), ..] => errors::write(error, reply),
+                [Reply::Error(error), ..] => return Err(CommandError::Text(error.clone())),
                 [_, exists] => write_found(*exists == Reply::Integer(1), reply),
-                _ => write_unexpected(reply),
+                _ => return Err(CommandError::UnexpectedReply),
             },
 
             (Work::Add { amount, subtracts, step }, answer) => {
@@ -331,24 +316,24 @@ impl Work {
             (Work::Lock { lease_ms, token, wait_ms, .. }, Reply::Error(error))
                 if error.starts_with("INDOUBT") =>
             {
-                return Next::Send(lock(key, token, *lease_ms, *wait_ms));
+                return Ok(Next::Send(lock(key, token, *lease_ms, *wait_ms)));
             }
-            (Work::Lock { .. }, answer) if is_held(&answer) => reply.error(LOCK_NOT_ACQUIRED),
+            // Another client holds the lock, or the key has a value.
+            (Work::Lock { .. }, Reply::Null) => reply.error(LOCK_NOT_ACQUIRED),
+            (Work::Lock { .. }, answer) if is_wrong_type(&answer) => reply.error(LOCK_NOT_ACQUIRED),
 
-            (Work::Unlock { .. } | Work::Lease { .. }, Reply::Integer(1)) => reply.ok(),
-            (Work::Unlock { .. } | Work::Lease { .. }, Reply::Integer(_)) => reply.error(NO_SUCH_LOCK),
-            (Work::Unlock { .. } | Work::Lease { .. }, Reply::Error(error))
-                if errors::is_wrong_type(&error) =>
-            {
-                reply.error(NO_SUCH_LOCK);
-            }
+            (Work::Unlock { .. } | Work::Lease { .. }, answer) => match answer {
+                Reply::Integer(1) => reply.ok(),
+                Reply::Integer(_) => reply.error(NO_SUCH_LOCK),
+                answer if is_wrong_type(&answer) => reply.error(NO_SUCH_LOCK),
+                answer => return Err(failure(answer)),
+            },
 
             (Work::Scan(scan), answer @ Reply::Array(_)) => return scan.take(answer, reply),
 
-            (_, Reply::Error(error)) => errors::write(&error, reply),
-            _ => write_unexpected(reply),
+            (_, answer) => return Err(failure(answer)),
         }
-        Next::Done
+        Ok(Next::Done)
     }
 }
 
@@ -357,9 +342,9 @@ fn lock<'a>(key: &'a [u8], token: &[u8], lease_ms: i64, wait_ms: i64) -> Words<'
     if wait_ms > 0 { words("RD.LOCKWAIT").number(wait_ms) } else { words("RD.LOCK") }
 }
 
-/// Whether the reply means that another client holds the lock, or that the key has a value.
-fn is_held(answer: &Reply) -> bool {
-    matches!(answer, Reply::Null) || matches!(answer, Reply::Error(error) if errors::is_wrong_type(error))
+/// Whether the reply means that the key holds another type of value than the request expects.
+fn is_wrong_type(answer: &Reply) -> bool {
+    answer.error().is_some_and(|error| error.starts_with("WRONGTYPE"))
 }
 
 /// Whether `name`, the command's only option, is given. The option must be in upper case.
@@ -367,8 +352,7 @@ fn flag(rest: &[&[u8]], name: &[u8]) -> Result<bool, CommandError> {
     match rest {
         [] => Ok(false),
         [option] if *option == name => Ok(true),
-        [option] => Err(invalid(option)),
-        [_, option, ..] => Err(invalid(option)),
+        [option] | [_, option, ..] => Err(invalid(option)),
     }
 }
 
@@ -400,54 +384,44 @@ fn read_entry<'a>(words: Words<'a>, key: &'a [u8]) -> Words<'a> {
     words.command([b"RD.GETV", key]).command([b"PEXPIRETIME", key])
 }
 
-/// The first error among the replies of a transaction.
-fn error_in(parts: &[Reply]) -> Option<String> {
-    parts.iter().find_map(Reply::error).map(str::to_owned)
+/// Fails with the first error among the replies of a transaction.
+fn check_parts(parts: &[Reply]) -> Result<(), CommandError> {
+    parts.iter().find_map(Reply::error).map_or(Ok(()), |error| Err(CommandError::Text(error.to_owned())))
 }
 
 /// Extracts the entry from the replies to the commands of [`read_entry`]. Any further replies in `parts` are ignored.
-fn entry_of(parts: Vec<Reply>) -> Result<Option<Entry>, String> {
-    if let Some(error) = error_in(&parts) {
-        return Err(error);
-    }
+fn entry_of(parts: Vec<Reply>) -> Result<Option<Entry>, CommandError> {
+    check_parts(&parts)?;
     let mut parts = parts.into_iter();
     match (parts.next(), parts.next()) {
-        (Some(Reply::Null), _) => return Ok(None),
-        (Some(Reply::Array(read)), Some(Reply::Integer(expire_at_ms))) => {
-            if let Ok([Reply::Bulk(value), Reply::Integer(version)]) = <[Reply; 2]>::try_from(read) {
-                return Ok(Some(Entry { value, version, expire_at_ms }));
-            }
-        }
-        _ => {}
+        (Some(Reply::Null), _) => Ok(None),
+        (Some(read), Some(Reply::Integer(expire_at_ms))) => match versioned(read) {
+            (Some(value), version) => Ok(Some(Entry { value, version, expire_at_ms })),
+            (None, _) => Err(CommandError::UnexpectedReply),
+        },
+        _ => Err(CommandError::UnexpectedReply),
     }
-    Err(CommandError::UnexpectedReply.to_string())
 }
 
 /// Whether the reply to a read means that the key holds a lock. Olric's locks are values, which its clients may read.
 fn indicates_lock(answer: &Reply) -> bool {
-    let error = match answer {
-        Reply::Array(parts) => parts.first(),
-        other => Some(other),
-    };
-    matches!(error, Some(Reply::Error(error)) if errors::is_wrong_type(error))
+    match answer {
+        Reply::Array(parts) => parts.first().is_some_and(is_wrong_type),
+        other => is_wrong_type(other),
+    }
 }
 
 /// A lock in Olric's form: its token is the value.
-fn lock_of(parts: Vec<Reply>) -> Result<Option<Entry>, String> {
-    if let Some(error) = error_in(&parts) {
-        return Err(error);
-    }
-    match <[Reply; 3]>::try_from(parts) {
-        Ok([Reply::Null, ..]) => Ok(None),
-        Ok([Reply::Array(lock), Reply::Integer(expire_at_ms), Reply::Array(versions)]) => {
-            match (lock.into_iter().next(), versions.first()) {
-                (Some(Reply::Bulk(value)), Some(&Reply::Integer(version))) => {
-                    Ok(Some(Entry { value, version, expire_at_ms }))
-                }
-                _ => Err(CommandError::UnexpectedReply.to_string()),
-            }
+fn lock_of(parts: Vec<Reply>) -> Result<Option<Entry>, CommandError> {
+    check_parts(&parts)?;
+    match &parts[..] {
+        [Reply::Null, _, _] => Ok(None),
+        [Reply::Array(lock), Reply::Integer(expire_at_ms), Reply::Array(versions)]
+            if let ([Reply::Bulk(token), ..], [Reply::Integer(version), ..]) = (&lock[..], &versions[..]) =>
+        {
+            Ok(Some(Entry { value: token.clone(), version: *version, expire_at_ms: *expire_at_ms }))
         }
-        _ => Err(CommandError::UnexpectedReply.to_string()),
+        _ => Err(CommandError::UnexpectedReply),
     }
 }
 
@@ -455,8 +429,13 @@ fn write_found(is_found: bool, reply: &mut ReplyWriter<'_>) {
     if is_found { reply.ok() } else { reply.error(KEY_NOT_FOUND) }
 }
 
-fn write_unexpected(reply: &mut ReplyWriter<'_>) {
-    reply.error(&CommandError::UnexpectedReply.to_string());
+fn write_entry(entry: Option<Entry>, key: &[u8], reply: &mut ReplyWriter<'_>) {
+    reply.bulk_or_null(entry.map(|entry| entry.encode(key)));
+}
+
+/// The error for a reply with which the command cannot continue.
+fn failure(answer: Reply) -> CommandError {
+    if let Reply::Error(error) = answer { CommandError::Text(error) } else { CommandError::UnexpectedReply }
 }
 
 /// In Olric, a value that is not a number counts as 0, and sums wrap around. Redis's commands refuse both, so these
@@ -468,7 +447,7 @@ fn add<'a>(
     step: &mut AddStep,
     answer: Reply,
     reply: &mut ReplyWriter<'_>,
-) -> Next<'a> {
+) -> Step<'a> {
     let is_number_error = |error: &str| {
         let number_errors =
             [CommandError::NotInteger, CommandError::Overflow, CommandError::DecrementOverflow];
@@ -478,38 +457,35 @@ fn add<'a>(
         (AddStep::AtPartition, Reply::Integer(sum)) => reply.integer(sum),
         (AddStep::AtPartition, Reply::Error(error)) if is_number_error(&error) => {
             *step = AddStep::Reading;
-            return Next::Send(Words::of("RD.GETV").and(key));
+            return Ok(Next::Send(Words::of("RD.GETV").and(key)));
         }
         (AddStep::Reading, answer @ (Reply::Array(_) | Reply::Null)) => {
             let (value, version) = versioned(answer);
-            let old = value.map_or(0, |value| arguments::integer(&value).unwrap_or(0));
+            let old = value.map_or(0, |value| integer(&value).unwrap_or(0));
             let sum = if subtracts { old.wrapping_sub(amount) } else { old.wrapping_add(amount) };
             *step = AddStep::Writing(sum);
             let words = Words::transaction_if("GROW", key, version).number(4).and(b"SET").and(key);
-            return Next::Send(words.number(sum).and(b"KEEPTTL"));
+            return Ok(Next::Send(words.number(sum).and(b"KEEPTTL")));
         }
-        (AddStep::Writing(sum), Reply::Array(parts)) => match parts.first() {
-            Some(Reply::Error(error)) => errors::write(error, reply),
-            _ => reply.integer(sum),
-        },
+        (AddStep::Writing(sum), Reply::Array(parts)) => {
+            check_parts(&parts)?;
+            reply.integer(sum);
+        }
         // Another client has changed the value.
         (AddStep::Writing(_), Reply::Null) => {
             *step = AddStep::Reading;
-            return Next::Send(Words::of("RD.GETV").and(key));
+            return Ok(Next::Send(Words::of("RD.GETV").and(key)));
         }
-        (_, Reply::Error(error)) => errors::write(&error, reply),
-        _ => write_unexpected(reply),
+        (_, answer) => return Err(failure(answer)),
     }
-    Next::Done
+    Ok(Next::Done)
 }
 
 /// The value and the version in a reply to `RD.GETV`; `None` and 0 if there is no key.
 fn versioned(answer: Reply) -> (Option<Vec<u8>>, i64) {
-    match answer {
-        Reply::Array(read) => match <[Reply; 2]>::try_from(read) {
-            Ok([Reply::Bulk(value), Reply::Integer(version)]) => (Some(value), version),
-            _ => (None, 0),
-        },
+    let Reply::Array(read) = answer else { return (None, 0) };
+    match <[Reply; 2]>::try_from(read) {
+        Ok([Reply::Bulk(value), Reply::Integer(version)]) => (Some(value), version),
         _ => (None, 0),
     }
 }
@@ -522,32 +498,25 @@ fn add_float<'a>(
     written: &mut Option<f64>,
     answer: Reply,
     reply: &mut ReplyWriter<'_>,
-) -> Next<'a> {
+) -> Step<'a> {
     match (*written, answer) {
         (None, answer @ (Reply::Array(_) | Reply::Null)) => {
             let (value, version) = versioned(answer);
-            let old = match value.map(|value| arguments::float(&value)) {
-                None => 0.0,
-                Some(Ok(old)) => old,
-                Some(Err(known)) => {
-                    reply.error(&known.to_string());
-                    return Next::Done;
-                }
-            };
-            *written = Some(old + amount);
-            let words = Words::of("RD.CAS").and(key).number(version);
-            return Next::Send(words.number(decimal(old + amount)));
+            let sum = value.map_or(Ok(0.0), |value| arguments::float(&value))? + amount;
+            *written = Some(sum);
+            Ok(Next::Send(Words::of("RD.CAS").and(key).number(version).number(decimal(sum))))
         }
-        (Some(sum), Reply::Integer(_)) => reply.bulk(decimal(sum).as_bytes()),
+        (Some(sum), Reply::Integer(_)) => {
+            reply.bulk(decimal(sum).as_bytes());
+            Ok(Next::Done)
+        }
         // Another client has changed the value.
         (Some(_), Reply::Null) => {
             *written = None;
-            return Next::Send(Words::of("RD.GETV").and(key));
+            Ok(Next::Send(Words::of("RD.GETV").and(key)))
         }
-        (_, Reply::Error(error)) => errors::write(&error, reply),
-        _ => write_unexpected(reply),
+        (_, answer) => Err(failure(answer)),
     }
-    Next::Done
 }
 
 /// A number as Go writes it: all digits, without an exponent.
@@ -567,61 +536,39 @@ fn compare_and_swap<'a>(
     writes: &mut bool,
     answer: Reply,
     reply: &mut ReplyWriter<'_>,
-) -> Next<'a> {
+) -> Step<'a> {
     let (key, expected, value) = (args[KEY], args[3], args[4]);
-    if *writes {
-        match answer {
-            Reply::Array(parts) if !matches!(parts.first(), Some(Reply::Error(_))) => {
-                reply.array(2);
-                reply.integer(1);
-                reply.null();
-            }
-            Reply::Array(parts) => match parts.first() {
-                Some(Reply::Error(error)) => errors::write(error, reply),
-                _ => write_unexpected(reply),
-            },
-            // Another client has changed the value.
-            Reply::Null => {
-                *writes = false;
-                return Next::Send(read_entry(Words::transaction("READ", key), key));
-            }
-            Reply::Error(error) => errors::write(&error, reply),
-            _ => write_unexpected(reply),
+    match answer {
+        Reply::Array(parts) if *writes => {
+            check_parts(&parts)?;
+            write_swap(true, None, key, reply);
         }
-        return Next::Done;
+        // Another client has changed the value.
+        Reply::Null if *writes => {
+            *writes = false;
+            return Ok(Next::Send(read_entry(Words::transaction("READ", key), key)));
+        }
+        Reply::Array(parts) => {
+            let present = entry_of(parts)?;
+            *writes = match &present {
+                None => expected.is_empty(),
+                Some(entry) => !expected.is_empty() && entry.value == expected,
+            };
+            if *writes {
+                let version = present.map_or(0, |entry| entry.version);
+                let set = expiring(Words::of("SET").and(key).and(value), expiry);
+                return Ok(Next::Send(Words::transaction_if("GROW", key, version).append(set)));
+            }
+            write_swap(false, present, key, reply);
+        }
+        answer => return Err(failure(answer)),
     }
-    let present = match answer {
-        Reply::Array(parts) => match entry_of(parts) {
-            Ok(present) => present,
-            Err(error) => {
-                errors::write(&error, reply);
-                return Next::Done;
-            }
-        },
-        Reply::Error(error) => {
-            errors::write(&error, reply);
-            return Next::Done;
-        }
-        _ => {
-            write_unexpected(reply);
-            return Next::Done;
-        }
-    };
-    let is_expected = match &present {
-        None => expected.is_empty(),
-        Some(entry) => !expected.is_empty() && entry.value == expected,
-    };
-    if is_expected {
-        *writes = true;
-        let version = present.map_or(0, |entry| entry.version);
-        let set = expiring(Words::of("SET").and(key).and(value), expiry);
-        return Next::Send(Words::transaction_if("GROW", key, version).append(set));
-    }
+    Ok(Next::Done)
+}
+
+/// Writes the reply to `DM.CAS`. `other` is the entry that has prevented the swap.
+fn write_swap(is_swapped: bool, other: Option<Entry>, key: &[u8], reply: &mut ReplyWriter<'_>) {
     reply.array(2);
-    reply.integer(0);
-    match present {
-        Some(entry) => reply.bulk(&entry.encode(key)),
-        None => reply.null(),
-    }
-    Next::Done
+    reply.integer(is_swapped.into());
+    write_entry(other, key, reply);
 }

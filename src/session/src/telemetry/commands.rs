@@ -91,6 +91,6 @@ impl CommandStats {
 
     /// Calls that ran.
     pub fn calls(&self) -> u64 {
-        self.durations.len()
+        self.durations.total()
     }
 }

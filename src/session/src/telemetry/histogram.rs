@@ -11,12 +11,11 @@ const BUCKETS: usize = (32 - STEP_BITS as usize + 1) * STEPS;
 #[derive(Clone, Debug)]
 pub struct Histogram {
     counts: Box<[u64; BUCKETS]>,
-    total: u64,
 }
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram { counts: Box::new([0; BUCKETS]), total: 0 }
+        Histogram { counts: Box::new([0; BUCKETS]) }
     }
 }
 
@@ -41,28 +40,21 @@ impl Histogram {
     /// Adds `count` durations of `us` each.
     pub fn add(&mut self, us: u64, count: u64) {
         self.counts[bucket_of(us)] += count;
-        self.total += count;
     }
 
     /// Adds the durations of another histogram.
     pub fn merge(&mut self, other: &Histogram) {
         self.counts.iter_mut().zip(other.counts.iter()).for_each(|(count, more)| *count += more);
-        self.total += other.total;
     }
 
     /// How many durations there are.
-    pub fn len(&self) -> u64 {
-        self.total
-    }
-
-    /// Whether the histogram is empty.
-    pub fn is_empty(&self) -> bool {
-        self.total == 0
+    pub fn total(&self) -> u64 {
+        self.counts.iter().sum()
     }
 
     /// The duration that `percent` percent of the recorded durations don't exceed; 0 if the histogram is empty.
     pub fn percentile(&self, percent: f64) -> u64 {
-        let wanted = (self.total as f64 * percent / 100.0).ceil().max(1.0) as u64;
+        let wanted = (self.total() as f64 * percent / 100.0).ceil().max(1.0) as u64;
         let mut seen = 0;
         let reaches = |count: &u64| {
             seen += count;
@@ -119,6 +111,6 @@ mod tests {
         assert!((1_000..=1_125).contains(&histogram.percentile(99.0)));
         assert!((50_000..=56_250).contains(&histogram.percentile(99.9)));
         assert_eq!(histogram.doublings(), [(4, 98), (1_024, 99), (65_536, 100)]);
-        assert_eq!(histogram.len(), 100);
+        assert_eq!(histogram.total(), 100);
     }
 }

@@ -18,7 +18,6 @@ pub(super) use slow_log::{logged_args, logged_args_of_resp};
 use store::LocalStore;
 pub use store::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 
-use super::AclLog;
 use ringdove_core::time::Now;
 use std::cell::{Cell, RefCell};
 
@@ -33,7 +32,8 @@ pub struct Telemetry {
     unflushed: RefCell<Vec<Calls>>,
     /// When the clock was last read for a measurement.
     measured_at_us: Cell<u64>,
-    started_s: u64,
+    /// When the node started, in seconds since 1970.
+    pub started_s: u64,
 }
 
 /// `count` calls of one command that took `us` microseconds each.
@@ -58,20 +58,11 @@ impl Telemetry {
         Telemetry { store, unflushed: RefCell::default(), measured_at_us: Cell::new(0), started_s }
     }
 
-    /// When the node started, in seconds since 1970.
-    pub fn started_s(&self) -> u64 {
-        self.started_s
-    }
-
-    fn with_logs<R>(&self, act: impl FnOnce(&mut Logs) -> R) -> R {
+    /// Uses the logs that all threads share.
+    pub(crate) fn with_logs<R>(&self, act: impl FnOnce(&mut Logs) -> R) -> R {
         let (mut act, mut result) = (Some(act), None);
         self.store.with_logs(&mut |logs| result = act.take().map(|act| act(logs)));
         result.expect("a store calls the closure once")
-    }
-
-    /// Uses the log of the commands and logins that the node has denied.
-    pub fn with_acl_log<R>(&self, act: impl FnOnce(&mut AclLog) -> R) -> R {
-        self.with_logs(|logs| act(&mut logs.acl))
     }
 
     /// Counts `count` calls that took `us` microseconds each until their replies.
@@ -160,20 +151,10 @@ impl Telemetry {
         totals
     }
 
-    /// Reads the slow log.
-    pub fn with_slow<R>(&self, read: impl FnOnce(&SlowLog) -> R) -> R {
-        self.with_logs(|logs| read(&logs.slow))
-    }
-
-    /// Empties the slow log.
-    pub fn forget_slow(&self) {
-        self.with_logs(|logs| logs.slow.shorten(0));
-    }
-
     /// Resets the command statistics and the error counts. The slow log is not cleared.
     pub fn reset(&self) {
         self.with_all_calls(|calls| calls.commands = Commands::default());
-        self.with_acl_log(|log| log.denials = super::Denials::default());
+        self.with_logs(|logs| logs.acl.denials.fill(0));
     }
 
     /// The minimum duration of commands in the slow log, in microseconds. A negative value disables the slow log.
@@ -185,11 +166,6 @@ impl Telemetry {
     /// Sets the minimum duration of commands in the slow log, in microseconds.
     pub fn set_slower_than_us(&self, us: i64) {
         self.store.set_slower_than_us(us);
-    }
-
-    /// The maximum number of entries in the slow log.
-    pub fn slow_len_max(&self) -> usize {
-        self.with_logs(|logs| logs.slow_len_max)
     }
 
     /// Sets the maximum number of entries in the slow log, and removes the oldest entries beyond it.

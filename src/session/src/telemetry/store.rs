@@ -1,7 +1,7 @@
 //! Where telemetry is kept. A driver with several threads implements [`TelemetryStore`] with locks.
 
 use super::{Commands, Rate, SlowLog};
-use crate::AclLog;
+use crate::acl::AclLog;
 use std::cell::{Cell, RefCell};
 use std::fmt::Debug;
 
@@ -18,9 +18,9 @@ pub struct CallStats {
 /// The logs that all threads share.
 #[derive(Debug)]
 pub struct Logs {
-    pub(super) slow: SlowLog,
-    pub(super) slow_len_max: usize,
-    pub(super) acl: AclLog,
+    pub(crate) slow: SlowLog,
+    pub(crate) slow_len_max: usize,
+    pub(crate) acl: AclLog,
 }
 
 impl Default for Logs {
