@@ -102,8 +102,7 @@ impl Network {
     fn assert_all_know_all(&self) {
         let alive: BTreeSet<usize> = (0..self.nodes.len()).filter(|&i| self.lives[i] == Life::Runs).collect();
         for &i in &alive {
-            let mut known: BTreeSet<usize> =
-                self.nodes[i].members().map(|member| index(member.node)).collect();
+            let mut known: BTreeSet<usize> = self.nodes[i].members().map(|(node, _)| index(node)).collect();
             known.insert(i);
             assert_eq!(known, alive, "what node {i} knows at {} us", self.at_us);
         }
@@ -409,7 +408,7 @@ fn a_live_link_keeps_a_suspect_up() {
         network.nodes[1].link_live(node_id(2), heard_us);
     }
     assert_eq!(network.downs(|node| node == 2), Vec::<&Report>::new());
-    assert!(network.nodes[0].members().any(|member| member.state == MemberState::Suspect));
+    assert!(network.nodes[0].members().any(|(_, state)| state == foca::State::Suspect));
     assert!(network.nodes.iter().any(|node| node.counters().postponed_link > 0));
     network.run(7 * S);
     assert_eq!(network.downs(|node| node == 2).len(), 2);

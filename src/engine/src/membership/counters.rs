@@ -5,8 +5,6 @@
 pub struct MembershipCounters {
     /// Datagrams accepted.
     pub datagrams_in: u64,
-    /// Datagrams handed out for sending.
-    pub datagrams_out: u64,
     /// Datagrams refused because they are malformed or too large, or make a false claim about their sender or this
     /// node.
     pub refused_malformed: u64,
@@ -18,16 +16,10 @@ pub struct MembershipCounters {
     pub refused_non_member: u64,
     /// Datagrams ignored because this node has left the cluster.
     pub refused_left: u64,
-    /// Sends dropped because their target is unknown.
-    pub unknown_targets: u64,
     /// Members that became suspect in this node's view.
     pub suspicions: u64,
-    /// Suspect members that turned out to be alive.
-    pub refuted: u64,
     /// The number of times that this node has seen a member go down or leave.
     pub downs: u64,
-    /// Suspicions that this node raised, but dropped when their timers expired because they had been refuted.
-    pub dropped_refuted: u64,
     /// Times a suspicion was postponed because this node received no datagrams or was paused.
     pub postponed_deaf: u64,
     /// Times a suspicion was postponed because this node's link to the suspect is live.

@@ -21,29 +21,17 @@ pub(super) enum Effect {
 
 /// Collects foca's requests, to be carried out in order once the call is over.
 pub(super) struct Effects {
-    queued: Vec<Effect>,
-    incarnation: Incarnation,
-}
-
-impl Effects {
-    /// Creates the collector for one call into foca. Outgoing datagrams carry the cluster's `incarnation`.
-    pub(super) fn new(incarnation: Incarnation) -> Effects {
-        Effects { queued: Vec::new(), incarnation }
-    }
-
     /// The requests, in foca's order.
-    pub(super) fn queued(self) -> Vec<Effect> {
-        self.queued
-    }
+    pub(super) queued: Vec<Effect>,
+    /// The incarnation of the cluster, which outgoing datagrams carry.
+    pub(super) incarnation: Incarnation,
 }
 
 impl foca::Runtime<GossipId> for Effects {
     fn notify(&mut self, notification: Notification<'_, GossipId>) {
         match notification {
             Notification::Active => self.queued.push(Effect::Connected(true)),
-            Notification::Idle | Notification::Defunct => {
-                self.queued.push(Effect::Connected(false));
-            }
+            Notification::Idle | Notification::Defunct => self.queued.push(Effect::Connected(false)),
             Notification::Rejoin(_) => self.queued.push(Effect::Renewed),
             // `Roster` detects these changes by comparing foca's member list with its own copy, so that the reported
             // changes are always consistent.

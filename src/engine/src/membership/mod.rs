@@ -38,7 +38,6 @@ pub use config::MembershipConfig;
 pub use counters::MembershipCounters;
 pub use identity::GossipId;
 pub use protocol::{Membership, MembershipOutput};
-pub use roster::{MemberState, MemberView};
 pub use wire::DATAGRAM_BYTES_MAX;
 #[doc(hidden)]
 pub use wire::recode;

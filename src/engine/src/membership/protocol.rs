@@ -1,12 +1,12 @@
 //! [`Membership`], which drives foca, runs its timers and applies the guards against false alarms that `mod.rs`
 //! lists.
 
-use super::config::MembershipConfig;
+use super::config::{self, MembershipConfig};
 use super::counters::MembershipCounters;
 use super::effects::{Effect, Effects};
 use super::health::LocalHealth;
 use super::identity::GossipId;
-use super::roster::{Change, MemberState, MemberView, Roster};
+use super::roster::{Change, Roster};
 use super::suspicion::{Evidence, Suspicion, Verdict};
 use super::timers::Timers;
 use super::wire::{self, Body, Datagram, SWIM_BYTES_MAX};
@@ -27,6 +27,8 @@ const SEEDS_MAX: usize = 16;
 const ANNOUNCE_FANOUT: usize = 3;
 /// The number of gossip rounds in which this node announces that it is leaving.
 const LEAVE_ROUNDS: u8 = 5;
+
+type Swim = Foca<GossipId, PostcardCodec, StdRng, foca::NoCustomBroadcast>;
 
 /// A datagram to send, or a change among the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,22 +76,13 @@ enum KnownIncarnation {
     Confirmed(Incarnation),
 }
 
-impl KnownIncarnation {
-    fn get(self) -> Incarnation {
-        match self {
-            KnownIncarnation::Unknown => Incarnation(0),
-            KnownIncarnation::Adopted(known) | KnownIncarnation::Confirmed(known) => known,
-        }
-    }
-}
-
 /// The state machine that runs the membership protocol for one node.
 ///
 /// After each call of `join`, `datagram`, `tick`, `leave` or `set_incarnation`, drain [`poll`](Self::poll) and then
 /// check [`next_wake`](Self::next_wake). After a pause of the process, deliver the queued datagrams before calling
 /// [`tick`](Self::tick), because they may refute suspicions whose timers have expired.
 pub struct Membership {
-    foca: Foca<GossipId, PostcardCodec, StdRng, foca::NoCustomBroadcast>,
+    foca: Swim,
     config: MembershipConfig,
     seed: u64,
     random: StdRng,
@@ -174,11 +167,11 @@ impl Membership {
             return;
         };
         let me = self.identity();
-        let (source, announce, to_me) = match &datagram.body {
-            Body::Swim { header, .. } => {
-                (header.src, header.message == Message::Announce, header.dst.node == me.node)
+        let (source, announce, to_me, member_updates) = match &datagram.body {
+            Body::Swim { header, updates, .. } => {
+                (header.src, header.message == Message::Announce, header.dst.node == me.node, updates)
             }
-            Body::Exchange { from, .. } => (*from, false, true),
+            Body::Exchange { from, members, .. } => (*from, false, true, members),
         };
         if source.node != from || source.node == me.node {
             self.counters.refused_malformed += 1;
@@ -188,10 +181,6 @@ impl Membership {
             self.counters.refused_incarnation += 1;
             return;
         }
-        let member_updates = match &datagram.body {
-            Body::Swim { updates, .. } => updates,
-            Body::Exchange { members, .. } => members,
-        };
         if !self.admit_updates(now, source, member_updates) {
             return;
         }
@@ -242,8 +231,7 @@ impl Membership {
     pub fn tick(&mut self, now: Now) {
         while let Some((due_us, due)) = self.timers.pop_due(now.mono_us) {
             match due {
-                Due::Foca(Timer::ChangeSuspectToDown { member_id, incarnation, token }) => {
-                    let timer = Timer::ChangeSuspectToDown { member_id, incarnation, token };
+                Due::Foca(timer @ Timer::ChangeSuspectToDown { member_id, .. }) => {
                     self.suspicion_due(now, due_us, member_id, timer);
                 }
                 Due::Foca(timer) => {
@@ -309,7 +297,10 @@ impl Membership {
 
     /// The incarnation sent with each datagram; 0 while it is unknown.
     pub fn incarnation(&self) -> Incarnation {
-        self.incarnation.get()
+        match self.incarnation {
+            KnownIncarnation::Unknown => Incarnation(0),
+            KnownIncarnation::Adopted(known) | KnownIncarnation::Confirmed(known) => known,
+        }
     }
 
     /// The next output.
@@ -317,16 +308,9 @@ impl Membership {
         self.outputs.pop_front()
     }
 
-    /// The members that are not down, excluding this node, in order of their ids.
-    pub fn members(&self) -> impl Iterator<Item = MemberView> {
-        self.roster.active().map(|entry| MemberView {
-            node: entry.id.node,
-            quic: entry.id.quic,
-            state: match entry.state {
-                State::Suspect => MemberState::Suspect,
-                State::Alive | State::Down => MemberState::Alive,
-            },
-        })
+    /// The members that are not down, excluding this node, in order of their ids. Each is alive or suspect.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, State)> {
+        self.roster.active().map(|entry| (entry.id.node, entry.state))
     }
 
     /// True if `node` is a member that is not down. This node counts as alive until it leaves.
@@ -350,7 +334,7 @@ impl Membership {
         if self.incarnation == KnownIncarnation::Unknown && theirs != unknown && to_me {
             self.incarnation = KnownIncarnation::Adopted(theirs);
         }
-        let ours = self.incarnation.get();
+        let ours = self.incarnation();
         theirs == ours || ours == unknown || (theirs == unknown && announce)
     }
 
@@ -390,7 +374,7 @@ impl Membership {
 
     fn note_datagram(&mut self, now: Now) {
         let gap_us = now.mono_us.saturating_sub(self.heard_us);
-        if gap_us > self.config.deaf_after_ms.saturating_mul(1_000) {
+        if gap_us > config::DEAF_AFTER_US {
             self.hearing_since_us = now.mono_us;
         }
         self.heard_us = self.heard_us.max(now.mono_us);
@@ -409,9 +393,7 @@ impl Membership {
     /// Forgets all members and increments the generation of this node's gossip identity, because the other members will
     /// have declared the current generation down.
     fn start_over(&mut self, now: Now) {
-        let Some(identity) = self.identity().renew() else {
-            return;
-        };
+        let Some(identity) = self.identity().renew() else { return };
         self.counters.renewals += 1;
         self.foca = fresh_foca(identity, &self.config, self.seed);
         self.refuted_up_to = 0;
@@ -422,21 +404,18 @@ impl Membership {
     }
 
     fn suspicion_due(&mut self, now: Now, due_us: u64, suspect: GossipId, timer: Timer<GossipId>) {
-        let Some(suspicion) = self.suspicions.get(&suspect.node).copied() else {
-            self.counters.dropped_refuted += 1;
-            return;
-        };
+        let Some(suspicion) = self.suspicions.get(&suspect.node).copied() else { return };
         let evidence = Evidence {
             now_us: now.mono_us,
             due_us,
             heard_us: self.heard_us,
             hearing_since_us: self.hearing_since_us,
             link_heard_us: self.links_heard_us.get(&suspect.node).copied(),
-            suspect_us: self.config.suspect_us(self.foca.num_members() + 1),
+            suspect_us: config::suspect_us(self.foca.num_members() + 1),
             active: self.foca.num_members(),
         };
         let entry = self.roster.get(suspect.node);
-        let again_us = match suspicion.judge(&self.config, entry, evidence) {
+        let again_us = match suspicion.judge(entry, evidence) {
             Verdict::Declare => {
                 self.suspicions.remove(&suspect.node);
                 self.foca_call(now, |foca, effects| foca.handle_timer(timer, effects));
@@ -449,7 +428,6 @@ impl Membership {
             }
             Verdict::Refuted => {
                 self.suspicions.remove(&suspect.node);
-                self.counters.dropped_refuted += 1;
                 return;
             }
             Verdict::Isolated { again_us } => {
@@ -467,8 +445,7 @@ impl Membership {
 
     /// Sends this node's whole member list to a random member, and asks for that member's list in return.
     fn push_pull(&mut self, now: Now) {
-        let after_us = self.config.push_pull_period_ms.max(1).saturating_mul(1_000);
-        self.timers.submit(now.mono_us.saturating_add(after_us), Due::PushPull);
+        self.timers.submit(now.mono_us.saturating_add(config::PUSH_PULL_PERIOD_US), Due::PushPull);
         if let Some(member) = self.roster.active().map(|entry| entry.id).choose(&mut self.random) {
             self.send_state(now, member, true);
         }
@@ -476,15 +453,10 @@ impl Membership {
 
     fn send_state(&mut self, now: Now, to: GossipId, answer_wanted: bool) {
         let me = self.identity();
-        let down_us = self.config.push_pull_down_ms.saturating_mul(1_000);
-        let members: Vec<_> = self
-            .roster
-            .iter()
-            .filter(|entry| entry.is_active() || now.mono_us.saturating_sub(entry.down_since_us) < down_us)
-            .map(|entry| Member::new(entry.id, entry.incarnation, entry.state))
-            .collect();
-        let incarnation = self.incarnation.get();
-        for bytes in wire::encode_exchange(incarnation, me, answer_wanted, members.iter()) {
+        let is_recent = |since_us: u64| now.mono_us.saturating_sub(since_us) < config::PUSH_PULL_DOWN_US;
+        let listed = self.roster.iter().filter(|entry| entry.is_active() || is_recent(entry.down_since_us));
+        let members: Vec<_> = listed.map(|it| Member::new(it.id, it.incarnation, it.state)).collect();
+        for bytes in wire::encode_exchange(self.incarnation(), me, answer_wanted, members.iter()) {
             self.send(to, bytes);
         }
     }
@@ -492,13 +464,13 @@ impl Membership {
     /// If this node has no live member to talk to, it announces itself to some seeds and known members. If there are
     /// none, it announces itself to members that are down. Always schedules the next round.
     fn announce_if_alone(&mut self, now: Now) {
-        let mut after_ms = self.config.join_period_ms;
+        let mut after_us = config::JOIN_PERIOD_US;
         if !self.connected {
             let targets = self.seeds.iter().copied();
             let targets = targets.chain(self.roster.active().map(|entry| entry.id));
             let mut chosen = targets.sample(&mut self.random, ANNOUNCE_FANOUT);
             if chosen.is_empty() {
-                after_ms = self.config.announce_down_period_ms;
+                after_us = config::ANNOUNCE_DOWN_PERIOD_US;
                 let dead = self.roster.down().map(|entry| entry.id);
                 chosen = dead.sample(&mut self.random, ANNOUNCE_FANOUT);
             }
@@ -509,32 +481,24 @@ impl Membership {
             // died, no updates arrive, and their deaths would never be detected.
             self.foca_call(now, |foca, effects| foca.apply_many(std::iter::empty(), false, effects));
         }
-        let after_us = after_ms.max(1).saturating_mul(1_000);
         self.timers.submit(now.mono_us.saturating_add(after_us), Due::Announce);
     }
 
     fn schedule_leave(&mut self, now: Now, rounds: u8) {
         if let Some(rounds_left) = rounds.checked_sub(1) {
-            let after_us = self.config.gossip_period_ms.max(1).saturating_mul(1_000);
-            self.timers.submit(now.mono_us.saturating_add(after_us), Due::Leave { rounds_left });
+            let due_us = now.mono_us.saturating_add(config::GOSSIP_PERIOD_US);
+            self.timers.submit(due_us, Due::Leave { rounds_left });
         }
     }
 
     /// Calls foca and carries out its requests: timers, then notifications, then sends.
-    fn foca_call(
-        &mut self,
-        now: Now,
-        call: impl FnOnce(
-            &mut Foca<GossipId, PostcardCodec, StdRng, foca::NoCustomBroadcast>,
-            &mut Effects,
-        ) -> Result<(), foca::Error>,
-    ) {
-        let mut effects = Effects::new(self.incarnation.get());
+    fn foca_call(&mut self, now: Now, call: impl FnOnce(&mut Swim, &mut Effects) -> Result<(), foca::Error>) {
+        let mut effects = Effects { queued: Vec::new(), incarnation: self.incarnation() };
         if call(&mut self.foca, &mut effects).is_err() {
             self.counters.protocol_errors += 1;
         }
         let mut sends = Vec::new();
-        for effect in effects.queued() {
+        for effect in effects.queued {
             match effect {
                 Effect::Send(to, bytes) => sends.push((to, bytes)),
                 Effect::Schedule(timer, after) => self.schedule(now, timer, after),
@@ -572,7 +536,7 @@ impl Membership {
         match &timer {
             Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                 let members = self.foca.num_members() + 1;
-                after_us = self.health.stretch_us(self.config.suspect_us(members));
+                after_us = self.health.stretch_us(config::suspect_us(members));
                 let suspicion = Suspicion {
                     generation: member_id.generation,
                     incarnation: *incarnation,
@@ -609,10 +573,7 @@ impl Membership {
                 counters.suspicions += 1;
                 outputs.push_back(MembershipOutput::Suspect(node));
             }
-            Change::Refuted(_) => {
-                counters.refuted += 1;
-                settled = true;
-            }
+            Change::Refuted(_) => settled = true,
             Change::Down(node) => {
                 counters.downs += 1;
                 settled = true;
@@ -645,23 +606,13 @@ impl Membership {
         let node = to.node;
         let known = self.roster.get(node).map(|entry| entry.id.quic);
         let seed = || self.seeds.iter().find(|seed| seed.node == node).map(|seed| seed.quic);
-        match known.or_else(seed) {
-            Some(addr) => {
-                self.counters.datagrams_out += 1;
-                self.outputs.push_back(MembershipOutput::Send { to: node, addr, bytes });
-            }
-            // foca treats earlier generations of this node as ordinary members. Don't count those as unknown targets.
-            None if node == self.identity().node => {}
-            None => self.counters.unknown_targets += 1,
+        if let Some(addr) = known.or_else(seed) {
+            self.outputs.push_back(MembershipOutput::Send { to: node, addr, bytes });
         }
     }
 }
 
-fn fresh_foca(
-    identity: GossipId,
-    config: &MembershipConfig,
-    seed: u64,
-) -> Foca<GossipId, PostcardCodec, StdRng, foca::NoCustomBroadcast> {
+fn fresh_foca(identity: GossipId, config: &MembershipConfig, seed: u64) -> Swim {
     let seed = seed ^ identity.node.0.rotate_left(32) ^ u64::from(identity.generation);
     Foca::new(identity, config.foca(), StdRng::seed_from_u64(seed), PostcardCodec)
 }

@@ -6,26 +6,6 @@ use ringdove_core::ids::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The state of a member that is not down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberState {
-    /// The member is not suspected of having failed.
-    Alive,
-    /// The member did not answer another member's probes, but still has time to refute the suspicion.
-    Suspect,
-}
-
-/// A member that is not down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemberView {
-    /// The node.
-    pub node: NodeId,
-    /// The address at which the node accepts QUIC connections.
-    pub quic: SocketAddr,
-    /// Whether the member is alive or suspect.
-    pub state: MemberState,
-}
-
 /// A change that the roster noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -83,14 +63,13 @@ impl Roster {
                 declared_by_us: false,
                 seen_in_update: self.update_count,
             };
-            let before = self.entries.get(&node).map(|entry| entry.state);
-            if let (Some(State::Down), State::Down) = (before, fresh.state) {
-                if let Some(entry) = self.entries.get_mut(&node) {
-                    (entry.id, entry.seen_in_update) = (fresh.id, fresh.seen_in_update);
-                }
+            if fresh.state == State::Down
+                && let Some(entry) = self.entries.get_mut(&node).filter(|entry| !entry.is_active())
+            {
+                (entry.id, entry.seen_in_update) = (fresh.id, fresh.seen_in_update);
                 continue;
             }
-            self.entries.insert(node, fresh);
+            let before = self.entries.insert(node, fresh).map(|entry| entry.state);
             match (before, fresh.state) {
                 (None | Some(State::Down), State::Alive) => changed(Change::Up(node, fresh.id.quic)),
                 (None | Some(State::Down), State::Suspect) => {

@@ -1,6 +1,6 @@
 //! Decides whether to declare a member down when its suspicion timer expires, or to drop or postpone the suspicion.
 
-use super::config::MembershipConfig;
+use super::config::{DEAF_AFTER_US, DEAF_POSTPONE_US_MAX, LINK_LIVE_US, PROBE_PERIOD_US, STALL_US};
 use super::roster::Entry;
 use foca::State;
 
@@ -24,7 +24,7 @@ pub(super) struct Evidence {
     pub(super) due_us: u64,
     /// When any datagram was last accepted.
     pub(super) heard_us: u64,
-    /// The time since which datagrams have been arriving without a gap longer than `deaf_after_ms`.
+    /// The time since which datagrams have been arriving without a gap longer than `DEAF_AFTER_US`.
     pub(super) hearing_since_us: u64,
     /// When this node's QUIC link to the suspect last received something, if there is one.
     pub(super) link_heard_us: Option<u64>,
@@ -59,31 +59,25 @@ impl Suspicion {
 
     /// Decides what to do with this expired suspicion. The order of the checks only affects which counter is
     /// incremented.
-    pub(super) fn judge(
-        &self,
-        config: &MembershipConfig,
-        suspect: Option<&Entry>,
-        evidence: Evidence,
-    ) -> Verdict {
+    pub(super) fn judge(&self, suspect: Option<&Entry>, evidence: Evidence) -> Verdict {
         let since_us = |then_us: u64| evidence.now_us.saturating_sub(then_us);
-        let ms = |ms: u64| ms.saturating_mul(1_000);
         if !self.still_holds(suspect) {
             return Verdict::Refuted;
         }
-        if evidence.link_heard_us.is_some_and(|at| since_us(at) <= ms(config.link_live_ms)) {
-            return Verdict::Linked { again_us: ms(config.probe_period_ms).max(1) };
+        if evidence.link_heard_us.is_some_and(|at| since_us(at) <= LINK_LIVE_US) {
+            return Verdict::Linked { again_us: PROBE_PERIOD_US };
         }
         // This node was paused, so a refutation may be waiting unread. Give the suspect the full timeout again.
-        if since_us(evidence.due_us) > ms(config.stall_ms) {
-            return Verdict::Isolated { again_us: evidence.suspect_us.max(1) };
+        if since_us(evidence.due_us) > STALL_US {
+            return Verdict::Isolated { again_us: evidence.suspect_us };
         }
         // This node counts as isolated if no datagrams arrive, or if they resumed too recently for a refutation to
         // have arrived. With only one other member, silence says nothing about this node's own network.
-        let silent = since_us(evidence.heard_us) > ms(config.deaf_after_ms);
+        let silent = since_us(evidence.heard_us) > DEAF_AFTER_US;
         let listening_us = since_us(evidence.hearing_since_us);
         let is_isolated = evidence.active > 1 && (silent || listening_us < evidence.suspect_us);
-        if is_isolated && since_us(self.first_due_us) < ms(config.deaf_postpone_ms_max) {
-            return Verdict::Isolated { again_us: ms(config.probe_period_ms).max(1) };
+        if is_isolated && since_us(self.first_due_us) < DEAF_POSTPONE_US_MAX {
+            return Verdict::Isolated { again_us: PROBE_PERIOD_US };
         }
         Verdict::Declare
     }
@@ -119,7 +113,7 @@ mod tests {
         let member = Member::new(id, incarnation, state);
         roster.update(NodeId(0), 0, [member].iter(), |_| {});
         let suspicion = Suspicion { generation: 0, incarnation: 4, first_due_us: 100 * SECOND_US };
-        suspicion.judge(&MembershipConfig::default(), roster.get(NodeId(1)), evidence)
+        suspicion.judge(roster.get(NodeId(1)), evidence)
     }
 
     #[test]
