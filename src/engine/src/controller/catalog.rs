@@ -30,10 +30,7 @@ impl CatalogRequests {
         self.proposed.retain(|_, (_, until_us)| now.mono_us < *until_us);
         let is_new = table.accepts_request(by, &request)
             && self.proposed.get(&by).is_none_or(|&(number, _)| number < request.number)
-            && !self
-                .waiting
-                .iter()
-                .any(|(member, waiting)| *member == by && waiting.number >= request.number);
+            && self.waiting.iter().all(|(member, other)| *member != by || other.number < request.number);
         if is_new {
             self.waiting.retain(|(member, _)| *member != by);
             self.waiting.push_back((by, request));

@@ -9,7 +9,7 @@ use super::draft::Draft;
 use super::goal::Goal;
 use super::message::{Order, Sealed};
 use super::resender::{Resender, Unanswered};
-use super::{ControllerConfig, ControllerOutput};
+use super::{ControllerConfig, ControllerOutput, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
@@ -34,15 +34,9 @@ struct SealRound {
 
 impl SealRound {
     /// Returns the promises once the failover can proceed, which is when all live in-sync replicas have promised or
-    /// `timeout_us` has passed. One promise is enough for safety. Each in-sync replica holds every acknowledged
+    /// `SEAL_TIMEOUT_US` has passed. One promise is enough for safety. Each in-sync replica holds every acknowledged
     /// write, and the old primary can't get another write acknowledged without that replica.
-    fn outcome(
-        &self,
-        now: Now,
-        timeout_us: u64,
-        table: &Table,
-        assignment: &Assignment,
-    ) -> Option<Vec<(NodeId, Sequence)>> {
+    fn outcome(&self, now: Now, table: &Table, assignment: &Assignment) -> Option<Vec<(NodeId, Sequence)>> {
         let mut complete = true;
         let mut promised = Vec::new();
         for &node in assignment.isr.iter().filter(|&&node| table.is_live(node)) {
@@ -51,7 +45,7 @@ impl SealRound {
                 None => complete = false,
             }
         }
-        let before_timeout = now.mono_us < self.since_us.saturating_add(timeout_us);
+        let before_timeout = now.mono_us < self.since_us.saturating_add(SEAL_TIMEOUT_US);
         (!promised.is_empty() && (complete || !before_timeout)).then_some(promised)
     }
 }
@@ -66,13 +60,7 @@ fn is_orphaned(table: &Table, assignment: &Assignment) -> bool {
 impl Seals {
     /// Starts and ends failovers according to `table`, and sends the `Seal` orders that are due. Each surviving
     /// member gets one order per dead primary.
-    pub(super) fn follow(
-        &mut self,
-        now: Now,
-        config: &ControllerConfig,
-        table: &Table,
-        outputs: &mut VecDeque<ControllerOutput>,
-    ) {
+    pub(super) fn follow(&mut self, now: Now, table: &Table, outputs: &mut VecDeque<ControllerOutput>) {
         let mut orders = Unanswered::new();
         for (partition, assignment) in table.partition_ids().zip(&table.partitions) {
             if !is_orphaned(table, assignment) {
@@ -93,7 +81,7 @@ impl Seals {
             }
         }
         let order = |deposed, partitions| Order::Seal { deposed, partitions };
-        self.resender.send(now, config, orders, order, outputs);
+        self.resender.send(now, orders, order, outputs);
     }
 
     /// Records a member's answer to a `Seal` order.
@@ -109,12 +97,9 @@ impl Seals {
 
     /// Whether a new primary can be chosen for every partition that needs a failover, so that one entry covers them
     /// all.
-    pub(super) fn is_settled(&self, now: Now, config: &ControllerConfig, table: &Table) -> bool {
-        let timeout_us = config.seal_timeout_ms * 1_000;
+    pub(super) fn is_settled(&self, now: Now, table: &Table) -> bool {
         self.asked.iter().all(|(partition, round)| {
-            table
-                .assignment(*partition)
-                .is_some_and(|assignment| round.outcome(now, timeout_us, table, assignment).is_some())
+            table.assignment(*partition).is_some_and(|held| round.outcome(now, table, held).is_some())
         })
     }
 
@@ -132,10 +117,7 @@ impl Seals {
             if assignment.epoch != round.epoch || !is_orphaned(&draft.table, assignment) {
                 continue;
             }
-            let timeout_us = config.seal_timeout_ms * 1_000;
-            let Some(promised) = round.outcome(now, timeout_us, &draft.table, assignment) else {
-                continue;
-            };
+            let Some(promised) = round.outcome(now, &draft.table, assignment) else { continue };
             let stays = |node: NodeId| {
                 draft.table.members.get(&node).map(|member| member.status) == Some(MemberStatus::Up)
             };
@@ -155,10 +137,7 @@ impl Seals {
     }
 
     /// The deadlines for resending orders and for receiving promises.
-    pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
-        let timeout_us = config.seal_timeout_ms * 1_000;
-        self.resender
-            .alarms_us(config)
-            .chain(self.asked.values().map(move |round| round.since_us + timeout_us))
+    pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
+        self.resender.alarms_us().chain(self.asked.values().map(|round| round.since_us + SEAL_TIMEOUT_US))
     }
 }

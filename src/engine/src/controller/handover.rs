@@ -4,12 +4,14 @@
 use super::goal::Goal;
 use super::message::Order;
 use super::pace::Pace;
-use super::{ControllerConfig, ControllerOutput};
+use super::{ControllerConfig, ControllerOutput, RESEND_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+/// A handover is abandoned if it has not completed within this time, so that other handovers can start.
+const TIMEOUT_US: u64 = 10_000_000;
 /// How long to wait before retrying a partition's handover that was cancelled or timed out.
 const PAUSE_US: u64 = 1_000_000;
 
@@ -86,7 +88,7 @@ impl Handovers {
         let paused_us = &mut self.paused_us;
         paused_us.retain(|_, until_us| now_us < *until_us);
         self.asked.retain(|&partition, asked| {
-            let stuck = now_us >= asked.since_us + config.handover_timeout_ms * 1_000;
+            let stuck = now_us >= asked.since_us + TIMEOUT_US;
             if stuck {
                 paused_us.insert(partition, now_us + PAUSE_US);
             }
@@ -98,20 +100,15 @@ impl Handovers {
             for (partition, assignment) in table.partition_ids().zip(&table.partitions) {
                 let open = !self.asked.contains_key(&partition) && !self.paused_us.contains_key(&partition);
                 if open && let Some(to) = successor(table, goal, partition, stopping) {
-                    let stays = !stopping.contains(&assignment.primary)
-                        && table
-                            .members
-                            .get(&assignment.primary)
-                            .is_some_and(|member| member.status == MemberStatus::Up);
+                    let status = table.members.get(&assignment.primary).map(|member| member.status);
+                    let stays = !stopping.contains(&assignment.primary) && status == Some(MemberStatus::Up);
                     wanted.push((stays, partition, assignment.epoch, to));
                 }
             }
             wanted.sort_unstable();
             for (_, partition, epoch, to) in wanted {
                 let is_urgent = table.assignment(partition).is_some_and(|it| stopping.contains(&it.primary));
-                if self.asked.len() >= config.handovers_max
-                    || (!is_urgent && !self.pace.take(now, config, table))
-                {
+                if self.asked.len() >= config.handovers_max || (!is_urgent && !self.pace.take(now, table)) {
                     break;
                 }
                 self.asked.insert(partition, PendingHandover { epoch, to, since_us: now_us, sent_us: None });
@@ -120,8 +117,7 @@ impl Handovers {
 
         for (&partition, asked) in &mut self.asked {
             let Some(assignment) = table.assignment(partition) else { continue };
-            let resend_us = config.resend_ms * 1_000;
-            if asked.sent_us.is_none_or(|sent_us| now_us >= sent_us + resend_us) {
+            if asked.sent_us.is_none_or(|sent_us| now_us >= sent_us + RESEND_US) {
                 asked.sent_us = Some(now_us);
                 let order = Order::Handover { partition, epoch: asked.epoch, to: asked.to };
                 outputs.push_back(ControllerOutput::Send { to: assignment.primary, order });
@@ -130,16 +126,10 @@ impl Handovers {
     }
 
     /// The times at which an order must be resent, a handover times out, or a delayed handover may begin.
-    pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
-        let resend_us = config.resend_ms * 1_000;
-        let timeout_us = config.handover_timeout_ms * 1_000;
-        self.asked
-            .values()
-            .flat_map(move |asked| {
-                let sent_us = asked.sent_us.unwrap_or(asked.since_us);
-                [sent_us + resend_us, asked.since_us + timeout_us]
-            })
-            .chain(self.paused_us.values().copied())
-            .chain(self.pace.alarm_us())
+    pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
+        let asked = self.asked.values().flat_map(|asked| {
+            [asked.sent_us.unwrap_or(asked.since_us) + RESEND_US, asked.since_us + TIMEOUT_US]
+        });
+        asked.chain(self.paused_us.values().copied()).chain(self.pace.alarm_us())
     }
 }

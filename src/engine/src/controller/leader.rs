@@ -13,7 +13,7 @@ use super::reconcile::{assign, attach, complete_replicas, prune, retire, trim};
 use super::recovery::OfflineRecovery;
 use super::requests::{Pauses, Requests, Urgency};
 use super::swaps::Swaps;
-use super::{ControllerConfig, ControllerOutput, ControllerStatus};
+use super::{ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::table::{Member, MemberStatus, Table, TableChange, TableEntry};
 use ringdove_core::time::Now;
@@ -21,6 +21,15 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+/// How long events are gathered before an entry is proposed.
+pub(super) const COALESCE_US: u64 = 20_000;
+/// Like `COALESCE_US`, for events that clients wait for. It lets handovers that began together share one entry.
+const URGENT_US: u64 = 4_000;
+/// A proposal is repeated if it has not been applied to the table within this time.
+const PROPOSE_TIMEOUT_US: u64 = 2_000_000;
+/// How long a node whose replica was removed for lagging must wait before it becomes a learner of that partition again.
+/// If no other node can hold the replica, the wait is a fifth of this time.
+const LAGGING_PAUSE_US: u64 = 10_000_000;
 /// How long a down member's replica stays in the in-sync set while the partition's primary is suspect too.
 const PRUNE_DELAY_US: u64 = 3_000_000;
 /// Before it removes a surplus replica, the leader waits for answers from the remaining owners. It checks for those
@@ -118,9 +127,9 @@ impl LeaderState {
         }
     }
 
-    /// Makes sure that a decision is taken `delay_ms` from now or earlier.
-    pub(super) fn wake(&mut self, now: Now, delay_ms: u64) {
-        let at_us = now.mono_us + delay_ms * 1_000;
+    /// Makes sure that a decision is taken `delay_us` from now or earlier.
+    pub(super) fn wake(&mut self, now: Now, delay_us: u64) {
+        let at_us = now.mono_us + delay_us;
         self.due_us = Some(self.due_us.map_or(at_us, |due_us| due_us.min(at_us)));
     }
 
@@ -129,11 +138,20 @@ impl LeaderState {
         self.due_us = Some(0);
     }
 
-    pub(super) fn is_concerned(&self, node: NodeId) -> bool {
-        self.is_known(node) || self.requests.joins.contains_key(&node)
+    /// Schedules a decision because an observation has changed, which may also change the next timeout.
+    pub(super) fn reconsider(&mut self, now: Now) {
+        self.orders_stale = true;
+        self.wake(now, COALESCE_US);
     }
 
-    pub(super) fn table_applied(&mut self, now: Now, config: &ControllerConfig, table: Arc<Table>) {
+    /// Handles a changed observation of `node`, which matters if the node is a member or has asked to join.
+    pub(super) fn observed(&mut self, now: Now, node: NodeId) {
+        if self.is_known(node) || self.requests.joins.contains_key(&node) {
+            self.reconsider(now);
+        }
+    }
+
+    pub(super) fn table_applied(&mut self, now: Now, table: Arc<Table>) {
         if table.version <= self.table.version {
             return;
         }
@@ -146,13 +164,13 @@ impl LeaderState {
         self.stopping.retain(|&node| self.table.is_live(node));
         self.note_members(now);
         self.requests.settle(&self.table);
-        self.wake(now, if self.catalog.is_empty() { config.coalesce_ms } else { 0 });
+        self.wake(now, if self.catalog.is_empty() { COALESCE_US } else { 0 });
     }
 
-    pub(super) fn join(&mut self, now: Now, config: &ControllerConfig, member: Member) {
+    pub(super) fn join(&mut self, now: Now, member: Member) {
         if self.requests.join(member) {
             self.requests.settle(&self.table);
-            self.wake(now, config.coalesce_ms);
+            self.wake(now, COALESCE_US);
         }
     }
 
@@ -160,44 +178,36 @@ impl LeaderState {
         self.table.level
     }
 
-    pub(super) fn drop_joins(&mut self, is_outdated: &mut dyn FnMut(NodeId) -> bool) {
+    pub(super) fn drop_joins(&mut self, is_outdated: impl Fn(NodeId) -> bool) {
         self.requests.joins.retain(|&node, _| !is_outdated(node));
     }
 
-    pub(super) fn report(&mut self, now: Now, config: &ControllerConfig, from: NodeId, report: Report) {
+    pub(super) fn report(&mut self, now: Now, from: NodeId, report: Report) {
         if let Report::HandoverCancel { partition, epoch } = report
-            && self
-                .table
-                .assignment(partition)
-                .is_some_and(|held| held.epoch == epoch && held.primary == from)
+            && let Some(held) = self.table.assignment(partition)
+            && (held.epoch, held.primary) == (epoch, from)
         {
             self.handovers.withdrawn(now, partition);
         }
         match report {
             Report::AcceptLoss => {
                 self.recovery.accept(now, &self.table, |_| true);
-                self.orders_stale = true;
-                self.wake(now, config.coalesce_ms);
-                return;
+                self.reconsider(now);
             }
             Report::Held(held) => {
                 self.recovery.held(from, &held);
-                self.orders_stale = true;
-                self.wake(now, config.coalesce_ms);
-                return;
+                self.reconsider(now);
             }
             Report::Swap(swap) => {
                 if self.swaps.want(now, &self.table, from, swap) {
                     self.orders_stale = true;
-                    self.wake(now, config.urgent_ms);
+                    self.wake(now, URGENT_US);
                 }
-                return;
             }
             Report::Catalog(request) => {
                 if self.catalog.add(now, &self.table, from, request) {
                     self.wake(now, 0);
                 }
-                return;
             }
             Report::Stop if self.table.is_live(from) => {
                 self.unconfirmed.insert(from);
@@ -205,27 +215,24 @@ impl LeaderState {
                     self.orders_stale = true;
                     self.wake(now, 0);
                 }
-                return;
             }
             Report::Merged { partition, epoch, learner } => {
                 self.recovery.merged(from, learner, partition, epoch);
-                self.wake(now, config.coalesce_ms);
-                return;
+                self.wake(now, COALESCE_US);
             }
-            _ => {}
-        }
-        match self.requests.take(&self.table, from, report) {
-            Urgency::None => {}
-            Urgency::Soon => self.wake(now, config.coalesce_ms),
-            Urgency::Now => self.wake(now, config.urgent_ms),
+            report => match self.requests.take(&self.table, from, report) {
+                Urgency::None => {}
+                Urgency::Soon => self.wake(now, COALESCE_US),
+                Urgency::Now => self.wake(now, URGENT_US),
+            },
         }
     }
 
-    pub(super) fn sealed(&mut self, now: Now, config: &ControllerConfig, from: NodeId, sealed: &Sealed) {
+    pub(super) fn sealed(&mut self, now: Now, from: NodeId, sealed: &Sealed) {
         self.seals.answered(from, sealed);
         self.swaps.answered(from, sealed);
-        let settled = self.seals.is_settled(now, config, &self.table) || self.swaps.is_ready(&self.table);
-        self.wake(now, if settled { 0 } else { config.coalesce_ms });
+        let settled = self.seals.is_settled(now, &self.table) || self.swaps.is_ready(&self.table);
+        self.wake(now, if settled { 0 } else { COALESCE_US });
     }
 
     /// Takes the decisions and sends the orders that are due.
@@ -245,7 +252,7 @@ impl LeaderState {
             self.wake(now, 0);
         }
         if self.proposed_until_us.is_none() {
-            self.confirm_stops(observed.voters(), outputs);
+            self.confirm_stops(&observed.voters, outputs);
         }
         let due = self.due_us.is_some_and(|due_us| now.mono_us >= due_us);
         if due && self.proposed_until_us.is_none() {
@@ -253,13 +260,13 @@ impl LeaderState {
             self.orders_stale = true;
             let entry = self.decide(now, config, observed);
             if !entry.is_empty() {
-                self.proposed_until_us = Some(now.mono_us + config.propose_timeout_ms * 1_000);
+                self.proposed_until_us = Some(now.mono_us + PROPOSE_TIMEOUT_US);
                 outputs.push_back(ControllerOutput::Propose(entry));
             }
         }
         if alarm || std::mem::take(&mut self.orders_stale) {
-            self.seals.follow(now, config, &self.table, outputs);
-            self.swaps.follow(now, config, &self.table, outputs);
+            self.seals.follow(now, &self.table, outputs);
+            self.swaps.follow(now, &self.table, outputs);
             self.recovery.follow(now, config, &self.table, observed, outputs);
             self.handovers.follow(now, config, &self.table, &self.goal, &self.stopping, outputs);
             self.alarm_us = self.next_alarm_us(now, config, observed);
@@ -297,20 +304,18 @@ impl LeaderState {
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
         self.pauses.expire(now);
-        self.update_member_statuses(now, config, observed, &mut draft);
-        self.requests
-            .joins
-            .retain(|node, _| !observed.returns().contains_key(node) || observed.has_link(*node));
+        self.update_member_statuses(now, config.me, observed, &mut draft);
+        let may_run = |node: NodeId| !observed.returned.contains_key(&node) || observed.has_link(node);
+        self.requests.joins.retain(|&node, _| may_run(node));
         self.requests.change_members(&observed.stores, &mut draft);
-        if self.goal.update(&draft.table, observed.returns()) {
+        if self.goal.update(&draft.table, &observed.returned) {
             self.pauses.correct_goal(&mut self.goal, &draft);
         }
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
-        self.recovery.accept_permanent_losses(now, &self.table, |node| {
-            observed.is_given_up(now, config, &self.table, node)
-        });
+        let is_given_up = |node: NodeId| observed.is_given_up(now, config.mutation, &self.table, node);
+        self.recovery.accept_permanent_losses(now, &self.table, is_given_up);
         for (partition, epoch) in self.recovery.conclude(now, config, observed, &mut draft) {
             if let [primary, backups @ ..] = self.goal.of(partition) {
                 let (primary, backups) = (*primary, backups.to_vec());
@@ -322,9 +327,8 @@ impl LeaderState {
             primary != config.me && observed.is_suspect(primary) && now.mono_us < since_us + PRUNE_DELAY_US
         };
         prune(config, should_delay, &mut draft);
-        let pause_us = config.lagging_pause_ms * 1_000;
         let (goal, pauses) = (&mut self.goal, &mut self.pauses);
-        self.requests.change_partitions(now, pause_us, goal, pauses, &self.stopping, &mut draft);
+        self.requests.change_partitions(now, LAGGING_PAUSE_US, goal, pauses, &self.stopping, &mut draft);
         if !observed.holds_back {
             assign(&self.goal, &mut draft);
         }
@@ -341,15 +345,14 @@ impl LeaderState {
         trim(&self.goal, have_all_answered, &mut draft);
         let awaits_return =
             self.awaited_until_us(now, config, observed).is_some_and(|until_us| now.mono_us < until_us);
-        let copying = &mut self.copying;
-        let may_move = |table: &Table| copying.take(now, config, table);
-        attach(config, &self.goal, &self.pauses, observed.returns(), awaits_return, may_move, &mut draft);
-        self.retire(now, config, observed, &mut draft);
+        let may_move = |table: &Table| self.copying.take(now, table);
+        attach(config, &self.goal, &self.pauses, &observed.returned, awaits_return, may_move, &mut draft);
+        self.retire(now, observed, &mut draft);
         self.requests.remove_members(|node| node == config.me || !observed.is_suspect(node), &mut draft);
-        // A rolling restart also reduces the cluster to two members for a moment, so wait `forget_down_ms` before
+        // A rolling restart also reduces the cluster to two members for a moment, so wait `FORGET_DOWN_US` before
         // recording that the cluster has shrunk.
         self.shrunk_us = draft.table.has_shrunk().then(|| self.shrunk_us.unwrap_or(now.mono_us));
-        if self.shrunk_us.is_some_and(|since_us| now.mono_us >= since_us + config.forget_down_ms * 1_000) {
+        if self.shrunk_us.is_some_and(|since_us| now.mono_us >= since_us + FORGET_DOWN_US) {
             draft.push(TableChange::Shrunk);
         }
         if let Some((level, ready)) = &observed.raise
@@ -365,24 +368,16 @@ impl LeaderState {
     }
 
     /// Sets dead members to `Down`, and members that are back to `Up`.
-    fn update_member_statuses(
-        &self,
-        now: Now,
-        config: &ControllerConfig,
-        observed: &Observed,
-        draft: &mut Draft,
-    ) {
-        let unheard_us = config.unheard_down_ms * 1_000;
+    fn update_member_statuses(&self, now: Now, me: NodeId, observed: &Observed, draft: &mut Draft) {
         for (&node, member) in &self.table.members {
-            let me = node == config.me;
-            let since_us = self.since_us.get(&node).map_or(now.mono_us, |since| since.1);
+            let since_us = self.since_us(now, node, member.status);
             if member.status != MemberStatus::Down {
-                let dead = observed.is_dead(now, node, since_us, unheard_us)
+                let dead = observed.is_dead(now, node, since_us)
                     || (!observed.has_link(node) && self.is_replaced(member, since_us));
-                if !me && dead {
+                if node != me && dead {
                     draft.push(TableChange::SetStatus(node, MemberStatus::Down));
                 }
-            } else if me || observed.is_back(now, node) {
+            } else if node == me || observed.is_back(now, node) {
                 self.mark_up_again(node, draft);
             }
         }
@@ -392,12 +387,9 @@ impl LeaderState {
     fn is_replaced(&self, member: &Member, since_us: u64) -> bool {
         let same = |other: &Member| other.node != member.node && other.quic == member.quic;
         let later = |node| self.since_us.get(&node).is_some_and(|&(_, later_us)| later_us > since_us);
+        let is_successor = |other: &Member| other.status == MemberStatus::Up && later(other.node);
         self.requests.joins.values().any(|other| same(other) && !self.is_known(other.node))
-            || self
-                .table
-                .members
-                .values()
-                .any(|other| same(other) && other.status == MemberStatus::Up && later(other.node))
+            || self.table.members.values().any(|other| same(other) && is_successor(other))
     }
 
     fn is_known(&self, node: NodeId) -> bool {
@@ -425,38 +417,36 @@ impl LeaderState {
 
     /// Until when members that are down are expected to return with their data.
     fn awaited_until_us(&self, now: Now, config: &ControllerConfig, observed: &Observed) -> Option<u64> {
-        let down = self
-            .since_us
-            .iter()
-            .filter(|&(&node, (status, _))| *status == MemberStatus::Down && observed.may_return(now, node));
+        let is_awaited =
+            |node: NodeId, status| status == MemberStatus::Down && observed.may_return(now, node);
+        let down = self.since_us.iter().filter(|&(&node, &(status, _))| is_awaited(node, status));
         let since_us = down.map(|(node, &(_, since_us))| {
             observed.down_us.get(node).map_or(since_us, |&us| us.min(since_us))
         });
         since_us.max().map(|since_us| since_us + config.rebuild_after_ms * 1_000)
     }
 
-    fn retire(&self, now: Now, config: &ControllerConfig, observed: &Observed, draft: &mut Draft) {
+    fn retire(&self, now: Now, observed: &Observed, draft: &mut Draft) {
         let up = draft.table.members.values();
         let up = up.filter(|member| member.status == MemberStatus::Up).count();
         // A cluster that has had three members keeps its dead members in the table while fewer than three are up.
         // Removing them would leave a table with two members, and such a cluster has only one voter (see `voters`).
         let may_forget = up >= 3 || !draft.table.ever_three;
-        let forget_us = config.forget_down_ms * 1_000;
         let expired = |node: NodeId| {
             let since = self.since_us.get(&node);
             let has_returned = self.table.has_successor(node)
-                || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
+                || observed.returned.get(&node).is_some_and(|&now| self.table.is_live(now));
             // Forget a member early if its data is lost and a new process at the same address has joined the cluster.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
             // A voter with a data directory stays a member until another member replaces it as a voter, so that the
             // number of voters doesn't drop.
-            let still_votes = self.table.has_store(node) && observed.voters().contains(&node);
+            let still_votes = self.table.has_store(node) && observed.voters.contains(&node);
             let is_replaced = observed.is_lost(now, node)
                 && !still_votes
                 && live.any(|member| member.node != node && Some(member.quic) == quic);
             let is_overdue =
-                may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + forget_us);
+                may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + FORGET_DOWN_US);
             // A node announces only those of its earlier processes that are still members.
             (is_overdue && !self.table.has_store(node))
                 || ((has_returned || is_replaced || is_overdue) && !self.table.lists_copy_of(node))
@@ -465,27 +455,22 @@ impl LeaderState {
     }
 
     fn next_alarm_us(&self, now: Now, config: &ControllerConfig, observed: &Observed) -> Option<u64> {
-        let unheard_us = config.unheard_down_ms * 1_000;
-        let forget_us = config.forget_down_ms * 1_000;
         let members = self.since_us.iter().flat_map(|(&node, &(status, since_us))| {
             let down = status == MemberStatus::Down;
-            let forget_us = down.then_some(since_us + forget_us);
-            let judge_us = match node == config.me {
-                true => None,
-                false => observed.alarm_us(node, since_us, unheard_us),
-            };
+            let forget_us = down.then_some(since_us + FORGET_DOWN_US);
+            let judge_us = observed.alarm_us(node, since_us).filter(|_| node != config.me);
             let prune_us = down.then_some(since_us + PRUNE_DELAY_US);
             [forget_us, judge_us, prune_us, observed.given_up_us(node)].into_iter().flatten()
         });
         members
-            .chain(self.seals.alarms_us(config))
-            .chain(self.recovery.alarms_us(config))
-            .chain(self.swaps.alarms_us(config))
-            .chain(self.handovers.alarms_us(config))
+            .chain(self.seals.alarms_us())
+            .chain(self.recovery.alarms_us())
+            .chain(self.swaps.alarms_us())
+            .chain(self.handovers.alarms_us())
             .chain(self.pauses.alarms_us())
             .chain(self.copying.alarm_us())
             .chain(self.awaited_until_us(now, config, observed))
-            .chain(self.shrunk_us.map(|since_us| since_us + forget_us))
+            .chain(self.shrunk_us.map(|since_us| since_us + FORGET_DOWN_US))
             .chain(self.awaits_answers().then(|| now.mono_us + ANSWERS_EVERY_US))
             .filter(|&at_us| at_us > now.mono_us)
             .min()
@@ -494,12 +479,6 @@ impl LeaderState {
     /// Whether the removal of a surplus replica is waiting for answers from the remaining owners.
     pub(super) fn awaits_answers(&self) -> bool {
         !self.surplus_us.is_empty()
-    }
-
-    /// Schedules a decision because an observation has changed, which may also change the next timeout.
-    pub(super) fn observed(&mut self, now: Now, config: &ControllerConfig) {
-        self.orders_stale = true;
-        self.wake(now, config.coalesce_ms);
     }
 
     pub(super) fn next_wake(&self) -> Option<u64> {

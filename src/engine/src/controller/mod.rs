@@ -53,7 +53,7 @@ pub use removal::check_removal;
 pub use voters::{pending_voters, voters};
 
 use goal::Goal;
-use leader::LeaderState;
+use leader::{COALESCE_US, LeaderState};
 use observed::Observed;
 use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutation;
@@ -62,7 +62,15 @@ use ringdove_core::time::Now;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Limits and timeouts of the controller.
+/// How long to wait for the promises of all live in-sync replicas. After this, the failover proceeds with the promises
+/// that have arrived.
+const SEAL_TIMEOUT_US: u64 = 2_500_000;
+/// An order is sent again if it has had no visible result for this long.
+const RESEND_US: u64 = 500_000;
+/// A member that has been `Down` for this long is removed from the table.
+const FORGET_DOWN_US: u64 = 3_600_000_000;
+
+/// The settings of the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControllerConfig {
     /// The node this controller runs on.
@@ -70,41 +78,11 @@ pub struct ControllerConfig {
     /// Limits the moves that only improve balance. Such a move doesn't start if its target is already receiving this
     /// many replicas, or if its primary is already sending this many. Missing replicas are rebuilt regardless.
     pub migrations_per_node_max: usize,
-    /// Rate limit for balancing. The number of partitions divided by this value is the number of replica moves, and of
-    /// handovers, that may start in each `moves_every_ms`.
-    pub moves_share: usize,
-    /// See `moves_share`.
-    pub moves_every_ms: u64,
     /// Maximum handovers in progress in the whole cluster.
     pub handovers_max: usize,
-    /// How long events are gathered before an entry is proposed.
-    pub coalesce_ms: u64,
-    /// Like `coalesce_ms`, for events that clients wait for. It lets handovers that began together share one entry.
-    pub urgent_ms: u64,
-    /// How long to wait for the promises of all live in-sync replicas. After this, the failover proceeds with the
-    /// promises that have arrived.
-    pub seal_timeout_ms: u64,
-    /// An order is sent again if it has had no visible result for this long.
-    pub resend_ms: u64,
-    /// A proposal is repeated if it has not been applied to the table within this time.
-    pub propose_timeout_ms: u64,
-    /// A handover is abandoned if it has not completed within this time, so that other handovers can start.
-    pub handover_timeout_ms: u64,
-    /// How long a node whose replica was removed for lagging must wait before it becomes a learner of that partition
-    /// again. If no other node can hold the replica, the wait is a fifth of this time.
-    pub lagging_pause_ms: u64,
-    /// A member is declared down after this time if there is no link to it and gossip has reported nothing about
-    /// it.
-    pub unheard_down_ms: u64,
-    /// Once one in-sync replica of an offline partition has returned, how long the partition waits for the others.
-    pub return_ms: u64,
-    /// Used instead of `return_ms` if the returned replicas may have lost their last writes, as after a power cut.
-    pub shortened_return_ms: u64,
     /// How long to wait before rebuilding a replica of a `Down` member that has a data directory. Applies only while
     /// the partition has enough replicas for writes.
     pub rebuild_after_ms: u64,
-    /// A member that has been `Down` for this long is removed from the table.
-    pub forget_down_ms: u64,
     /// A bug that is injected on purpose to check the tests. Requires the feature `mutants`.
     pub mutation: Mutation,
 }
@@ -115,21 +93,8 @@ impl ControllerConfig {
         ControllerConfig {
             me,
             migrations_per_node_max: 32,
-            moves_share: 64,
-            moves_every_ms: 100,
             handovers_max: 32,
-            coalesce_ms: 20,
-            urgent_ms: 4,
-            seal_timeout_ms: 2_500,
-            resend_ms: 500,
-            propose_timeout_ms: 2_000,
-            handover_timeout_ms: 10_000,
-            lagging_pause_ms: 10_000,
-            unheard_down_ms: 15_000,
-            return_ms: 4_000,
-            shortened_return_ms: 30_000,
             rebuild_after_ms: 60_000,
-            forget_down_ms: 3_600_000,
             mutation: Mutation::default(),
         }
     }
@@ -191,9 +156,9 @@ impl Controller {
         self.outputs.clear();
         self.observed.retain(|node| table.members.contains_key(&node));
         let mut leading = LeaderState::new(now, table);
-        leading.wake(now, self.config.coalesce_ms);
+        leading.wake(now, COALESCE_US);
         self.leading = Some(leading);
-        self.turn(now);
+        self.tick(now);
     }
 
     /// Deactivates the controller, because this node is no longer the Raft leader. Pending outputs are dropped.
@@ -206,19 +171,14 @@ impl Controller {
     /// joined.
     pub fn hold_back(&mut self, holds_back: bool) {
         self.observed.holds_back = holds_back;
-        if let Some(leading) = &mut self.leading {
-            leading.wake_now();
-        }
+        self.wake_now();
     }
 
     /// Sets whether a new node may still join and take over the data when all members are leaving. While that is
     /// expected, the leaving members are not removed.
     pub fn expect_successors(&mut self, expects: bool) {
-        if std::mem::replace(&mut self.observed.expects_successors, expects)
-            && !expects
-            && let Some(leading) = &mut self.leading
-        {
-            leading.wake_now();
+        if std::mem::replace(&mut self.observed.expects_successors, expects) && !expects {
+            self.wake_now();
         }
     }
 
@@ -227,9 +187,7 @@ impl Controller {
     pub fn raise_level(&mut self, raise: Option<(Level, BTreeSet<NodeId>)>) {
         if raise != self.observed.raise {
             self.observed.raise = raise;
-            if let Some(leading) = &mut self.leading {
-                leading.wake_now();
-            }
+            self.wake_now();
         }
     }
 
@@ -239,9 +197,9 @@ impl Controller {
     }
 
     /// Drops the join requests of nodes that can no longer become members.
-    pub fn drop_joins(&mut self, mut is_outdated: impl FnMut(NodeId) -> bool) {
+    pub fn drop_joins(&mut self, is_outdated: impl Fn(NodeId) -> bool) {
         if let Some(leading) = &mut self.leading {
-            leading.drop_joins(&mut is_outdated);
+            leading.drop_joins(is_outdated);
         }
     }
 
@@ -258,10 +216,7 @@ impl Controller {
     /// Passes on the table that results from a committed Raft entry. The table is ignored unless it is newer than
     /// the current one.
     pub fn table_applied(&mut self, now: Now, table: Arc<Table>) {
-        if let Some(leading) = &mut self.leading {
-            leading.table_applied(now, &self.config, table);
-        }
-        self.turn(now);
+        self.input(now, |leading| leading.table_applied(now, table));
     }
 
     /// Records which members are down in a table that this node has installed. Called on followers too, so that a new
@@ -275,7 +230,7 @@ impl Controller {
 
     /// Records that gossip has reported a member as alive or as down.
     pub fn set_gossip_status(&mut self, now: Now, node: NodeId, alive: bool) {
-        self.observed.set_gossip_status(node, alive);
+        self.observed.gossip.insert(node, alive);
         self.observe(now, node);
     }
 
@@ -295,7 +250,7 @@ impl Controller {
 
     /// Records that `node` has a data directory.
     pub fn keeps_data(&mut self, node: NodeId) {
-        self.observed.keeps_data(node);
+        self.observed.with_directory.insert(node);
     }
 
     /// Records the voter id of a node's data directory. From cluster level 4 on, the leader adds the id to the table.
@@ -310,9 +265,7 @@ impl Controller {
     pub fn settle_voters(&mut self, voters: Option<Vec<VoterId>>) {
         if voters != self.observed.settled_voters {
             self.observed.settled_voters = voters;
-            if let Some(leading) = &mut self.leading {
-                leading.wake_now();
-            }
+            self.wake_now();
         }
     }
 
@@ -324,7 +277,7 @@ impl Controller {
     /// Records that a node with a different data directory has moved to the address of member `node`. The member's own
     /// directory may return elsewhere.
     pub fn displaced(&mut self, now: Now, node: NodeId) {
-        if self.observed.displace(node) {
+        if self.observed.displaced.insert(node) {
             self.observe(now, node);
         }
     }
@@ -332,12 +285,10 @@ impl Controller {
     /// Records that `node` was started with the data directory that `processes` used before they ended. `is_whole` is
     /// true if the directory has everything that those processes wrote.
     pub fn returned(&mut self, now: Now, node: NodeId, processes: &[NodeId], is_whole: bool) {
-        if self.observed.returned(node, processes, is_whole)
-            && let Some(leading) = &mut self.leading
-        {
-            leading.observed(now, &self.config);
+        match self.observed.returned(node, processes, is_whole) {
+            true => self.input(now, |leading| leading.reconsider(now)),
+            false => self.tick(now),
         }
-        self.turn(now);
     }
 
     /// Records whether a running member currently belongs to another cluster, or to no cluster.
@@ -354,68 +305,56 @@ impl Controller {
 
     /// Records that `node` has answered a message that was sent to it at `sent_us`.
     pub fn answered(&mut self, node: NodeId, sent_us: u64) {
-        self.observed.answered(node, sent_us);
+        self.observed.answered_us.insert(node, sent_us);
     }
 
     /// The Raft voters, as far as this node knows.
     pub fn voters(&self) -> &[NodeId] {
-        self.observed.voters()
+        &self.observed.voters
     }
 
     /// Records the current Raft voters.
     pub fn set_voters(&mut self, now: Now, voters: Vec<NodeId>) {
-        if voters == self.voters() {
-            return;
+        if voters != self.observed.voters {
+            self.observed.voters = voters;
+            self.input(now, |leading| leading.reconsider(now));
         }
-        self.observed.set_voters(voters);
-        if let Some(leading) = &mut self.leading {
-            leading.observed(now, &self.config);
-        }
-        self.turn(now);
     }
 
     fn observe(&mut self, now: Now, node: NodeId) {
-        if let Some(leading) = &mut self.leading
-            && leading.is_concerned(node)
-        {
-            leading.observed(now, &self.config);
-        }
-        self.turn(now);
+        self.input(now, |leading| leading.observed(now, node));
     }
 
     /// Handles a join request. The node repeats its request until the table lists it as a member.
     pub fn join(&mut self, now: Now, member: Member) {
-        if let Some(leading) = &mut self.leading {
-            leading.join(now, &self.config, member);
-        }
-        self.turn(now);
+        self.input(now, |leading| leading.join(now, member));
     }
 
     /// Handles a member's report.
     pub fn report(&mut self, now: Now, from: NodeId, report: Report) {
-        if let Some(leading) = &mut self.leading {
-            leading.report(now, &self.config, from, report);
-        }
-        self.turn(now);
+        self.input(now, |leading| leading.report(now, from, report));
     }
 
     /// Handles a member's answer to [`Order::Seal`].
     pub fn sealed(&mut self, now: Now, from: NodeId, sealed: Sealed) {
-        if let Some(leading) = &mut self.leading {
-            leading.sealed(now, &self.config, from, &sealed);
-        }
-        self.turn(now);
+        self.input(now, |leading| leading.sealed(now, from, &sealed));
     }
 
     /// Handles the timeouts that have expired.
     pub fn tick(&mut self, now: Now) {
-        self.turn(now);
+        self.input(now, |_| ());
     }
 
-    fn turn(&mut self, now: Now) {
+    /// If this node leads, passes an input to the leader, and then takes the decisions that are due.
+    fn input(&mut self, now: Now, handle: impl FnOnce(&mut LeaderState)) {
         if let Some(leading) = &mut self.leading {
+            handle(leading);
             leading.turn(now, &self.config, &self.observed, &mut self.outputs);
         }
+    }
+
+    fn wake_now(&mut self) {
+        self.leading.iter_mut().for_each(LeaderState::wake_now);
     }
 
     /// When to call [`Controller::tick`] next, in microseconds of the boot-time clock.
@@ -431,7 +370,7 @@ impl Controller {
     /// The partitions that a new leader would place on this node, in ascending order.
     pub fn planned_partitions(&self, table: &Table) -> Vec<PartitionId> {
         let mut goal = Goal::default();
-        goal.update(table, self.observed.returns());
+        goal.update(table, &self.observed.returned);
         table.partition_ids().filter(|&id| goal.of(id).contains(&self.config.me)).collect()
     }
 

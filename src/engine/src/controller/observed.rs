@@ -1,9 +1,8 @@
 //! This node's own observations of other members: gossip's opinion, links, restarts and data directories. The
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
-use super::ControllerConfig;
 use ringdove_core::ids::{Level, NodeId, VoterId};
-use ringdove_core::mutants::Mutant;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A member whose link has been up for this long counts as alive even if gossip says that it is down, because
 /// gossip can be slow to notice that a member is back.
 const LINK_OVERRIDES_GOSSIP_US: u64 = 2_000_000;
+
+/// A member is declared down after this time if there is no link to it and gossip has reported nothing about it.
+const UNHEARD_DOWN_US: u64 = 15_000_000;
 
 /// A new process announces its data directory within this time, if it has one.
 const DIRECTORY_ANNOUNCED_WITHIN_US: u64 = 2_000_000;
@@ -21,13 +23,13 @@ const MOVES_WITHIN_US: u64 = 30_000_000;
 /// This node's observations. They are kept whether or not it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
-    gossip: BTreeMap<NodeId, bool>,
+    pub(super) gossip: BTreeMap<NodeId, bool>,
     /// The time at which each live link came up.
     links_us: BTreeMap<NodeId, u64>,
     /// For each member, the send time of the latest message that the member has answered.
-    answered_us: BTreeMap<NodeId, u64>,
+    pub(super) answered_us: BTreeMap<NodeId, u64>,
     /// The Raft voters.
-    voters: Vec<NodeId>,
+    pub(super) voters: Vec<NodeId>,
     /// Live nodes that belong to another cluster, or to none.
     foreign_members: BTreeSet<NodeId>,
     /// Members at whose address another process answers, and since when.
@@ -37,12 +39,12 @@ pub(super) struct Observed {
     /// Nodes that have been linked, and so have had the chance to announce a data directory.
     met: BTreeSet<NodeId>,
     /// Nodes that have data directories.
-    with_directory: BTreeSet<NodeId>,
+    pub(super) with_directory: BTreeSet<NodeId>,
     /// Members whose address now belongs to a node that moved there with a different directory. Their own directories
     /// may return elsewhere.
-    displaced: BTreeSet<NodeId>,
+    pub(super) displaced: BTreeSet<NodeId>,
     /// Maps each ended process to the node that has returned with its data directory.
-    returned: BTreeMap<NodeId, NodeId>,
+    pub(super) returned: BTreeMap<NodeId, NodeId>,
     /// The returned nodes whose directories may lack their last writes.
     shortened: BTreeSet<NodeId>,
     /// See [`Controller::expect_successors`](super::Controller::expect_successors).
@@ -58,10 +60,6 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn set_gossip_status(&mut self, node: NodeId, alive: bool) {
-        self.gossip.insert(node, alive);
-    }
-
     pub(super) fn link(&mut self, now: Now, node: NodeId, live: bool) {
         if live {
             self.links_us.entry(node).or_insert(now.mono_us);
@@ -70,10 +68,6 @@ impl Observed {
         } else {
             self.links_us.remove(&node);
         }
-    }
-
-    pub(super) fn answered(&mut self, node: NodeId, sent_us: u64) {
-        self.answered_us.insert(node, sent_us);
     }
 
     /// Whether a member has answered a message that was sent to it after `since_us`.
@@ -88,19 +82,9 @@ impl Observed {
         is_new
     }
 
-    /// Records that `node` has a data directory.
-    pub(super) fn keeps_data(&mut self, node: NodeId) {
-        self.with_directory.insert(node);
-    }
-
     /// Whether `node` has announced a data directory.
     pub(super) fn has_directory(&self, node: NodeId) -> bool {
         self.with_directory.contains(&node)
-    }
-
-    /// Adds a member to `displaced`. Returns whether it was not there yet.
-    pub(super) fn displace(&mut self, node: NodeId) -> bool {
-        self.displaced.insert(node)
     }
 
     /// Whether a member that is down has a data directory, and may still return with it.
@@ -139,11 +123,6 @@ impl Observed {
         self.shortened.contains(&node)
     }
 
-    /// Maps each ended process to the node that has returned with its data directory.
-    pub(super) fn returns(&self) -> &BTreeMap<NodeId, NodeId> {
-        &self.returned
-    }
-
     /// Whether a member's process is proven to be gone for good.
     pub(super) fn is_replaced(&self, node: NodeId) -> bool {
         self.replaced_us.contains_key(&node) && !self.links_us.contains_key(&node)
@@ -164,13 +143,7 @@ impl Observed {
     ///
     /// **Invariant.** Only an operator gives up a data directory. An address can prove that a process has ended, but the
     /// directory may return elsewhere at any time.
-    pub(super) fn is_given_up(
-        &self,
-        now: Now,
-        config: &ControllerConfig,
-        table: &Table,
-        node: NodeId,
-    ) -> bool {
+    pub(super) fn is_given_up(&self, now: Now, mutation: Mutation, table: &Table, node: NodeId) -> bool {
         let knows_directories: bool = !self.with_directory.is_empty();
         if !table.members.contains_key(&node) {
             return !knows_directories;
@@ -181,7 +154,7 @@ impl Observed {
         let may_move: bool =
             knows_directories && self.given_up_us(node).is_some_and(|at_us| now.mono_us < at_us);
         (!may_have_directory && self.is_lost(now, node)
-            || config.mutation.is(Mutant::GiveUpByAddress) && self.is_replaced(node))
+            || mutation.is(Mutant::GiveUpByAddress) && self.is_replaced(node))
             && !may_move
     }
 
@@ -193,14 +166,6 @@ impl Observed {
     /// Records whether a running node is outside this cluster. Returns true if that state has changed.
     pub(super) fn strayed(&mut self, node: NodeId, strayed: bool) -> bool {
         if strayed { self.foreign_members.insert(node) } else { self.foreign_members.remove(&node) }
-    }
-
-    pub(super) fn set_voters(&mut self, voters: Vec<NodeId>) {
-        self.voters = voters;
-    }
-
-    pub(super) fn voters(&self) -> &[NodeId] {
-        &self.voters
     }
 
     /// Drops the observations of nodes that are not `wanted`. Links, returned directories, and gossip's reports that a
@@ -218,16 +183,16 @@ impl Observed {
     /// Whether a member that has had its status since `since_us` is dead. It is dead if it no longer belongs to
     /// this cluster, or if there is no link to it and one of these holds:
     /// - Gossip says that it is down.
-    /// - Gossip has had no opinion of it for `unheard_us`.
+    /// - Gossip has had no opinion of it for `UNHEARD_DOWN_US`.
     /// - Another process answers at its address, or has its data directory.
-    pub(super) fn is_dead(&self, now: Now, node: NodeId, since_us: u64, unheard_us: u64) -> bool {
+    pub(super) fn is_dead(&self, now: Now, node: NodeId, since_us: u64) -> bool {
         self.foreign_members.contains(&node)
             || self.is_replaced(node)
             || !self.links_us.contains_key(&node)
                 && match self.gossip.get(&node) {
                     _ if self.returned.contains_key(&node) => true,
                     Some(alive) => !alive,
-                    None => now.mono_us >= since_us.saturating_add(unheard_us),
+                    None => now.mono_us >= since_us.saturating_add(UNHEARD_DOWN_US),
                 }
     }
 
@@ -252,13 +217,13 @@ impl Observed {
 
     /// The time at which the result of [`Observed::is_dead`] or [`Observed::is_back`] may change without a new
     /// observation.
-    pub(super) fn alarm_us(&self, node: NodeId, since_us: u64, unheard_us: u64) -> Option<u64> {
+    pub(super) fn alarm_us(&self, node: NodeId, since_us: u64) -> Option<u64> {
         if let Some(&replaced_us) = self.replaced_us.get(&node) {
             return Some(replaced_us.saturating_add(DIRECTORY_ANNOUNCED_WITHIN_US));
         }
         match (self.links_us.get(&node), self.gossip.get(&node)) {
             (Some(&link_us), Some(false)) => Some(link_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)),
-            (None, None) => Some(since_us.saturating_add(unheard_us)),
+            (None, None) => Some(since_us.saturating_add(UNHEARD_DOWN_US)),
             _ => None,
         }
     }

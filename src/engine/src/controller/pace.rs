@@ -1,10 +1,13 @@
 //! Rate-limits the moves of replicas and primaries that only improve balance. No client waits for these moves, and they
 //! compete with clients for resources.
 
-use super::ControllerConfig;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 
+/// The length of an interval.
+const INTERVAL_US: u64 = 100_000;
+/// The number of partitions divided by this value is the number of moves that may start in each interval.
+const MOVES_SHARE: usize = 64;
 /// Minimum moves per interval, however few partitions there are.
 const MOVES_MIN: usize = 4;
 
@@ -19,10 +22,10 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Uses up one move of the current interval. Returns false if none is left.
-    pub(super) fn take(&mut self, now: Now, config: &ControllerConfig, table: &Table) -> bool {
+    pub(super) fn take(&mut self, now: Now, table: &Table) -> bool {
         if now.mono_us >= self.until_us {
-            self.left = (table.partitions.len() / config.moves_share).max(MOVES_MIN);
-            self.until_us = now.mono_us + config.moves_every_ms * 1_000;
+            self.left = (table.partitions.len() / MOVES_SHARE).max(MOVES_MIN);
+            self.until_us = now.mono_us + INTERVAL_US;
         }
         let open = self.left > 0;
         self.left = self.left.saturating_sub(1);

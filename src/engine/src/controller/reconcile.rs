@@ -9,7 +9,7 @@ use super::observed::Observed;
 use super::requests::{Pauses, is_served};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Assigns owners to partitions that have no data to lose: new ones, and those whose last holder left gracefully.
@@ -75,7 +75,6 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
 /// Adds learners, starting with the partitions that have the fewest in-sync replicas. Missing replicas are all added at
 /// once; moves for balance are rate-limited. `awaits_return` means that down members are expected back with their data.
 /// An under-replicated partition then only gets learners if it has too few replicas to accept writes.
-#[allow(clippy::too_many_arguments)]
 pub(super) fn attach(
     config: &ControllerConfig,
     goal: &Goal,
@@ -188,28 +187,18 @@ pub(super) fn retire(expired: impl Fn(NodeId) -> bool, observed: &Observed, draf
     let has_no_successors = !observed.expects_successors && draft.table.successors().next().is_none();
     let is_given_up = |node: NodeId| has_no_successors && !observed.has_directory(node);
     let holds_copy = |node: NodeId| observed.has_directory(node) && draft.table.lists_copy_of(node);
-    let candidates: Vec<NodeId> = draft
-        .table
-        .members
-        .values()
-        .filter(|member| match member.status {
-            MemberStatus::Up => false,
-            MemberStatus::Leaving if is_given_up(member.node) => true,
-            MemberStatus::Leaving => !observed.voters().contains(&member.node) && !holds_copy(member.node),
-            MemberStatus::Down => expired(member.node),
-        })
-        .map(|member| member.node)
-        .collect();
+    let may_go = |member: &&Member| match member.status {
+        MemberStatus::Up => false,
+        MemberStatus::Leaving if is_given_up(member.node) => true,
+        MemberStatus::Leaving => !observed.voters.contains(&member.node) && !holds_copy(member.node),
+        MemberStatus::Down => expired(member.node),
+    };
+    let candidates: Vec<NodeId> = draft.table.members.values().filter(may_go).map(|it| it.node).collect();
     if candidates.is_empty() {
         return;
     }
-    let table = &draft.table;
-    let named: BTreeSet<NodeId> = table
-        .partitions
-        .iter()
-        .filter(|assignment| assignment.epoch > Epoch(0))
-        .flat_map(|assignment| assignment.ack_set().chain([assignment.primary]))
-        .collect();
+    let assigned = draft.table.partitions.iter().filter(|held| held.epoch > Epoch(0));
+    let named: BTreeSet<NodeId> = assigned.flat_map(|held| held.ack_set().chain([held.primary])).collect();
     for node in candidates {
         if is_given_up(node) || !named.contains(&node) {
             draft.push(TableChange::RemoveMember(node));

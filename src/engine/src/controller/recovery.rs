@@ -9,11 +9,11 @@ use super::draft::Draft;
 use super::message::{Held, Order};
 use super::observed::Observed;
 use super::resender::{Resender, Unanswered};
-use super::{ControllerConfig, ControllerOutput};
+use super::{ControllerConfig, ControllerOutput, RESEND_US, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
-use round::{Merge, Offline, RecoveryRound, Verdict};
+use round::{Merge, Offline, RETURN_US, RecoveryRound, SHORTENED_RETURN_US, Verdict};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An offline partition is logged as an error after this time. After a restart of all nodes, every partition is briefly
@@ -31,7 +31,8 @@ impl OfflineRecovery {
     /// Accepts the loss without an operator where waiting can't help: the partition can't be recovered without loss,
     /// all its in-sync replicas were in processes that are `gone` for good, and no other copy may return.
     pub(super) fn accept_permanent_losses(&mut self, now: Now, table: &Table, gone: impl Fn(NodeId) -> bool) {
-        let is_unrecoverable = |id: PartitionId, assignment: &Assignment| {
+        let is_unrecoverable = |&id: &PartitionId| {
+            let assignment: &Assignment = &table.partitions[id.index()];
             let eligible = || assignment.eligible.iter().map(|eligible| eligible.node);
             table.is_dead(id)
                 && assignment.isr.iter().all(|&node| gone(node))
@@ -39,11 +40,7 @@ impl OfflineRecovery {
                 && (eligible().all(&gone) || self.asked.get(&id).is_some_and(|asked| asked.is_stuck))
                 && self.asked.get(&id).is_some_and(|asked| !asked.accepted)
         };
-        let partitions = table.partition_ids().zip(&table.partitions);
-        let lost: BTreeSet<PartitionId> = partitions
-            .filter(|(id, assignment)| is_unrecoverable(*id, assignment))
-            .map(|(id, _)| id)
-            .collect();
+        let lost: BTreeSet<PartitionId> = table.partition_ids().filter(is_unrecoverable).collect();
         if !lost.is_empty() {
             tracing::error!(
                 partitions = lost.len(),
@@ -58,13 +55,9 @@ impl OfflineRecovery {
     /// replica.
     pub(super) fn accept(&mut self, now: Now, table: &Table, chosen: impl Fn(PartitionId) -> bool) {
         for partition in table.partition_ids().filter(|&id| table.is_dead(id) && chosen(id)) {
-            let Some(assignment) = table.assignment(partition) else { continue };
-            let asked = self
-                .asked
-                .entry(partition)
-                .or_insert_with(|| RecoveryRound::new(assignment.epoch, now.mono_us, true));
-            if !asked.accepted || asked.epoch != assignment.epoch {
-                *asked = RecoveryRound::new(assignment.epoch, now.mono_us, true);
+            let Some(&Assignment { epoch, .. }) = table.assignment(partition) else { continue };
+            if self.asked.get(&partition).is_none_or(|asked| !asked.accepted || asked.epoch != epoch) {
+                self.asked.insert(partition, RecoveryRound::new(epoch, now.mono_us, true));
             }
         }
         self.resender.restart();
@@ -98,11 +91,7 @@ impl OfflineRecovery {
             if now_us >= asked.since_us + OFFLINE_US && !std::mem::replace(&mut asked.is_logged, true) {
                 died.push(partition);
             }
-            let away: Vec<NodeId> =
-                asked.answers.keys().copied().filter(|&node| !table.is_live(node)).collect();
-            for node in away {
-                asked.answers.remove(&node);
-            }
+            asked.answers.retain(|&node, _| table.is_live(node));
             let offline = Offline { now, config, table, partition, assignment, observed };
             for node in asked.concerned(offline).into_iter().filter(|node| !asked.answers.contains_key(node))
             {
@@ -116,8 +105,7 @@ impl OfflineRecovery {
                         asked.merges.len() - 1
                     });
                     let merge = &mut asked.merges[index];
-                    let due = merge.sent_us.is_none_or(|sent| now_us >= sent + config.resend_ms * 1_000);
-                    if due {
+                    if merge.sent_us.is_none_or(|sent_us| now_us >= sent_us + RESEND_US) {
                         merge.sent_us = Some(now_us);
                         let order = Order::Merge { partition, epoch: epoch.next(), to };
                         outputs.push_back(ControllerOutput::Send { to: from, order });
@@ -151,7 +139,7 @@ impl OfflineRecovery {
             tracing::info!(partitions = revived, "partitions online again");
         }
         let order = |deposed, partitions| Order::SealEligible { deposed, partitions };
-        self.resender.send(now, config, orders, order, outputs);
+        self.resender.send(now, orders, order, outputs);
     }
 
     /// Records a member's answer to `Order::SealEligible`.
@@ -217,18 +205,11 @@ impl OfflineRecovery {
     }
 
     /// The deadlines for resending orders and for receiving answers.
-    pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
-        let resend_us = config.resend_ms * 1_000;
-        let timeout_us = config.seal_timeout_ms * 1_000;
-        let (return_us, shortened_us) = (config.return_ms * 1_000, config.shortened_return_ms * 1_000);
+    pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
         let merges = self.asked.values().flat_map(|asked| &asked.merges).filter(|merge| !merge.done);
-        let merges = merges.filter_map(|merge| merge.sent_us).map(move |sent_us| sent_us + resend_us);
-        self.resender
-            .alarms_us(config)
-            .chain(merges)
-            .chain(self.asked.values().map(move |asked| asked.since_us + timeout_us))
-            .chain(self.asked.values().map(|asked| asked.since_us + OFFLINE_US))
-            .chain(self.asked.values().map(move |asked| asked.since_us + return_us))
-            .chain(self.asked.values().map(move |asked| asked.since_us + shortened_us))
+        let merges = merges.filter_map(|merge| merge.sent_us).map(|sent_us| sent_us + RESEND_US);
+        let waits_us = [SEAL_TIMEOUT_US, OFFLINE_US, RETURN_US, SHORTENED_RETURN_US];
+        let rounds = self.asked.values().flat_map(move |asked| waits_us.map(|us| asked.since_us + us));
+        self.resender.alarms_us().chain(merges).chain(rounds)
     }
 }

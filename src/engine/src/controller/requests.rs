@@ -45,7 +45,7 @@ pub(super) struct Requests {
 pub(super) enum Urgency {
     /// No decision is needed, because the report is outdated or its sender is not entitled to make it.
     None,
-    /// The decision can be batched with other events of the next `coalesce_ms`.
+    /// The decision can be batched with other events of the next `COALESCE_US`.
     Soon,
     /// The decision is urgent, because clients are waiting for it.
     Now,

@@ -1,7 +1,7 @@
 //! Resends the orders to promise a new epoch (`Seal` and `SealEligible`) to each member until it has answered.
 
 use super::message::Order;
-use super::{ControllerConfig, ControllerOutput};
+use super::{ControllerOutput, RESEND_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,6 @@ impl Resender {
     pub(super) fn send(
         &mut self,
         now: Now,
-        config: &ControllerConfig,
         unanswered: Unanswered,
         order: impl Fn(NodeId, Vec<(PartitionId, Epoch)>) -> Order,
         outputs: &mut VecDeque<ControllerOutput>,
@@ -28,7 +27,7 @@ impl Resender {
         self.sent_us.retain(|pair, _| unanswered.contains_key(pair));
         for ((to, deposed), partitions) in unanswered {
             let sent_us = self.sent_us.get(&(to, deposed));
-            if sent_us.is_none_or(|&sent_us| now.mono_us >= sent_us + config.resend_ms * 1_000) {
+            if sent_us.is_none_or(|&sent_us| now.mono_us >= sent_us + RESEND_US) {
                 self.sent_us.insert((to, deposed), now.mono_us);
                 outputs.push_back(ControllerOutput::Send { to, order: order(deposed, partitions) });
             }
@@ -41,8 +40,7 @@ impl Resender {
     }
 
     /// When orders are to be sent again.
-    pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
-        let resend_us = config.resend_ms * 1_000;
-        self.sent_us.values().map(move |sent_us| sent_us + resend_us)
+    pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
+        self.sent_us.values().map(|sent_us| sent_us + RESEND_US)
     }
 }

@@ -5,10 +5,10 @@
 //! Members repeat their requests until the partition table shows the result, so a new leader simply starts over. If no
 //! swap follows the promises, the primaries ask for a new epoch (`partition/handover.rs`).
 
+use super::ControllerOutput;
 use super::draft::Draft;
 use super::message::{Order, Sealed};
 use super::resender::{Resender, Unanswered};
-use super::{ControllerConfig, ControllerOutput};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{Swap, Table, TableChange};
 use ringdove_core::time::Now;
@@ -44,13 +44,7 @@ impl Swaps {
     }
 
     /// Orders the primaries of the two databases in the next swap to promise the next epoch.
-    pub(super) fn follow(
-        &mut self,
-        now: Now,
-        config: &ControllerConfig,
-        table: &Table,
-        outputs: &mut VecDeque<ControllerOutput>,
-    ) {
+    pub(super) fn follow(&mut self, now: Now, table: &Table, outputs: &mut VecDeque<ControllerOutput>) {
         self.wanted.retain(|_, (_, at_us)| now.mono_us < *at_us + REPEATED_WITHIN_US);
         let mut orders = Unanswered::new();
         if let Some((_, _, partitions)) = self.next(table) {
@@ -69,7 +63,7 @@ impl Swaps {
             self.promised.clear();
         }
         let order = |deposed, partitions| Order::Seal { deposed, partitions };
-        self.resender.send(now, config, orders, order, outputs);
+        self.resender.send(now, orders, order, outputs);
     }
 
     /// Records a primary's promise.
@@ -103,8 +97,8 @@ impl Swaps {
     }
 
     /// When orders are to be sent again.
-    pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
-        self.resender.alarms_us(config)
+    pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
+        self.resender.alarms_us()
     }
 }
 

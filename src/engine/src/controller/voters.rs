@@ -69,10 +69,7 @@ pub fn voters(
     let is_staying =
         |node: &NodeId| table.members.get(node).is_some_and(|member| member.status != MemberStatus::Leaving);
     for &node in current.iter().filter(|node| is_staying(node)) {
-        if chosen.len() >= target {
-            break;
-        }
-        if !chosen.contains(&node) {
+        if chosen.len() < target && !chosen.contains(&node) {
             chosen.push(node);
         }
     }

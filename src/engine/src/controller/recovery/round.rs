@@ -22,14 +22,19 @@
 //! **A complete learner** is a base only if its log is known to reach as far as X's valid log. While X was in sync, P
 //! could acknowledge writes without that learner, for example after their link had broken.
 
-use crate::controller::ControllerConfig;
 use crate::controller::message::{Held, Taken};
 use crate::controller::observed::Observed;
+use crate::controller::{ControllerConfig, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Basis, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Once one in-sync replica of an offline partition has returned, how long the partition waits for the others.
+pub(super) const RETURN_US: u64 = 4_000_000;
+/// Used instead of `RETURN_US` if the returned replicas may have lost their last writes, as after a power cut.
+pub(super) const SHORTENED_RETURN_US: u64 = 30_000_000;
 
 /// An offline partition, and what the controller knows apart from the members' reports.
 #[derive(Clone, Copy)]
@@ -47,7 +52,7 @@ impl Offline<'_> {
     /// directory.
     fn holder(self, process: NodeId) -> Option<NodeId> {
         let node =
-            if self.table.is_live(process) { process } else { *self.observed.returns().get(&process)? };
+            if self.table.is_live(process) { process } else { *self.observed.returned.get(&process)? };
         self.table.is_live(node).then_some(node)
     }
 
@@ -117,8 +122,8 @@ impl RecoveryRound {
         RecoveryRound { epoch, since_us, accepted, answers, merges, is_stuck: false, is_logged: false }
     }
 
-    fn has_lasted(&self, offline: Offline<'_>, ms: u64) -> bool {
-        offline.now.mono_us >= self.since_us + ms * 1_000
+    fn has_lasted(&self, offline: Offline<'_>, us: u64) -> bool {
+        offline.now.mono_us >= self.since_us + us
     }
 
     /// The epoch and the last record of the replica that `node` has reported.
@@ -163,7 +168,7 @@ impl RecoveryRound {
     /// written to it.
     pub fn has_never_begun(&self, Offline { assignment, observed, .. }: Offline<'_>) -> bool {
         let knew_nothing = |process: &NodeId| {
-            let node = observed.returns().get(process).filter(|&&node| !observed.is_shortened(node));
+            let node = observed.returned.get(process).filter(|&&node| !observed.is_shortened(node));
             node.and_then(|node| self.answers.get(node)).is_some_and(|held| held.replica.is_none())
         };
         let is_first: bool = assignment.epoch == assignment.origin && assignment.eligible.is_empty();
@@ -173,8 +178,8 @@ impl RecoveryRound {
     pub fn verdict(&self, offline: Offline<'_>) -> Verdict {
         // Accepting a loss gives up nothing while a directory with every acknowledged write is present.
         let may_be_whole = |node: NodeId| {
-            let may_answer: bool = !self.answers.contains_key(&node)
-                && !self.has_lasted(offline, offline.config.shortened_return_ms);
+            let may_answer: bool =
+                !self.answers.contains_key(&node) && !self.has_lasted(offline, SHORTENED_RETURN_US);
             !offline.observed.is_shortened(node) && (may_answer || self.replica_of(offline, node).is_some())
         };
         if self.may_resume(offline) && (!self.accepted || offline.returned().into_iter().any(may_be_whole)) {
@@ -182,7 +187,7 @@ impl RecoveryRound {
         }
         let has_all: bool = self.concerned(offline).iter().all(|node| self.answers.contains_key(node));
         match () {
-            () if !has_all && !self.has_lasted(offline, offline.config.seal_timeout_ms) => Verdict::Wait,
+            () if !has_all && !self.has_lasted(offline, SEAL_TIMEOUT_US) => Verdict::Wait,
             () if self.accepted => self.salvage(offline),
             () if offline.assignment.eligible.is_empty() => Verdict::Wait,
             () => self.recover(offline),
@@ -191,16 +196,16 @@ impl RecoveryRound {
 
     /// Continues from the longest log among the nodes that have restarted with in-sync replicas.
     fn resume(&self, offline: Offline<'_>) -> Verdict {
-        let Offline { now, config, assignment, observed, .. } = offline;
+        let Offline { now, assignment, observed, .. } = offline;
         let back: BTreeSet<NodeId> = offline.returned();
         let has_whole =
             back.iter().any(|&node| self.replica_of(offline, node).is_some() && !observed.is_shortened(node));
         // A guess that a directory won't return may end the wait only if that directory can have no further write.
-        let is_known = |process: &NodeId| match observed.returns().get(process) {
+        let is_known = |process: &NodeId| match observed.returned.get(process) {
             Some(node) => self.answers.contains_key(node),
             None => (has_whole || !offline.table.has_store(*process)) && observed.is_lost(now, *process),
         };
-        let patience_ms: u64 = if has_whole { config.return_ms } else { config.shortened_return_ms };
+        let patience_us: u64 = if has_whole { RETURN_US } else { SHORTENED_RETURN_US };
         let best = back.iter().filter_map(|&node| self.replica_of(offline, node)).max();
         let is_doubted: bool = self.doubts_returned(offline);
         let has_others = || {
@@ -209,7 +214,7 @@ impl RecoveryRound {
                 && eligible.all(|it| self.has_reported(offline, it.node))
         };
         let has_all: bool = assignment.isr.iter().all(is_known) && (!is_doubted || has_others());
-        let Some((_, last)) = best.filter(|_| has_all || self.has_lasted(offline, patience_ms)) else {
+        let Some((_, last)) = best.filter(|_| has_all || self.has_lasted(offline, patience_us)) else {
             return Verdict::Wait;
         };
         let isr: Vec<NodeId> =
@@ -230,8 +235,7 @@ impl RecoveryRound {
     fn recover(&self, offline: Offline<'_>) -> Verdict {
         let Offline { now, config, assignment, observed, .. } = offline;
         // A directory that may lack its last writes only counts after a delay, because a better one may still return.
-        let counts =
-            |node| !observed.is_shortened(node) || self.has_lasted(offline, config.shortened_return_ms);
+        let counts = |node| !observed.is_shortened(node) || self.has_lasted(offline, SHORTENED_RETURN_US);
         // Every listed learner must have promised the next epoch, or its process must have ended. Otherwise the old
         // primary might still get writes acknowledged by that learner.
         let taken_by = |learner: NodeId| match offline.holder(learner) {
@@ -247,7 +251,7 @@ impl RecoveryRound {
         if taken.contains(&Taken::Lost) {
             return Verdict::Nothing;
         }
-        let voters: &[NodeId] = observed.voters();
+        let voters: &[NodeId] = &observed.voters;
         let unsealed: usize = voters.iter().filter(|voter| !self.answers.contains_key(voter)).count();
         if offline.retains_copies() && unsealed > 0 && 2 * unsealed >= voters.len() {
             return Verdict::Wait;
@@ -272,14 +276,10 @@ impl RecoveryRound {
 
     /// Continues from the replica that gets furthest with the learners' records, whatever is missing.
     fn salvage(&self, offline: Offline<'_>) -> Verdict {
-        let alone = |(_, last): (Epoch, Sequence), node: NodeId| Verdict::Continue {
-            isr: vec![node],
-            last,
-            is_in_sync: false,
-        };
         let best_of = |nodes: BTreeSet<NodeId>| {
             let replicas = nodes.into_iter().filter_map(|node| Some((self.replica_of(offline, node)?, node)));
-            replicas.max().map(|(replica, node)| alone(replica, node))
+            let ((_, last), node) = replicas.max()?;
+            Some(Verdict::Continue { isr: vec![node], last, is_in_sync: false })
         };
         let listed = || {
             let candidates = self.candidates(offline, |_| true).into_iter();
@@ -445,7 +445,7 @@ mod tests {
             asked.answers.insert(node, held);
         }
         let config = ControllerConfig::new(NodeId(1));
-        let now = Now { mono_us: config.seal_timeout_ms * 1_000, ..Now::default() };
+        let now = Now { mono_us: SEAL_TIMEOUT_US, ..Now::default() };
         adjust(&mut assignment, &mut asked);
         if assignment.past != Default::default() {
             table.level = Level::RETAINED_COPIES;

@@ -1,5 +1,5 @@
 use super::cluster::{Cluster, member, settings};
-use crate::controller::{Order, Report};
+use crate::controller::{FORGET_DOWN_US, Order, Report};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{MapDefaults, MapDefinition, MemberStatus, TableChange};
 use std::collections::BTreeSet;
@@ -459,14 +459,14 @@ fn the_dead_are_forgotten_once_nothing_names_them() {
     cluster.kill(2);
     cluster.converge();
     assert_eq!(cluster.status(2), Some(MemberStatus::Down));
-    cluster.now = cluster.now.plus_us(cluster.config.forget_down_ms * 1_000);
+    cluster.now = cluster.now.plus_us(FORGET_DOWN_US);
     cluster.run(100);
     assert_eq!(cluster.status(2), None);
     // With only two live members left, the dead member stays listed, because a death must not reduce the number of
     // voters.
     cluster.kill(3);
     cluster.converge();
-    cluster.now = cluster.now.plus_us(cluster.config.forget_down_ms * 1_000);
+    cluster.now = cluster.now.plus_us(FORGET_DOWN_US);
     cluster.run(100);
     assert_eq!(cluster.status(3), Some(MemberStatus::Down));
 }
@@ -479,7 +479,7 @@ fn a_cluster_that_stays_small_is_marked_as_shrunk() {
     assert_eq!((cluster.table.members.len(), cluster.table.ever_three), (2, true));
     cluster.run(60_000);
     assert!(cluster.table.ever_three, "it may be a restart");
-    cluster.now = cluster.now.plus_us(cluster.config.forget_down_ms * 1_000);
+    cluster.now = cluster.now.plus_us(FORGET_DOWN_US);
     cluster.converge();
     assert!(!cluster.table.ever_three);
     cluster.join(member(4));
