@@ -138,18 +138,16 @@ impl Node {
             _ => TIMEOUT_US.min(view.config.op_timeout_us),
         };
         let deadline_us: u64 = view.now.mono_us + timeout_us;
-        (
-            Survey {
-                purpose,
-                query: None,
-                awaited,
-                deadline_us,
-                count: 0,
-                tallies: Vec::new(),
-                is_incomplete,
-            },
-            asked,
-        )
+        let survey = Survey {
+            purpose,
+            query: None,
+            awaited,
+            deadline_us,
+            count: 0,
+            tallies: Vec::new(),
+            is_incomplete,
+        };
+        (survey, asked)
     }
 
     fn awaits(&self, peer: &Peer, purpose: &Purpose) -> bool {

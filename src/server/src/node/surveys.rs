@@ -21,10 +21,8 @@ use tokio::time::Instant;
 const COUNT_KEYS: &[u8] = &[0x85, 1];
 const SYNC_JOURNAL: &[u8] = &[0x85, 2];
 const PROBE: &[u8] = &[0x85, 3];
-/// How long a member may take to sync its journal.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout of a probe or a count. Clients ask for both when they connect, with short timeouts.
-const SHORT_TIMEOUT: Duration = Duration::from_millis(150);
+/// A probe has the timeout of a count. Clients ask for both when they connect, with short timeouts.
+const PROBE_TIMEOUT: Duration = Duration::from_micros(Inquiry::CountKeys.timeout_us());
 
 /// The result of the latest survey of one kind, and the time at which that survey began.
 #[derive(Default)]
@@ -79,6 +77,21 @@ pub async fn answer(core: &NodeCore, question: &[u8]) -> Bytes {
     encoded.unwrap_or_default().into()
 }
 
+/// Asks a node of level 4 to count its keys or to sync its journal.
+async fn request_tally(mesh: &Mesh, node: NodeId, question: &Question) -> Option<Tally> {
+    let (inquiry, request) = match question {
+        Question::CountKeys => (Inquiry::CountKeys, COUNT_KEYS),
+        _ => (Inquiry::SyncJournals, SYNC_JOURNAL),
+    };
+    let timeout = Duration::from_micros(inquiry.timeout_us());
+    let answer = mesh.request(node, Bytes::from_static(request), timeout).await.ok()?;
+    if inquiry == Inquiry::SyncJournals {
+        return Some(Tally::of(postcard::from_bytes::<bool>(&answer).ok()?.into()));
+    }
+    let [keys, expiring, subexpiring] = postcard::from_bytes(&answer).ok()?;
+    Some(KeyCounts { keys, expiring, subexpiring }.to_tally())
+}
+
 impl NodeCore {
     /// Asks other members, and waits for the result.
     pub(super) async fn inquire(&self, inquiry: Inquiry) -> Finding {
@@ -91,7 +104,7 @@ impl NodeCore {
         let probe = async {
             let understands: bool =
                 self.inspect(|engine, _| engine.peers().builds.level(node) >= Level::SCRIPTS);
-            (understands && mesh.request(node, Bytes::from_static(PROBE), SHORT_TIMEOUT).await.is_ok())
+            (understands && mesh.request(node, Bytes::from_static(PROBE), PROBE_TIMEOUT).await.is_ok())
                 .then_some(node)
         };
         self.0.inquiries.probes.fresh(probe).await == Some(node)
@@ -119,18 +132,7 @@ impl NodeCore {
 
     /// Sends a query to a node of level 4, and passes the answer to the engine.
     pub(super) async fn ask_earlier_build(self, mesh: Mesh, node: NodeId, query: Arc<Query>) {
-        let counts: bool = query.question == Question::CountKeys;
-        let ask = async {
-            let (request, timeout) =
-                if counts { (COUNT_KEYS, SHORT_TIMEOUT) } else { (SYNC_JOURNAL, SYNC_TIMEOUT) };
-            let answer = mesh.request(node, Bytes::from_static(request), timeout).await.ok()?;
-            if !counts {
-                return Some(Tally::of(postcard::from_bytes::<bool>(&answer).ok()?.into()));
-            }
-            let [keys, expiring, subexpiring] = postcard::from_bytes(&answer).ok()?;
-            Some(KeyCounts { keys, expiring, subexpiring }.to_tally())
-        };
-        let tally: Option<Tally> = ask.await;
+        let tally: Option<Tally> = request_tally(&mesh, node, &query.question).await;
         self.with(|engine, now| engine.query_answered(now, node, &query, tally));
     }
 }

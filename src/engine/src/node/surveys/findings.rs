@@ -56,8 +56,9 @@ impl Inquiry {
         }
     }
 
-    pub(super) fn timeout_us(self) -> u64 {
-        if self == Inquiry::SyncJournals { SYNC_TIMEOUT_US } else { SHORT_TIMEOUT_US }
+    /// How long a member may take to answer, in microseconds.
+    pub const fn timeout_us(self) -> u64 {
+        if matches!(self, Inquiry::SyncJournals) { SYNC_TIMEOUT_US } else { SHORT_TIMEOUT_US }
     }
 
     /// The members whose answers count.
@@ -73,12 +74,12 @@ impl Inquiry {
 }
 
 impl Node {
-    pub(super) fn evaluate(&self, inquiry: Inquiry, mut tallies: Vec<(NodeId, Option<Tally>)>) -> Finding {
-        tallies.retain(|(_, tally)| tally.is_some());
-        let mut silent: BTreeSet<NodeId> = inquiry.nodes(&self.view.table);
-        tallies.iter().for_each(|(node, _)| _ = silent.remove(node));
+    pub(super) fn evaluate(&self, inquiry: Inquiry, tallies: Vec<(NodeId, Option<Tally>)>) -> Finding {
         match inquiry {
             Inquiry::CountKeys => {
+                let mut silent: BTreeSet<NodeId> = inquiry.nodes(&self.view.table);
+                let answered = tallies.iter().filter(|(_, tally)| tally.is_some());
+                answered.for_each(|(node, _)| _ = silent.remove(node));
                 let mut keys: KeyCounts = KeyCounts::of_tally(&sum(tallies));
                 for load in
                     silent.iter().filter_map(|&node| self.peers.get(node)).flat_map(|peer| &peer.databases)
@@ -96,11 +97,8 @@ impl Node {
         let table: &Table = &self.view.table;
         // A node with a stale table may have asked members that lack recent writes.
         let is_current: bool = self.view.sees_majority() && table.is_live(self.view.me);
-        let synced: BTreeSet<NodeId> = tallies
-            .iter()
-            .filter(|(_, tally)| is_current && is_positive(tally))
-            .map(|&(node, _)| node)
-            .collect();
+        let confirmed = tallies.iter().filter(|(_, tally)| is_current && is_positive(tally));
+        let synced: BTreeSet<NodeId> = confirmed.map(|&(node, _)| node).collect();
         let replicas = table.partitions.iter().map(|held| {
             held.isr.iter().filter(|node| **node != held.primary && synced.contains(node)).count()
         });
