@@ -12,7 +12,7 @@
 //! | used by most other parts | `SharedView`, `Process`, `WorkQueues`, [`Stats`] |
 //! | contact with other nodes | [`Peers`], [`Membership`], `Addresses`, `ClockSync` |
 //! | requests of clients | [`Router`], `Waiting`, `Surveys`, `PubSub`, `CatalogClient` |
-//! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests`, `LevelUpgrade` |
+//! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
 //! | leaving a cluster | `Departure`, `Shutdown`, `Rivals` |
 
@@ -98,7 +98,6 @@ use rivals::Rivals;
 use settings::ControllerRequests;
 use shutdown::Shutdown;
 use takeover::Takeover;
-use upgrade::LevelUpgrade;
 use voter::Voting;
 
 /// The state of a node, except for its partitions.
@@ -141,8 +140,8 @@ pub struct Node {
     pub(crate) controller: Controller,
     /// Changes of settings that this node has requested and that are not committed yet.
     pub(crate) requests: ControllerRequests,
-    /// Raises the cluster's level (its set of protocol features).
-    upgrade: LevelUpgrade,
+    /// Since when all members have supported the next level, if this node is the Raft leader.
+    level_ready_us: Option<u64>,
     /// Finds or forms a cluster.
     pub(crate) joining: Joining,
     /// The data directories of this node and its peers.
@@ -193,7 +192,7 @@ impl Node {
                 ..ControllerConfig::new(me)
             }),
             requests: ControllerRequests::default(),
-            upgrade: LevelUpgrade::default(),
+            level_ready_us: None,
             joining: Joining::new(),
             directories: Directories::default(),
             recovery: Recovery::default(),
@@ -278,7 +277,7 @@ impl Node {
     /// Handles the loss of the link to a peer.
     pub(crate) fn link_down(&mut self, now: Now, peer: NodeId) {
         self.peers.link_down(peer);
-        self.clock.forget(peer);
+        self.clock.time.forget(peer);
         self.controller.link(now, peer, false);
     }
 

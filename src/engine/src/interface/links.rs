@@ -76,7 +76,7 @@ impl Engine {
     /// cluster's time (0 if it has none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent
     /// messages of the first level.
     pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
-        self.node.clock.handle_hello(&mut self.node.peers, now, peer, level, incarnation, wall_ms);
+        self.node.greeted(now, peer, level, incarnation, wall_ms);
     }
 
     /// Ends the lease from `peer`, which has reported that it no longer knows the link. Either the peer was restarted,
@@ -87,9 +87,7 @@ impl Engine {
 
     /// Tells the engine that another process was found at the address of a peer.
     pub fn replaced(&mut self, now: Now, peer: NodeId) {
-        self.input(now, |Engine { node, .. }| {
-            node.addresses.mark_replaced(&node.view, &node.peers, &mut node.controller, now, peer);
-        });
+        self.input(now, |engine| engine.node.mark_replaced(now, peer));
     }
 
     /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the

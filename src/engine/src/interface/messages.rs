@@ -78,14 +78,7 @@ impl Engine {
             }
             Message::ForwardReply { id, outcome, reply } => self.node.forward_reply(from, id, outcome, reply),
             Message::Publish { number, sharded, channel, payload } => {
-                self.node.pubsub.handle_publish(
-                    &mut self.node.peers,
-                    &mut self.node.queues,
-                    &mut self.node.stats,
-                    from,
-                    number,
-                    &Publication { sharded, channel, payload },
-                );
+                self.node.handle_publish(from, number, &Publication { sharded, channel, payload });
             }
             Message::TopicsPull { asked_us, version, has_gap } => {
                 self.node.handle_topics_pull(from, asked_us, version, has_gap)
@@ -124,7 +117,8 @@ impl Engine {
                 self.node.clock.send_time(&self.node.view, &mut self.node.peers, from, asked_us)
             }
             Message::Time { asked_us, incarnation, wall_ms } => {
-                let asked = self.node.clock.handle_answer(now.mono_us, from, asked_us, incarnation, wall_ms);
+                let asked =
+                    self.node.clock.time.record_time_reply(now.mono_us, from, asked_us, incarnation, wall_ms);
                 self.node.stats.refused.unasked += u64::from(!asked);
             }
             // A node may only send its own join requests and reports, but a member may relay those of other nodes.
@@ -136,21 +130,14 @@ impl Engine {
             {
                 self.node.stats.refused.sender += 1;
             }
-            Message::Returned(returned) => self.node.directories.handle_returned(
-                &self.node.view,
-                &mut self.node.peers,
-                &mut self.node.controller,
-                &mut self.node.queues,
-                from,
-                *returned,
-            ),
+            Message::Returned(returned) => self.node.handle_returned(from, *returned),
             Message::ProposeIncarnation { asked_us, incarnation, agreed: false } => {
                 if self.node.incarnation_proposed(from, asked_us, incarnation) {
                     self.journal().write_promise();
                 }
             }
             Message::ProposeIncarnation { asked_us, incarnation, agreed: true } => {
-                self.node.recovery.record_consent(&self.node.view, from, asked_us, incarnation);
+                self.node.recovery.record_consent(self.node.view.now, from, asked_us, incarnation);
             }
             Message::Store(news) => self.handle_directory_message(from, news),
             Message::Offers { policy, offers } => self.offers_received(from, policy, offers),

@@ -125,7 +125,7 @@ impl Engine {
         for id in LaneSet(std::mem::replace(&mut self.sharing.with_parked, with_parked).0 ^ with_parked.0) {
             self.lanes.lane(id);
         }
-        let time = self.node.clock.time().reader();
+        let time = self.node.clock.time.reader();
         self.lanes.release(|id, lane| lane.gate = Gate { time, has_parked: with_parked.contains(id) });
     }
 
@@ -148,7 +148,7 @@ impl Engine {
             is_monitored: view.reported.commands,
             pause: view.pause,
             no_touch: self.no_touch.clone(),
-            time: self.node.clock.time().reader(),
+            time: self.node.clock.time.reader(),
         }
     }
 }

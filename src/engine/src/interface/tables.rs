@@ -204,7 +204,7 @@ impl Engine {
     /// Abandons the current cluster. The node then looks for a cluster as it does at startup.
     pub(super) fn forget_cluster(&mut self, reason: &str) {
         let nothing = self.node.joining.abandon_cluster(&self.node.view, reason);
-        self.node.clock.leave_cluster();
+        self.node.clock.time.leave();
         self.install_unconditionally(Arc::new(nothing));
         self.lanes.replace_partitions(0);
     }

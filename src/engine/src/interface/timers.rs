@@ -2,7 +2,6 @@
 
 use super::Engine;
 use crate::lane::Survey;
-use crate::node::Output;
 use ringdove_core::time::Now;
 
 impl Engine {
@@ -14,14 +13,7 @@ impl Engine {
         node.tick_recovery(now);
         node.tick_joining(now);
         if !self.lanes.has_busy()
-            && let Some(reason) = node.joining.tick_provisional(
-                &node.view,
-                &node.peers,
-                &mut node.controller,
-                &mut node.queues,
-                node.voting.is_leader(),
-                now,
-            )
+            && let Some(reason) = node.tick_provisional(now)
         {
             self.forget_cluster(reason);
         }
@@ -54,12 +46,8 @@ impl Engine {
         }
         let table = self.node.view.table.clone();
         self.node.peers.retain(now.mono_us, |node| table.members.contains_key(&node));
-        self.node.directories.tick(
-            &self.node.view,
-            &mut self.node.peers,
-            now,
-            self.node.recovery.is_returning(),
-        );
+        let is_returning = self.node.recovery.is_returning();
+        self.node.directories.tick(&self.node.view, &mut self.node.peers, now, is_returning);
     }
 
     /// Repeats this node's requests (to join, to leave, to report and to change voters) until the partition table shows
@@ -67,17 +55,7 @@ impl Engine {
     pub(super) fn tick_membership(&mut self, now: Now) {
         let Engine { node, lanes, .. } = self;
         node.repeat_requests(now);
-        node.departure.track_successors(
-            &node.view,
-            &node.peers,
-            &mut node.controller,
-            node.voting.is_leader(),
-            now,
-        );
-        if node.departure.try_finish(&node.view, &node.peers, &node.membership, &node.controller, lanes, now)
-        {
-            node.queues.emit(Output::Left);
-        }
+        node.tick_departure(lanes, now);
         node.tick_voters(now);
     }
 

@@ -166,11 +166,11 @@ impl<'a> EngineView<'a> {
     }
     /// Returns `reading` with the wall clock replaced by the cluster's time. Unlike `clocks`, this changes no state.
     pub fn cluster_now(&self, reading: Now) -> Now {
-        self.node.clock.cluster_now(reading)
+        self.node.clock.time.read(reading)
     }
     /// True if this node uses a cluster's time instead of the machine's wall clock.
     pub fn has_cluster_time(&self) -> bool {
-        self.node.clock.has_cluster_time()
+        self.node.clock.time.is_settled()
     }
     /// Returns the reason why a peer's build is too old for this cluster, if it is. `level_max` is the newest level
     /// (set of protocol features) that the peer supports, and `incarnation` identifies the peer's cluster. Returns
@@ -352,7 +352,7 @@ impl<'a> EngineView<'a> {
 
     /// The reading of the machine's clocks that corresponds to the cluster's time `now`.
     pub fn machine_time(&self, now: Now) -> Now {
-        Now { wall_ms: now.wall_ms.saturating_add_signed(-self.node.clock.time().ahead_ms(now)), ..now }
+        Now { wall_ms: now.wall_ms.saturating_add_signed(-self.node.clock.time.ahead_ms(now)), ..now }
     }
 
     /// The latest table that any lane uses.

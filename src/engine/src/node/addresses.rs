@@ -1,10 +1,7 @@
 //! Tracks which nodes the driver keeps links to, and which members were replaced by another process at their address.
 
-use super::Output;
 use super::queues::WorkQueues;
-use crate::context::NodeView;
-use crate::controller::Controller;
-use crate::peers::Peers;
+use super::{Node, Output};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -70,37 +67,24 @@ impl Addresses {
         self.replaced.retain(|node| table.members.contains_key(node));
     }
 
-    /// Keeps a link to another node at this address.
-    pub(crate) fn maintain(
-        &mut self,
-        view: &NodeView,
-        queues: &mut WorkQueues,
-        node: NodeId,
-        quic: SocketAddr,
-    ) {
-        if node != view.me && self.maintained.get(&node) != Some(&quic) {
-            self.maintained.insert(node, quic);
+    /// Keeps a link to `node` at this address, unless that node is `me`.
+    pub(crate) fn maintain(&mut self, me: NodeId, queues: &mut WorkQueues, node: NodeId, quic: SocketAddr) {
+        if node != me && self.maintained.insert(node, quic) != Some(quic) {
             queues.emit(Output::Maintain(node, quic));
         }
     }
+}
 
-    /// Records that another process was found at the address of a peer. Returns whether that proves a member's death.
-    pub(crate) fn mark_replaced(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        controller: &mut Controller,
-        now: Now,
-        peer: NodeId,
-    ) -> bool {
-        if !view.table.members.contains_key(&peer) || peers.linked(peer) {
-            return false;
+impl Node {
+    /// Records that another process was found at the address of a peer.
+    pub(crate) fn mark_replaced(&mut self, now: Now, peer: NodeId) {
+        if !self.view.table.members.contains_key(&peer) || self.peers.linked(peer) {
+            return;
         }
-        if self.replaced.insert(peer) {
-            let name = view.table.name_of(peer);
+        if self.addresses.replaced.insert(peer) {
+            let name = self.view.table.name_of(peer);
             tracing::info!(%peer, name, "another process answers at this member's address: its own process has ended");
         }
-        controller.replaced(now, peer);
-        true
+        self.controller.replaced(now, peer);
     }
 }

@@ -380,7 +380,7 @@ impl CatalogClient {
         for (request_id, ..) in
             self.queries.extract_if(.., |(_, deadline_us, _)| view.is_overdue(*deadline_us))
         {
-            queues.complete_error(request_id, UNAVAILABLE);
+            queues.complete(request_id, UNAVAILABLE.into());
         }
         let is_overdue = |waiter: &Waiter| view.is_overdue(waiter.deadline_us);
         for waiter in self.queued.drain(..self.queued.iter().take_while(|waiter| is_overdue(waiter)).count())

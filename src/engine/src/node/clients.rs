@@ -101,10 +101,9 @@ impl Clients {
 
     /// Notes that the scripts of a command read keys that will remain unknown.
     pub(crate) fn miss_reads(&mut self, connection: ConnectionId, number: u64) {
-        self.tracking
-            .scripts_mut((connection, number))
-            .into_iter()
-            .for_each(|script| script.is_incomplete = true);
+        if let Some(script) = self.tracking.scripts_mut((connection, number)) {
+            script.is_incomplete = true;
+        }
     }
 
     /// Notes that an operation with scripts is forwarded, so that the report of their keys may get lost.
@@ -133,20 +132,13 @@ impl Node {
                     clients.tracking.invalidate(*partition, key, writer);
                 }
                 Activity::Committed { partition, key, writer } => {
-                    clients.tracking.invalidate_except(
-                        *partition,
-                        key,
-                        (writer.node == view.me).then_some(writer.connection),
-                    );
+                    let exempt = (writer.node == view.me).then_some(writer.connection);
+                    clients.tracking.invalidate_except(*partition, key, exempt);
                 }
                 Activity::Read { partition, epoch, keys, by } => match (local_command(*by), keys) {
                     (Some(command), Some(keys)) => {
-                        clients.tracking.track_reported(
-                            command,
-                            *partition,
-                            *epoch,
-                            keys.iter().map(|key| &**key),
-                        );
+                        let keys = keys.iter().map(|key| &**key);
+                        clients.tracking.track_reported(command, *partition, *epoch, keys);
                     }
                     (Some((connection, number)), None) => clients.miss_reads(connection, number),
                     (None, _) => {}

@@ -2,7 +2,6 @@
 //! read leases after a clock has stood still.
 
 use super::Node;
-use super::queues::WorkQueues;
 use super::view::SharedView;
 use crate::context::NodeView;
 use crate::message::Message;
@@ -20,7 +19,7 @@ const LOGGED_MS_MIN: u64 = 250;
 
 /// The cluster's time, and the exchange of messages that keeps it in step with the other members.
 pub(crate) struct ClockSync {
-    time: ClusterTime,
+    pub(crate) time: ClusterTime,
     /// The node that the periodic comparison last asked for its time.
     last_asked: NodeId,
     /// When the periodic comparison last ran.
@@ -30,43 +29,6 @@ pub(crate) struct ClockSync {
 impl ClockSync {
     pub(crate) fn new(me: NodeId) -> ClockSync {
         ClockSync { time: ClusterTime::default(), last_asked: me, last_asked_us: 0 }
-    }
-
-    pub(crate) fn time(&self) -> &ClusterTime {
-        &self.time
-    }
-
-    /// Records the time that `from` has sent. Returns false if this node has not asked for it.
-    pub(crate) fn handle_answer(
-        &mut self,
-        now_us: u64,
-        from: NodeId,
-        asked_us: u64,
-        incarnation: Incarnation,
-        wall_ms: u64,
-    ) -> bool {
-        self.time.record_time_reply(now_us, from, asked_us, incarnation, wall_ms)
-    }
-
-    /// Forgets the time of a peer whose link was lost.
-    pub(crate) fn forget(&mut self, peer: NodeId) {
-        self.time.forget(peer);
-    }
-
-    /// Records that this node has left the cluster whose time it was using.
-    pub(crate) fn leave_cluster(&mut self) {
-        self.time.leave();
-    }
-
-    /// Continues the time that was stored in the data directory.
-    pub(crate) fn resume(&mut self, now: Now, incarnation: Incarnation, ahead_ms: i64, latest_ms: u64) {
-        self.time.resume(now, incarnation, ahead_ms, latest_ms);
-    }
-
-    /// Adopts the time that members of the cluster `incarnation` have reported. Returns false if no member has reported
-    /// it recently.
-    pub(crate) fn try_join(&mut self, now: Now, incarnation: Incarnation) -> bool {
-        self.time.join(now, incarnation)
     }
 
     /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the
@@ -92,32 +54,6 @@ impl ClockSync {
         now
     }
 
-    /// A reading of the machine's clocks with the cluster's time in place of its wall clock. Changes nothing.
-    pub(crate) fn cluster_now(&self, reading: Now) -> Now {
-        self.time.read(reading)
-    }
-
-    /// Whether this node has adopted a cluster's time, instead of using the machine's wall clock.
-    pub(crate) fn has_cluster_time(&self) -> bool {
-        self.time.is_settled()
-    }
-
-    /// Records the contents of a peer's hello. See [`Engine::greeted`](crate::interface::Engine::greeted).
-    pub(crate) fn handle_hello(
-        &mut self,
-        peers: &mut Peers,
-        now: Now,
-        peer: NodeId,
-        level: Level,
-        incarnation: Incarnation,
-        wall_ms: u64,
-    ) {
-        peers.builds.met(peer, level);
-        if peers.level(peer) < Level::TIME && wall_ms != 0 {
-            self.time.greeted(now, peer, incarnation, wall_ms);
-        }
-    }
-
     /// Asks `node` for its time, if its build supports that request.
     pub(crate) fn request_time(&mut self, view: &NodeView, peers: &mut Peers, node: NodeId) {
         let now_us = view.now.mono_us;
@@ -140,34 +76,6 @@ impl ClockSync {
             view,
             "this machine's wall clock differs from those of most nodes; the new cluster uses their time",
         );
-    }
-
-    /// Adopts the time of the cluster `incarnation`. Returns false if that time is not known yet. In that case, `from`
-    /// is asked for its time and its partition table, provided that it is linked.
-    fn adopt(
-        &mut self,
-        view: &mut SharedView,
-        peers: &mut Peers,
-        queues: &mut WorkQueues,
-        from: Option<NodeId>,
-        incarnation: Incarnation,
-    ) -> bool {
-        let now = view.now;
-        if !self.time.join(now, incarnation) {
-            // Without a link to the sender, neither its protocol level nor its time is known.
-            let Some(from) = from.filter(|&from| peers.linked(from)) else { return false };
-            if peers.level(from) >= Level::TIME {
-                self.request_time(view, peers, from);
-                queues.pull_table(from);
-                return false;
-            }
-            self.time.join_from_hello(now, from, incarnation);
-        }
-        self.switch_time(
-            view,
-            "this machine's wall clock differs from the cluster's time; entries expire by the cluster's time",
-        );
-        true
     }
 
     /// Updates the current time after a switch to a cluster's time, and logs `what` if the wall clock differs much.
@@ -222,9 +130,32 @@ impl Node {
             && mine.incarnation != table.incarnation
             && mine.requires_majority()
             && table.carried_by != Some(self.view.me);
-        if !is_renewed && (!enters || self.clock.time().is_of(table.incarnation)) {
+        if !is_renewed && (!enters || self.clock.time.is_of(table.incarnation)) {
             return true;
         }
-        self.clock.adopt(&mut self.view, &mut self.peers, &mut self.queues, from, table.incarnation)
+        let Node { view, peers, queues, clock, .. } = self;
+        if !clock.time.join(view.now, table.incarnation) {
+            // Without a link to the sender, neither its protocol level nor its time is known.
+            let Some(from) = from.filter(|&from| peers.linked(from)) else { return false };
+            if peers.level(from) >= Level::TIME {
+                clock.request_time(view, peers, from);
+                queues.pull_table(from);
+                return false;
+            }
+            clock.time.join_from_hello(view.now, from, table.incarnation);
+        }
+        clock.switch_time(
+            view,
+            "this machine's wall clock differs from the cluster's time; entries expire by the cluster's time",
+        );
+        true
+    }
+
+    /// Records the contents of a peer's hello. See [`Engine::greeted`](crate::interface::Engine::greeted).
+    pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
+        self.peers.builds.met(peer, level);
+        if self.peers.level(peer) < Level::TIME && wall_ms != 0 {
+            self.clock.time.greeted(now, peer, incarnation, wall_ms);
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Removes this node from its cluster gracefully. If the node holds the only replica of some keys, it first waits for
 //! another node to take them over, provided that one can be expected.
 
-use super::Node;
+use super::{Node, Output};
 use crate::context::NodeView;
 use crate::controller::Controller;
 use crate::lane::Lanes;
@@ -94,81 +94,6 @@ impl Departure {
         self.stage == Stage::Leaving
     }
 
-    /// Records whether the cluster has other members. On the Raft leader, also tells the controller whether to expect a
-    /// node that can take over the data of leaving members.
-    pub(crate) fn track_successors(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        controller: &mut Controller,
-        is_leader: bool,
-        now: Now,
-    ) {
-        let table = &view.table;
-        if table.members.len() > 1 {
-            self.had_peers_us = Some(now.mono_us);
-        }
-        if is_leader {
-            let expects = match table.successors().next() {
-                // The controller must expect a new node to take over the data before the last member is marked as
-                // leaving, because one Raft entry may mark all members at once.
-                Some(_) => {
-                    self.no_successor_since_us = None;
-                    self.may_be_replaced(view, peers, now)
-                }
-                None => {
-                    let since_us = *self.no_successor_since_us.get_or_insert(now.mono_us);
-                    let may_have_keys =
-                        now.mono_us < since_us + KEY_COUNT_AGE_US || cluster_has_keys(view, peers);
-                    self.expects_successors(view, peers, now, may_have_keys)
-                }
-            };
-            controller.expect_successors(expects);
-        }
-    }
-
-    /// Completes the departure if there is no other node to wait for. Returns true if the node has left in this call.
-    pub(crate) fn try_finish(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        membership: &Membership,
-        controller: &Controller,
-        lanes: &Lanes,
-        now: Now,
-    ) -> bool {
-        if !self.is_leaving() {
-            return false;
-        }
-        let (me, table) = (view.me, &view.table);
-        let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
-        self.also_leaving.extend(leavers.map(|member| member.node));
-        let reached = || {
-            let is_reached = |node: NodeId| membership.is_alive(node) || peers.linked(node);
-            table.members.values().filter(move |member| member.node != me && is_reached(member.node))
-        };
-        // If this node ended before the table records that it leaves, the other members would wait for its return.
-        let is_expected = table.members.get(&me).is_some_and(|member| member.status == MemberStatus::Up);
-        let has_time = now.mono_us < self.began_us + ANNOUNCE_US;
-        if is_expected && has_time && reached().next().is_some() {
-            return false;
-        }
-        // Only reachable members can take partitions over. An unreachable member may have ended before it could report
-        // that it was leaving too.
-        let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
-        // This node was never admitted, or has missed its removal: no other node waits for it.
-        let is_unlisted = !table.members.contains_key(&me);
-        if !is_unlisted && !alone {
-            return false;
-        }
-        let data = unreplicated(view, peers, membership, lanes);
-        let is_done = !self.waits_for_successors(view, peers, controller, now, data);
-        if is_done {
-            self.stage = Stage::Left;
-        }
-        is_done
-    }
-
     /// When all members are leaving, decides whether to keep waiting for a new node that could take over their data.
     /// The wait helps when a deployment stops all old nodes shortly before it starts the new ones.
     fn expects_successors(&mut self, view: &NodeView, peers: &Peers, now: Now, has_keys: bool) -> bool {
@@ -195,15 +120,12 @@ impl Departure {
         view: &NodeView,
         peers: &Peers,
         controller: &Controller,
-        now: Now,
         only: UnreplicatedData,
     ) -> bool {
-        let me = view.me;
-        let successors = view
-            .table
-            .successors()
-            .any(|member| member.node != me && !self.also_leaving.contains(&member.node));
-        let successors = successors || self.expects_successors(view, peers, now, only.keys > 0);
+        let (me, now) = (view.me, view.now);
+        let stays = |node: NodeId| node != me && !self.also_leaving.contains(&node);
+        let successors = view.table.successors().any(|member| stays(member.node))
+            || self.expects_successors(view, peers, now, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
         // all the data without knowing that yet.
         let decides = controller.voters() == [me];
@@ -243,6 +165,68 @@ impl Node {
     /// The number of partitions that still have a replica on this node. Shows the progress of leaving.
     pub fn held(&self) -> usize {
         self.view.table.partitions.iter().filter(|assignment| assignment.holds(self.view.me)).count()
+    }
+
+    /// Records whether the cluster has other members. On the Raft leader, also tells the controller whether to expect a
+    /// node that can take over the data of leaving members.
+    fn track_successors(&mut self, now: Now) {
+        let Node { view, peers, departure, .. } = self;
+        let table = &view.table;
+        if table.members.len() > 1 {
+            departure.had_peers_us = Some(now.mono_us);
+        }
+        if self.voting.is_leader() {
+            let expects = match table.successors().next() {
+                // The controller must expect a new node to take over the data before the last member is marked as
+                // leaving, because one Raft entry may mark all members at once.
+                Some(_) => {
+                    departure.no_successor_since_us = None;
+                    departure.may_be_replaced(view, peers, now)
+                }
+                None => {
+                    let since_us = *departure.no_successor_since_us.get_or_insert(now.mono_us);
+                    let may_have_keys =
+                        now.mono_us < since_us + KEY_COUNT_AGE_US || cluster_has_keys(view, peers);
+                    departure.expects_successors(view, peers, now, may_have_keys)
+                }
+            };
+            self.controller.expect_successors(expects);
+        }
+    }
+
+    /// Watches for successors, and completes this node's departure if there is no other node to wait for.
+    pub(crate) fn tick_departure(&mut self, lanes: &Lanes, now: Now) {
+        self.track_successors(now);
+        let Node { view, peers, membership, controller, departure, queues, .. } = self;
+        if !departure.is_leaving() {
+            return;
+        }
+        let (me, table) = (view.me, &view.table);
+        let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
+        departure.also_leaving.extend(leavers.map(|member| member.node));
+        let reached = || {
+            let is_reached = |node: NodeId| membership.is_alive(node) || peers.linked(node);
+            table.members.values().filter(move |member| member.node != me && is_reached(member.node))
+        };
+        // If this node ended before the table records that it leaves, the other members would wait for its return.
+        let is_expected = table.members.get(&me).is_some_and(|member| member.status == MemberStatus::Up);
+        let has_time = now.mono_us < departure.began_us + ANNOUNCE_US;
+        if is_expected && has_time && reached().next().is_some() {
+            return;
+        }
+        // Only reachable members can take partitions over. An unreachable member may have ended before it could report
+        // that it was leaving too.
+        let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
+        // This node was never admitted, or has missed its removal: no other node waits for it.
+        let is_unlisted = !table.members.contains_key(&me);
+        if !is_unlisted && !alone {
+            return;
+        }
+        let data = unreplicated(view, peers, membership, lanes);
+        if !departure.waits_for_successors(view, peers, controller, data) {
+            departure.stage = Stage::Left;
+            queues.emit(Output::Left);
+        }
     }
 }
 

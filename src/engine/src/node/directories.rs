@@ -8,9 +8,7 @@
 
 use super::addresses::Addresses;
 use super::availability::linked_peers;
-use super::queues::WorkQueues;
 use super::succession::Log;
-use super::view::SharedView;
 use super::{Marks, Node, Output, send_build};
 use crate::context::NodeView;
 use crate::controller::Controller;
@@ -40,7 +38,7 @@ pub(crate) const SUPERSEDED: &str =
 #[derive(Debug, Default)]
 pub(crate) struct Directories {
     /// The journal progress of the directories, by which stale ones are detected.
-    marks: Marks,
+    pub(super) marks: Marks,
     own: Option<(Returned, Store)>,
     /// The processes that used this node's directory before. Set when the directory turns out to be stale, and these
     /// ids are no longer announced.
@@ -153,11 +151,6 @@ impl Directories {
         is_later
     }
 
-    /// The journal progress of this node and its peers.
-    pub(crate) fn marks(&self) -> &Marks {
-        &self.marks
-    }
-
     pub(crate) fn marks_mut(&mut self) -> &mut Marks {
         &mut self.marks
     }
@@ -171,41 +164,6 @@ impl Directories {
     /// Remembers the earlier processes of this node's stale directory, before they are removed from its announcement.
     pub(crate) fn disown_processes(&mut self) {
         self.disowned = self.processes().to_vec();
-    }
-
-    /// Sets the announcement of this node's directory, and sends it to all linked peers.
-    pub(super) fn set_own(
-        &mut self,
-        view: &mut SharedView,
-        peers: &mut Peers,
-        controller: &mut Controller,
-        returned: Returned,
-        store: Store,
-    ) {
-        let (now, me) = (view.now, view.me);
-        view.edit().processes = returned.processes.as_slice().into();
-
-        controller.keeps_data(me);
-        controller.keeps_store(now, me, store.voter);
-        controller.returned(now, me, &returned.processes, returned.is_whole);
-        self.own = Some((returned, store));
-        linked_peers(peers).into_iter().for_each(|node| self.announce(peers, node));
-    }
-
-    /// Applies `change` to the announcement of this node's directory, and sends the announcement again if the change
-    /// had an effect. Does nothing on a node without a directory.
-    pub(super) fn update_own(
-        &mut self,
-        view: &mut SharedView,
-        peers: &mut Peers,
-        controller: &mut Controller,
-        change: impl FnOnce(&mut Returned, &mut Store),
-    ) {
-        let Some((mut returned, mut store)) = self.own.clone() else { return };
-        change(&mut returned, &mut store);
-        if self.own.as_ref().is_some_and(|own| (&own.0, &own.1) != (&returned, &store)) {
-            self.set_own(view, peers, controller, returned, store);
-        }
     }
 
     /// Announces this node's directory to a peer, and records that the peer's answer is outstanding.
@@ -257,35 +215,6 @@ impl Directories {
                 self.send_announcement(peers, node);
                 send_build(view, peers, node);
             }
-        }
-    }
-
-    /// Handles a peer's list of the earlier processes that have used its directory.
-    pub(crate) fn handle_returned(
-        &mut self,
-        view: &NodeView,
-        peers: &mut Peers,
-        controller: &mut Controller,
-        queues: &mut WorkQueues,
-        from: NodeId,
-        returned: Returned,
-    ) {
-        let now = view.now;
-        tracing::debug!(%from, ?returned, "a node has a data directory");
-        let other = self.others.entry(from).or_default();
-        let before = std::mem::replace(&mut other.returned, returned.clone());
-        other.is_late = false;
-        for withdrawn in before.processes.into_iter().filter(|node| !returned.processes.contains(node)) {
-            peers.returns(withdrawn, Returns::Never);
-        }
-        let returns = Returns::As { node: from, at_us: now.mono_us };
-        returned.processes.iter().for_each(|&ended| peers.returns(ended, returns));
-        peers.returns(from, Returns::Perhaps);
-        handle_address_reuse(view, peers, controller, from, &returned);
-        controller.keeps_data(from);
-        controller.returned(now, from, &returned.processes, returned.is_whole);
-        if self.is_clone_of(view, peers, from, &returned) {
-            queues.emit(Output::Twin(from));
         }
     }
 
@@ -496,46 +425,6 @@ impl Directories {
     }
 }
 
-/// Decides what became of the directories of the nodes that previously had the address of `from`. If `from` has moved
-/// there from another address, those directories may return elsewhere. Otherwise they count as lost. `own` is the
-/// announcement of `from`.
-fn handle_address_reuse(
-    view: &NodeView,
-    peers: &mut Peers,
-    controller: &mut Controller,
-    from: NodeId,
-    own: &Returned,
-) {
-    let Some(quic) = peers.get(from).and_then(|peer| peer.quic) else { return };
-    if own.had_other_address {
-        // Exclude `from` too, because it repeats its announcement after it has become a member.
-        let processes = [&own.processes[..], &[from]].concat();
-        return displace(view, controller, quic, &processes, &view.table.clone());
-    }
-    let was_there = |&(node, peer): &(NodeId, &Peer)| {
-        node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
-    };
-    let lost = peers.iter().filter(was_there).map(|(node, _)| node);
-    for node in lost.collect::<Vec<_>>() {
-        peers.returns(node, Returns::Never);
-    }
-}
-
-/// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
-/// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
-pub(super) fn displace(
-    view: &NodeView,
-    controller: &mut Controller,
-    quic: SocketAddr,
-    own: &[NodeId],
-    table: &Table,
-) {
-    let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
-    for member in table.members.values().filter(was_there) {
-        controller.displaced(view.now, member.node);
-    }
-}
-
 impl Node {
     /// The time until which primaries may still serve reads under leases that this node granted before its restart.
     pub(crate) fn earlier_leases_end_us(&self) -> u64 {
@@ -589,10 +478,8 @@ impl Node {
             is_listed(peer_ancestry.ancestry.voter()) && !present.contains(&peer_ancestry.ancestry.voter())
         };
         for peer_ancestry in self.directories.marks.peer_ancestries().filter(is_absent).take(WITNESSED_MAX) {
-            self.peers.send_control(
-                to,
-                &Message::Store(DirectoryMessage::Witnessed(Box::new(peer_ancestry.clone()))),
-            );
+            let witnessed = DirectoryMessage::Witnessed(Box::new(peer_ancestry.clone()));
+            self.peers.send_control(to, &Message::Store(witnessed));
         }
     }
 
@@ -607,6 +494,77 @@ impl Node {
             && self.directories.marks.is_superseded_by(peer_ancestry, is_member)
         {
             self.give_way_to_fork();
+        }
+    }
+
+    /// Sets the announcement of this node's directory, and sends it to all linked peers.
+    pub(super) fn set_directory(&mut self, returned: Returned, store: Store) {
+        let Node { view, peers, controller, directories, .. } = self;
+        let (now, me) = (view.now, view.me);
+        view.edit().processes = returned.processes.as_slice().into();
+        controller.keeps_data(me);
+        controller.keeps_store(now, me, store.voter);
+        controller.returned(now, me, &returned.processes, returned.is_whole);
+        directories.own = Some((returned, store));
+        linked_peers(peers).into_iter().for_each(|node| directories.announce(peers, node));
+    }
+
+    /// Applies `change` to the announcement of this node's directory, and sends the announcement again if the change
+    /// had an effect. Does nothing on a node without a directory.
+    pub(super) fn update_directory(&mut self, change: impl FnOnce(&mut Returned, &mut Store)) {
+        let Some((mut returned, mut store)) = self.directories.own.clone() else { return };
+        change(&mut returned, &mut store);
+        if self.directories.own.as_ref().is_some_and(|own| (&own.0, &own.1) != (&returned, &store)) {
+            self.set_directory(returned, store);
+        }
+    }
+
+    /// Handles a peer's list of the earlier processes that have used its directory.
+    pub(crate) fn handle_returned(&mut self, from: NodeId, returned: Returned) {
+        let (now, peers) = (self.view.now, &mut self.peers);
+        tracing::debug!(%from, ?returned, "a node has a data directory");
+        let other = self.directories.others.entry(from).or_default();
+        let before = std::mem::replace(&mut other.returned, returned.clone());
+        other.is_late = false;
+        for withdrawn in before.processes.into_iter().filter(|node| !returned.processes.contains(node)) {
+            peers.returns(withdrawn, Returns::Never);
+        }
+        let returns = Returns::As { node: from, at_us: now.mono_us };
+        returned.processes.iter().for_each(|&ended| peers.returns(ended, returns));
+        peers.returns(from, Returns::Perhaps);
+        self.handle_address_reuse(from, &returned);
+        self.controller.keeps_data(from);
+        self.controller.returned(now, from, &returned.processes, returned.is_whole);
+        if self.directories.is_clone_of(&self.view, &self.peers, from, &returned) {
+            self.queues.emit(Output::Twin(from));
+        }
+    }
+
+    /// Decides what became of the directories of the nodes that previously had the address of `from`. If `from` has
+    /// moved there from another address, those directories may return elsewhere. Otherwise they count as lost. `own` is
+    /// the announcement of `from`.
+    fn handle_address_reuse(&mut self, from: NodeId, own: &Returned) {
+        let Some(quic) = self.peers.get(from).and_then(|peer| peer.quic) else { return };
+        if own.had_other_address {
+            // Exclude `from` too, because it repeats its announcement after it has become a member.
+            let processes = [&own.processes[..], &[from]].concat();
+            return self.displace(quic, &processes, &self.view.table.clone());
+        }
+        let was_there = |&(node, peer): &(NodeId, &Peer)| {
+            node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
+        };
+        let lost = self.peers.iter().filter(was_there).map(|(node, _)| node);
+        for node in lost.collect::<Vec<_>>() {
+            self.peers.returns(node, Returns::Never);
+        }
+    }
+
+    /// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
+    /// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
+    pub(super) fn displace(&mut self, quic: SocketAddr, own: &[NodeId], table: &Table) {
+        let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
+        for member in table.members.values().filter(was_there) {
+            self.controller.displaced(self.view.now, member.node);
         }
     }
 }

@@ -8,13 +8,10 @@
 //! A cluster is identified by its *incarnation*, where 0 means no cluster. The node that forms a cluster is its
 //! *founder*.
 
-use super::addresses::Addresses;
 use super::directories::Directories;
-use super::queues::WorkQueues;
 use super::recovery::Recovery;
 use super::{Node, Output};
 use crate::context::NodeView;
-use crate::controller::Controller;
 use crate::message::{DirectoryMessage, Message};
 use crate::node::bootstrap::{Answer, BootstrapStep, Forming, Reason, SeedAnswers};
 use crate::peers::Peers;
@@ -225,15 +222,11 @@ impl Joining {
         let found: BTreeSet<SocketAddr> = seeds.found.iter().map(|&(addr, _)| addr).collect();
         let names_others = !found.is_empty() || seeds.unresolved > 0;
         self.seeds = names_others.then_some(found);
-        for &(_, dialled) in &seeds.found {
-            if let DialResult::Linked(node) = dialled {
-                self.seed_nodes.insert(node);
-            }
-        }
         let mut others: BTreeMap<SocketAddr, Answer> = BTreeMap::new();
         for &(addr, dialled) in &seeds.found {
             match dialled {
                 DialResult::Linked(node) => {
+                    self.seed_nodes.insert(node);
                     // Identify the node by its advertised address, whichever address the seed resolves to.
                     let known = peers.get(node).and_then(|peer| peer.quic);
                     others.insert(known.unwrap_or(addr), answer_of(peers, directories, node));
@@ -247,11 +240,8 @@ impl Joining {
         // others a moment later.
         if seeds.alone || seeds.expected.is_some() {
             let linked = peers.iter().filter(|(_, peer)| peer.linked);
-            let met: Vec<(SocketAddr, NodeId)> =
-                linked.filter_map(|(node, peer)| Some((peer.quic?, node))).collect();
-            for (addr, node) in met {
-                let answer = answer_of(peers, directories, node);
-                others.entry(addr).or_insert(answer);
+            for (addr, node) in linked.filter_map(|(node, peer)| Some((peer.quic?, node))) {
+                others.entry(addr).or_insert(answer_of(peers, directories, node));
             }
         }
         others.remove(&own);
@@ -283,20 +273,12 @@ impl Joining {
     }
 
     /// Records that this node forms a new cluster, which serves once `needed` nodes have answered.
-    fn begin_forming(
-        &mut self,
-        view: &NodeView,
-        controller: &mut Controller,
-        now: Now,
-        incarnation: Incarnation,
-        needed: usize,
-    ) {
+    fn begin_forming(&mut self, view: &NodeView, incarnation: Incarnation, needed: usize) {
         self.record_founding(view, incarnation);
         self.needed = needed;
-        controller.hold_back(needed > 1);
         // A cluster that is written to disk is never abandoned.
         let is_final = needed > 1 || view.config.keeps_journal;
-        self.alone_until_us = if is_final { 0 } else { now.mono_us + PROVISIONAL_US };
+        self.alone_until_us = if is_final { 0 } else { view.now.mono_us + PROVISIONAL_US };
     }
 
     /// Records that this node is forming the cluster of `incarnation`.
@@ -339,136 +321,10 @@ impl Joining {
             .is_some_and(|(recently_left, until_us)| recently_left == incarnation && now_us < until_us)
     }
 
-    /// Chooses the cluster to send the next join request to. Prefers a different cluster than `last`, and then the one
-    /// with the most linked nodes.
-    fn choose_cluster(
-        &self,
-        view: &NodeView,
-        peers: &Peers,
-        directories: &Directories,
-        recovery: &Recovery,
-        last: Option<Incarnation>,
-    ) -> Option<Incarnation> {
-        let mut sizes: BTreeMap<Incarnation, usize> = BTreeMap::new();
-        for (_, stated) in
-            directories.linked_members(peers).filter(|&(_, stated)| !self.has_recently_left(view, stated))
-        {
-            *sizes.entry(stated).or_default() += 1;
-        }
-        let is_last = |incarnation: Incarnation| last.is_some_and(|last| last.same_lineage(incarnation));
-        let confirmed =
-            sizes.into_iter().filter(|&(incarnation, _)| self.may_join(peers, recovery, incarnation));
-        let chosen = confirmed.max_by_key(|&(incarnation, size)| (!is_last(incarnation), size, incarnation));
-        chosen.map(|(incarnation, _)| incarnation)
-    }
-
-    /// Returns the cluster to send a join request to, if a request is due, and records that the cluster was asked.
-    fn next_request(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        directories: &Directories,
-        recovery: &Recovery,
-        queues: &mut WorkQueues,
-        now: Now,
-    ) -> Option<Incarnation> {
-        let now_us = now.mono_us;
-        if now_us < self.last_join_us.saturating_add(JOIN_REPEAT_US) && self.last_join_us != 0 {
-            return None;
-        }
-        let asked = self.asked;
-        let still = asked.filter(|&(asked, until_us)| {
-            now_us < until_us && !directories.linked_in(peers, asked).is_empty()
-        });
-        let asked = match still {
-            Some(asked) => asked,
-            None => {
-                match self.choose_cluster(view, peers, directories, recovery, asked.map(|(asked, _)| asked)) {
-                    Some(chosen) if self.should_delay_request(peers, directories, queues, now, chosen) => {
-                        return None;
-                    }
-                    Some(chosen) => (chosen, now_us + JOIN_TIMEOUT_US),
-                    None => {
-                        self.asked = None;
-                        return None;
-                    }
-                }
-            }
-        };
-        self.delayed_since_us = None;
-        self.asked = Some(asked);
-        self.last_join_us = now_us;
-        Some(asked.0)
-    }
-
-    /// Whether to delay the join request to the cluster `chosen`, because it has a single node while other linked nodes
-    /// are in a different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
-    fn should_delay_request(
-        &mut self,
-        peers: &Peers,
-        directories: &Directories,
-        queues: &mut WorkQueues,
-        now: Now,
-        chosen: Incarnation,
-    ) -> bool {
-        if directories.linked_members(peers).all(|(_, stated)| stated.same_lineage(chosen)) {
-            return false;
-        }
-        for node in directories.linked_in(peers, chosen) {
-            queues.pull_table(node);
-        }
-        let since_us = *self.delayed_since_us.get_or_insert(now.mono_us);
-        let is_lone = self.seen.get(&chosen).is_none_or(|seen| seen.is_lone);
-        is_lone && now.mono_us < since_us + REQUEST_DELAY_US
-    }
-
     /// The incarnation and table version that this node has seen of another node's cluster.
     pub(crate) fn known_table_of(&self, peers: &Peers, of: NodeId) -> (Incarnation, TableVersion) {
         let stated = peers.get(of).and_then(|peer| peer.stated).unwrap_or_default();
         self.seen.get(&stated).map_or_else(Default::default, |seen| (stated, seen.version))
-    }
-
-    /// Handles a partition table that arrives while this node has no cluster. Returns whether to install the table.
-    pub(crate) fn accept_first_table(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        recovery: &Recovery,
-        addresses: &mut Addresses,
-        queues: &mut WorkQueues,
-        table: &Table,
-    ) -> bool {
-        if self.has_recently_left(view, table.incarnation)
-            || !self.may_join(peers, recovery, table.incarnation)
-        {
-            return false;
-        }
-        let (now_us, incarnation) = (view.now.mono_us, table.incarnation);
-        let asked = self.asked.filter(|&(_, until_us)| now_us < until_us);
-        if asked.is_some_and(|(asked, _)| !asked.same_lineage(incarnation)) {
-            return false;
-        }
-        if table.members.contains_key(&view.me) {
-            return recovery.accepts(table);
-        }
-        let seen = KnownCluster {
-            version: table.version,
-            is_lone: table.has_begun() && table.members.len() == 1,
-            has_begun: table.has_begun(),
-            level: table.level,
-        };
-        if self.seen.len() >= SEEN_MAX {
-            self.seen.clear();
-        }
-        self.seen.insert(incarnation, seen);
-        // Connect now, because the members start to send data as soon as their table lists this node.
-        for member in table.members.values().filter(|member| member.status != MemberStatus::Down) {
-            addresses.maintain(view, queues, member.node, member.quic);
-        }
-        if asked.is_none() {
-            self.last_join_us = 0;
-        }
-        false
     }
 
     /// Whether this node would abandon its cluster for another one. That is so if the cluster doesn't serve yet, or if
@@ -547,73 +403,6 @@ impl Joining {
         (!self.has_begun).then_some(Reason::Nodes { answered, needed })
     }
 
-    /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
-    /// for leaving it.
-    pub(crate) fn tick_provisional(
-        &mut self,
-        view: &NodeView,
-        peers: &Peers,
-        controller: &mut Controller,
-        queues: &mut WorkQueues,
-        is_leader: bool,
-        now: Now,
-    ) -> Option<&'static str> {
-        let table = view.table.clone();
-        if table.incarnation.0 == 0 {
-            return None;
-        }
-        let me = view.me;
-        let is_young = now.mono_us < self.entered_us + YOUNG_US;
-        if self.alone_until_us > 0
-            && ((self.answering(view, peers) > 1 && !is_young) || now.mono_us >= self.alone_until_us)
-        {
-            self.alone_until_us = 0;
-            queues.emit(Output::TableChanged);
-        }
-        if self.has_begun {
-            // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
-            let switched = |node: NodeId| {
-                let peer = peers.get(node);
-                has_left_cluster(view, peers, node)
-                    && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
-            };
-            if is_young && table.members.len() == 2 && self.lone_founder.is_some_and(switched) {
-                return Some("the founder of the cluster has joined another cluster");
-            }
-            return None;
-        }
-        if is_leader {
-            let lately_us = now.mono_us.saturating_sub(view.config.peers.lease_us);
-            let answers =
-                |node: NodeId| self.has_answered(view, peers, node) && peers.answered_us(node) >= lately_us;
-            let answering = 1 + table.members.keys().filter(|&&node| answers(node)).count();
-            if answering >= self.needed && controller.holds_back() {
-                tracing::info!(nodes = answering, "enough nodes have joined; the cluster begins to serve");
-                controller.hold_back(false);
-                controller.tick(now);
-            }
-            return None;
-        }
-        if self.has_founded(table.incarnation) {
-            // This node formed the cluster, and is not the Raft leader yet.
-            return None;
-        }
-        // Only the founder can start the cluster serving, so leave if the founder is gone.
-        let founder = peers.leader;
-        let has_switched = |node: NodeId| {
-            peers.get(node).is_some_and(|peer| {
-                peer.linked && peer.stated.is_some_and(|stated| !stated.same_lineage(table.incarnation))
-            })
-        };
-        let founder_switched = match founder {
-            Some(founder) => has_switched(founder),
-            None => table.members.keys().all(|&node| node == me || has_switched(node)),
-        };
-        let heard_us = founder.map_or(0, |founder| peers.answered_us(founder)).max(self.entered_us);
-        let is_over = founder_switched || now.mono_us >= heard_us + FOUNDER_SILENCE_US;
-        is_over.then_some("the founder left before the cluster began to serve")
-    }
-
     /// Abandons the current cluster, so that this node looks for a cluster as it does at startup. Returns the empty
     /// partition table of a node without a cluster.
     pub(crate) fn abandon_cluster(&mut self, view: &NodeView, reason: &str) -> Table {
@@ -673,18 +462,12 @@ impl Node {
             }
             return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
-
-        let step = self.joining.evaluate_seeds(
-            &self.view,
-            &self.peers,
-            &self.directories,
-            self.process.member().quic,
-            seeds,
-        );
+        let own: SocketAddr = self.process.member().quic;
+        let step = self.joining.evaluate_seeds(&self.view, &self.peers, &self.directories, own, seeds);
         if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
-            && !self.clock.time().awaits_answers(now.mono_us)
+            && !self.clock.time.awaits_answers(now.mono_us)
             && self.view.table.incarnation.0 == 0
             && self.joining.may_form(now)
             && self.catalog.accepts_level(self.first_level())
@@ -703,7 +486,8 @@ impl Node {
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.view.set_now(now);
         self.clock.start_cluster(&mut self.view, incarnation);
-        self.joining.begin_forming(&self.view, &mut self.controller, now, incarnation, needed);
+        self.joining.begin_forming(&self.view, incarnation, needed);
+        self.controller.hold_back(needed > 1);
         let mut table = Table::new(incarnation, settings);
         table.apply(&[TableChange::PutMember(self.process.member().clone())]);
         table.level = self.first_level();
@@ -716,16 +500,7 @@ impl Node {
         if self.view.table.incarnation.0 != 0 || self.departure.is_requested() || !self.recovery.may_join() {
             return;
         }
-        let Some(cluster) = self.joining.next_request(
-            &self.view,
-            &self.peers,
-            &self.directories,
-            &self.recovery,
-            &mut self.queues,
-            now,
-        ) else {
-            return;
-        };
+        let Some(cluster) = self.next_join_request(now) else { return };
         let members = self.directories.linked_in(&self.peers, cluster);
         let join = Message::Join { member: Box::new(self.process.member().clone()), relayed: false };
         // A node with an ACL file first learns the cluster's level. If it joined and then had to stop, the cluster would be
@@ -745,20 +520,158 @@ impl Node {
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer
     /// in this one.
     pub(crate) fn report_foreign_members(&mut self, now: Now) {
-        let members: Vec<(NodeId, bool)> = self
-            .view
-            .table
-            .members
-            .keys()
-            .filter_map(|&node| {
-                let peer = self.peers.get(node)?;
-                let long =
-                    peer.foreign_since_us.is_some_and(|since_us| now.mono_us >= since_us + FOREIGN_MEMBER_US);
-                Some((node, peer.linked && long))
-            })
-            .collect();
-        for (node, strayed) in members {
-            self.controller.strayed(now, node, strayed);
+        let is_long = |since_us: u64| now.mono_us >= since_us + FOREIGN_MEMBER_US;
+        for &node in self.view.table.members.keys() {
+            if let Some(peer) = self.peers.get(node) {
+                self.controller.strayed(now, node, peer.linked && peer.foreign_since_us.is_some_and(is_long));
+            }
         }
+    }
+
+    /// Returns the cluster to send a join request to, if a request is due, and records that the cluster was asked.
+    fn next_join_request(&mut self, now: Now) -> Option<Incarnation> {
+        let (now_us, last_us) = (now.mono_us, self.joining.last_join_us);
+        if now_us < last_us.saturating_add(JOIN_REPEAT_US) && last_us != 0 {
+            return None;
+        }
+        let is_binding = |(asked, until_us): (Incarnation, u64)| {
+            now_us < until_us && !self.directories.linked_in(&self.peers, asked).is_empty()
+        };
+        if !self.joining.asked.is_some_and(is_binding) {
+            let chosen = self.choose_cluster();
+            if chosen.is_some_and(|chosen| self.should_delay_request(now, chosen)) {
+                return None;
+            }
+            self.joining.asked = chosen.map(|chosen| (chosen, now_us + JOIN_TIMEOUT_US));
+        }
+        let (cluster, _) = self.joining.asked?;
+        self.joining.delayed_since_us = None;
+        self.joining.last_join_us = now_us;
+        Some(cluster)
+    }
+
+    /// Chooses the cluster to send the next join request to. Prefers a cluster other than the one that was asked
+    /// last, and then the one with the most linked nodes.
+    fn choose_cluster(&self) -> Option<Incarnation> {
+        let Node { view, peers, directories, recovery, joining, .. } = self;
+        let mut sizes: BTreeMap<Incarnation, usize> = BTreeMap::new();
+        let clusters = directories.linked_members(peers).map(|(_, stated)| stated);
+        for stated in clusters.filter(|&stated| !joining.has_recently_left(view, stated)) {
+            *sizes.entry(stated).or_default() += 1;
+        }
+        let is_last = |other: Incarnation| joining.asked.is_some_and(|(last, _)| last.same_lineage(other));
+        let confirmed =
+            sizes.into_iter().filter(|&(incarnation, _)| joining.may_join(peers, recovery, incarnation));
+        let chosen = confirmed.max_by_key(|&(incarnation, size)| (!is_last(incarnation), size, incarnation));
+        chosen.map(|(incarnation, _)| incarnation)
+    }
+
+    /// Whether to delay the join request to the cluster `chosen`, because it has a single node while other linked nodes
+    /// are in a different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
+    fn should_delay_request(&mut self, now: Now, chosen: Incarnation) -> bool {
+        let Node { peers, directories, queues, joining, .. } = self;
+        if directories.linked_members(peers).all(|(_, stated)| stated.same_lineage(chosen)) {
+            return false;
+        }
+        for node in directories.linked_in(peers, chosen) {
+            queues.pull_table(node);
+        }
+        let since_us = *joining.delayed_since_us.get_or_insert(now.mono_us);
+        let is_lone = joining.seen.get(&chosen).is_none_or(|seen| seen.is_lone);
+        is_lone && now.mono_us < since_us + REQUEST_DELAY_US
+    }
+
+    /// Handles a partition table that arrives while this node has no cluster. Returns whether to install the table.
+    pub(super) fn accept_first_table(&mut self, table: &Table) -> bool {
+        let Node { view, peers, queues, addresses, joining, recovery, .. } = self;
+        let (now_us, incarnation) = (view.now.mono_us, table.incarnation);
+        if joining.has_recently_left(view, incarnation) || !joining.may_join(peers, recovery, incarnation) {
+            return false;
+        }
+        let asked = joining.asked.filter(|&(_, until_us)| now_us < until_us);
+        if asked.is_some_and(|(asked, _)| !asked.same_lineage(incarnation)) {
+            return false;
+        }
+        if table.members.contains_key(&view.me) {
+            return recovery.accepts(table);
+        }
+        let seen = KnownCluster {
+            version: table.version,
+            is_lone: table.has_begun() && table.members.len() == 1,
+            has_begun: table.has_begun(),
+            level: table.level,
+        };
+        if joining.seen.len() >= SEEN_MAX {
+            joining.seen.clear();
+        }
+        joining.seen.insert(incarnation, seen);
+        // Connect now, because the members start to send data as soon as their table lists this node.
+        for member in table.live_members() {
+            addresses.maintain(view.me, queues, member.node, member.quic);
+        }
+        if asked.is_none() {
+            joining.last_join_us = 0;
+        }
+        false
+    }
+
+    /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
+    /// for leaving it.
+    pub(crate) fn tick_provisional(&mut self, now: Now) -> Option<&'static str> {
+        let Node { view, peers, controller, queues, joining, voting, .. } = self;
+        let (me, table) = (view.me, &view.table);
+        if table.incarnation.0 == 0 {
+            return None;
+        }
+        let is_young = now.mono_us < joining.entered_us + YOUNG_US;
+        if joining.alone_until_us > 0
+            && ((joining.answering(view, peers) > 1 && !is_young) || now.mono_us >= joining.alone_until_us)
+        {
+            joining.alone_until_us = 0;
+            queues.emit(Output::TableChanged);
+        }
+        if joining.has_begun {
+            // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
+            let switched = |node: NodeId| {
+                let peer = peers.get(node);
+                has_left_cluster(view, peers, node)
+                    && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
+            };
+            if is_young && table.members.len() == 2 && joining.lone_founder.is_some_and(switched) {
+                return Some("the founder of the cluster has joined another cluster");
+            }
+            return None;
+        }
+        if voting.is_leader() {
+            let lately_us = now.mono_us.saturating_sub(view.config.peers.lease_us);
+            let answers = |node: NodeId| {
+                joining.has_answered(view, peers, node) && peers.answered_us(node) >= lately_us
+            };
+            let answering = 1 + table.members.keys().filter(|&&node| answers(node)).count();
+            if answering >= joining.needed && controller.holds_back() {
+                tracing::info!(nodes = answering, "enough nodes have joined; the cluster begins to serve");
+                controller.hold_back(false);
+                controller.tick(now);
+            }
+            return None;
+        }
+        if joining.has_founded(table.incarnation) {
+            // This node formed the cluster, and is not the Raft leader yet.
+            return None;
+        }
+        // Only the founder can start the cluster serving, so leave if the founder is gone.
+        let founder = peers.leader;
+        let has_switched = |node: NodeId| {
+            peers.get(node).is_some_and(|peer| {
+                peer.linked && peer.stated.is_some_and(|stated| !stated.same_lineage(table.incarnation))
+            })
+        };
+        let founder_switched = match founder {
+            Some(founder) => has_switched(founder),
+            None => table.members.keys().all(|&node| node == me || has_switched(node)),
+        };
+        let heard_us = founder.map_or(0, |founder| peers.answered_us(founder)).max(joining.entered_us);
+        let is_over = founder_switched || now.mono_us >= heard_us + FOUNDER_SILENCE_US;
+        is_over.then_some("the founder left before the cluster began to serve")
     }
 }

@@ -25,7 +25,7 @@ impl Node {
             return Err(AcceptLossError::TooEarly);
         }
         let table = &self.view.table;
-        if !self.has_working_leader() || !self.view.sees_majority() {
+        if !self.can_commit() {
             return Err(if self.quorum.can_decide(&self.view) {
                 AcceptLossError::TooEarly
             } else {
@@ -98,11 +98,8 @@ impl Node {
             %incarnation, survivors = reachable.len(), gone = gone.len(),
             "continuing as a new incarnation of the cluster, without the members that are gone"
         );
-        self.takeover.begin_incarnation(
-            &self.view,
-            &mut self.queues,
-            table.survived_by(incarnation, me, |node| reachable.contains(&node)),
-        );
+        let table = table.survived_by(incarnation, me, |node| reachable.contains(&node));
+        self.takeover.begin_incarnation(&self.view, &mut self.queues, table);
         gone.len()
     }
 

@@ -1,6 +1,7 @@
 //! Delivers keyspace notifications and the messages of scripts from this node's partitions to the subscribers on all nodes.
 
 use super::Node;
+use super::availability::linked_peers;
 use crate::peers::Arrival;
 use ringdove_core::ids::NodeId;
 use ringdove_core::notifications::{Notice, WireEvent};
@@ -12,8 +13,7 @@ impl Node {
     /// Publishes the events of committed writes to local subscribers, and sends them to the other nodes.
     pub(super) fn notify(&mut self, notices: &[Notice]) {
         let table = self.view.table.clone();
-        let others: Vec<NodeId> =
-            self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect();
+        let others: Vec<NodeId> = linked_peers(&self.peers);
         let mut encoded = Vec::new();
         for notice in notices {
             let event = match notice {

@@ -7,7 +7,7 @@ use super::queues::WorkQueues;
 use super::surveys::{Purpose, SILENCE_US};
 use super::{Node, Output};
 use crate::message::{Message, TopicsUpdate};
-use crate::peers::{Arrival, Peer, Peers};
+use crate::peers::{Arrival, Peer};
 use crate::stats::Stats;
 use ringdove_commands::op::{Submitted, append_error};
 use ringdove_core::ids::NodeId;
@@ -79,8 +79,7 @@ impl PubSub {
         let mut publish = |channel: &[u8], payload: &[u8]| {
             // Skip longer channel names, because matching patterns against them is slow.
             if channel.len() <= NAME_BYTES_MAX {
-                let publication = Publication { sharded: false, channel, payload };
-                stats.delivered += self.deliver_to(queues, &publication, |_| true);
+                self.deliver(queues, stats, &Publication { sharded: false, channel, payload });
             }
         };
         if classes.has(Classes::KEYSPACE) {
@@ -94,26 +93,6 @@ impl PubSub {
     /// Tells all local subscribers that they may have missed messages, for example while a member was unreachable.
     pub(crate) fn notify_possible_gap(&mut self, queues: &mut WorkQueues) {
         self.registry.sinks().for_each(|sink| queues.emit(Output::MayHaveMissed(sink)));
-    }
-
-    /// Delivers a message that was published on another member, and answers with the number of receivers.
-    pub(crate) fn handle_publish(
-        &mut self,
-        peers: &mut Peers,
-        queues: &mut WorkQueues,
-        stats: &mut Stats,
-        from: NodeId,
-        number: u64,
-        publication: &Publication<'_>,
-    ) {
-        if publication.channel.len() > NAME_BYTES_MAX {
-            stats.refused.oversize += 1;
-        } else if peers.arrived(from, number) == Arrival::Again {
-            stats.refused.sequence += 1;
-        } else {
-            let receivers = self.deliver(queues, stats, publication);
-            peers.send(from, &Message::Published { number, receivers });
-        }
     }
 }
 
@@ -201,11 +180,9 @@ impl Node {
 
     /// Delivers the message of a committed script. The script cannot retry, so a node whose link is full misses the
     /// message.
-    pub(super) fn publish_for_script(
-        &mut self,
-        OwnedPublication { sharded, channel, payload }: &OwnedPublication,
-    ) {
-        self.publish_as(None, &Publication { sharded: *sharded, channel, payload }, &mut Vec::new());
+    pub(super) fn publish_for_script(&mut self, publication: &OwnedPublication) {
+        let &OwnedPublication { sharded, ref channel, ref payload } = publication;
+        self.publish_as(None, &Publication { sharded, channel, payload }, &mut Vec::new());
     }
 
     fn publish_as(
@@ -223,5 +200,18 @@ impl Node {
             |number| Message::Publish { number, sharded, channel, payload },
             out,
         )
+    }
+
+    /// Delivers a message that was published on another member, and answers with the number of receivers.
+    pub(crate) fn handle_publish(&mut self, from: NodeId, number: u64, publication: &Publication<'_>) {
+        let Node { peers, queues, stats, pubsub, .. } = self;
+        if publication.channel.len() > NAME_BYTES_MAX {
+            stats.refused.oversize += 1;
+        } else if peers.arrived(from, number) == Arrival::Again {
+            stats.refused.sequence += 1;
+        } else {
+            let receivers = pubsub.deliver(queues, stats, publication);
+            peers.send(from, &Message::Published { number, receivers });
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::context::{ForNode, Outbox};
 use crate::controller::Report;
 use crate::peers::Peers;
 use crate::waiting::StepId;
-use ringdove_commands::op::{Failure, ReplyBytes};
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
 use std::collections::{BTreeSet, VecDeque};
@@ -135,11 +135,6 @@ impl WorkQueues {
             None => self.completions.push_back((request_id, reply)),
             Some(call) => self.answers.push_back((call, reply)),
         }
-    }
-
-    /// Hands an error to a local client.
-    pub(crate) fn complete_error(&mut self, request_id: RequestId, failure: Failure) {
-        self.complete(request_id, failure.into());
     }
 
     /// Returns the next output for the driver to carry out.

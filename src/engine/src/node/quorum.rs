@@ -18,7 +18,6 @@ use crate::context::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::MemberStatus;
 use ringdove_core::time::Now;
 
 /// How long the cluster may be without a leader before `can_decide` returns false. Longer than two elections take.
@@ -95,13 +94,10 @@ impl Quorum {
             }
         } else if self.has_majority == Some(true) && view.in_minority() {
             let since_us = view.now.mono_us.saturating_sub(view.config.peers.lease_us);
-            let members = view.table.members.values().filter(|member| member.status != MemberStatus::Down);
+            let others = view.table.live_members().filter(|member| member.node != view.me);
             // A member that has just joined has had no time to answer.
             let is_silent = |node| (1..since_us).contains(&peers.answered_us(node));
-            let silent = members
-                .filter(|member| member.node != view.me && is_silent(member.node))
-                .map(|member| member.name.as_str());
-            let silent: Vec<&str> = silent.collect();
+            let silent: Vec<&str> = others.filter(|it| is_silent(it.node)).map(|it| &*it.name).collect();
             if silent.is_empty() {
                 return;
             }

@@ -229,13 +229,6 @@ impl Recovery {
         }
     }
 
-    /// Records whether this node was elected although no other member has checked its directory.
-    fn set_elected_alone(&mut self, is_alone: bool) {
-        if let Some(restart) = &mut self.restart {
-            restart.is_alone = is_alone;
-        }
-    }
-
     /// Stops using the directory's Raft log. Returns true if the node may already have resumed that log.
     fn discard_log(&mut self, is_stale: bool) -> bool {
         let Some(restart) = &mut self.restart else { return false };
@@ -333,8 +326,7 @@ impl Recovery {
 impl Node {
     fn recovery_context(&self) -> Context<'_> {
         let Node { view, process, peers, directories, voting, joining, .. } = self;
-        let awaits_founder =
-            self.recovery.accepted_founder(view, peers, directories, &self.addresses).is_some();
+        let awaits_founder = self.accepted_founder().is_some();
         Context { view, process, peers, directories, voting, joining, awaits_founder }
     }
 
@@ -348,7 +340,7 @@ impl Node {
             // Also dial the processes that used this data directory before. If one of them answers, this directory is a
             // clone.
             if quic != self.process.member().quic {
-                self.addresses.maintain(&self.view, &mut self.queues, node, quic);
+                self.addresses.maintain(self.view.me, &mut self.queues, node, quic);
             }
         }
         // Each step may enable the next.
@@ -379,12 +371,7 @@ impl Node {
                 tracing::info!(voter = %self.voting.voter(), "resuming the Raft log of the data directory");
                 self.join_log(restart.stored.table.incarnation, Level::DURABLE);
                 // Announce level 4, which makes a leader that is still at level 3 raise the level.
-                self.directories.update_own(
-                    &mut self.view,
-                    &mut self.peers,
-                    &mut self.controller,
-                    |_, store| store.level = store.level.max(Level::DURABLE),
-                );
+                self.update_directory(|_, store| store.level = store.level.max(Level::DURABLE));
                 Some(Phase::Voting)
             }
             Phase::Voting
@@ -415,17 +402,16 @@ impl Node {
                     "the data directory lacks writes that another node knows of: it was set back to an older state. This node \
                      joins as a new one, and its data is only reused where it matches the data of other nodes"
                 );
-                self.give_up_identity();
+                // The node stops claiming the data of the processes that used the directory before.
+                self.directories.disown_processes();
+                self.give_up_voter(true);
                 true
             }
             Entry::Alone => {
                 self.queues.emit(Output::Stale);
-                self.directories.update_own(
-                    &mut self.view,
-                    &mut self.peers,
-                    &mut self.controller,
-                    |own, store| (own.processes, store.entry) = (Vec::new(), Entry::Waiting),
-                );
+                self.update_directory(|own, store| {
+                    (own.processes, store.entry) = (Vec::new(), Entry::Waiting)
+                });
                 true
             }
             // The local node is already part of the cluster, so the peer has to adopt the cluster's data instead.
@@ -433,18 +419,11 @@ impl Node {
         }
     }
 
-    /// Stops using the voter id of a stale directory, and stops claiming the data of the processes that used it before.
-    /// The node then joins as a new member.
-    fn give_up_identity(&mut self) {
-        self.directories.disown_processes();
-        self.give_up_voter(true);
-    }
-
     /// Replaces the directory's voter id and Raft log with new ones.
     fn give_up_voter(&mut self, is_stale: bool) {
         let (former, voter) = (self.voting.voter(), self.view.me.as_voter());
         self.voting.set_voter(voter);
-        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |own, store| {
+        self.update_directory(|own, store| {
             own.processes.retain(|_| !is_stale);
             (store.voter, store.former, store.is_sole_voter) = (voter, store.former.or(Some(former)), false);
         });
@@ -465,8 +444,7 @@ impl Node {
                 );
                 restart.is_superseded = true;
                 self.give_up_voter(false);
-                let Node { view, peers, controller, directories, .. } = self;
-                directories.update_own(view, peers, controller, |own, _| own.version = TableVersion(0));
+                self.update_directory(|own, _| own.version = TableVersion(0));
                 false
             }
             // A member that has stayed in touch with the leader is part of the cluster's present history.
@@ -490,9 +468,7 @@ impl Node {
     /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds. While the node is returning,
     /// this is the value stored in its directory.
     pub(crate) fn time_ahead_ms(&self, now: Now) -> i64 {
-        self.recovery
-            .restart
-            .as_ref()
-            .map_or_else(|| self.clock.time().ahead_ms(now), |restart| restart.stored.ahead_ms)
+        let stored_ms = self.recovery.restart.as_ref().map(|restart| restart.stored.ahead_ms);
+        stored_ms.unwrap_or_else(|| self.clock.time.ahead_ms(now))
     }
 }

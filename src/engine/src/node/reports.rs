@@ -1,6 +1,7 @@
 //! Sends this node's reports to the controller on the Raft leader, directly or through other members.
 
 use super::Node;
+use super::availability::linked_peers;
 use crate::message::Message;
 use ringdove_core::ids::NodeId;
 
@@ -14,24 +15,19 @@ impl Node {
         for report in self.queues.take_reports() {
             if self.voting.is_leader() {
                 self.controller.report(self.view.now, me, report);
-                continue;
-            }
-            let report = Message::Report { from: me, report: Box::new(report), relayed: false };
-            for node in self.next_hops_to_leader() {
-                self.peers.send_control(node, &report);
+            } else {
+                self.send_to_leader(&Message::Report { from: me, report: Box::new(report), relayed: false });
             }
         }
     }
 
-    /// The nodes to send a message for the leader to: the leader itself if it is linked, otherwise a few relays.
-    pub(crate) fn next_hops_to_leader(&mut self) -> Vec<NodeId> {
-        if let Some(leader) = self.peers.leader
-            && self.peers.linked(leader)
-        {
-            return vec![leader];
-        }
-        let linked = self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect();
-        self.choose_relays(linked)
+    /// Sends a message to the Raft leader if that is linked, and otherwise to a few relays.
+    pub(super) fn send_to_leader(&mut self, message: &Message<'_>) {
+        let next_hops: Vec<NodeId> = match self.peers.leader {
+            Some(leader) if self.peers.linked(leader) => vec![leader],
+            _ => self.choose_relays(linked_peers(&self.peers)),
+        };
+        next_hops.into_iter().for_each(|node| self.peers.send_control(node, message));
     }
 
     /// Chooses up to `RELAYS_MAX` of `nodes` at random, to relay a message to the leader.

@@ -310,7 +310,7 @@ impl Node {
             self.join_log(Incarnation(0), Level::FIRST);
         }
         self.rivals = Rivals::default();
-        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |own, store| {
+        self.update_directory(|own, store| {
             (own.incarnation, own.version, own.promised) = (Incarnation(0), TableVersion(0), Incarnation(0));
             (store.level, store.is_sole_voter, store.entry) = (Level::FIRST, false, Entry::Waiting);
         });

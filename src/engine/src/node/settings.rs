@@ -164,17 +164,11 @@ impl ControllerRequests {
     }
 
     /// Sends the pending requests again if that is due. If `wants_to_leave`, a request to leave is sent first.
-    pub(crate) fn repeat(
-        &mut self,
-        view: &NodeView,
-        queues: &mut WorkQueues,
-        now_us: u64,
-        wants_to_leave: bool,
-    ) {
+    pub(crate) fn repeat(&mut self, view: &NodeView, queues: &mut WorkQueues, wants_to_leave: bool) {
+        let (table, now_us) = (&view.table, view.now.mono_us);
         if now_us < self.last_report_us + REPEAT_US {
             return;
         }
-        let table = &view.table;
         self.last_report_us = now_us;
         if wants_to_leave {
             queues.report(Report::Leave);
@@ -205,11 +199,10 @@ impl ControllerRequests {
 
     /// Drops the requests that `table` fulfils, and those for maps that it cannot accept.
     pub(crate) fn drop_completed(&mut self, view: &NodeView, table: &Table) {
-        self.pending_replicas = self.pending_replicas.filter(|wanted| *wanted != table.settings.copies());
+        self.pending_replicas.take_if(|wanted| *wanted == table.settings.copies());
         let last_swap = table.swaps.get(&view.me).copied().unwrap_or_default();
-        self.pending_swap = self.pending_swap.filter(|wanted| wanted.number > last_swap);
-        self.pending_notifications =
-            self.pending_notifications.filter(|wanted| *wanted != table.notifications);
+        self.pending_swap.take_if(|wanted| wanted.number <= last_swap);
+        self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
         self.pending_map_changes.retain(|change| table.is_changed_by(change));
         self.pending_maps.retain(|wanted| {
             table.permanent_map_id(&wanted.name).is_none() && table.accepts_map(&wanted.name)

@@ -99,18 +99,16 @@ impl Node {
         let mine = &self.view.table;
         let greater = (mine.incarnation, mine.version) > (incarnation, version);
         let other = incarnation.0 != 0 && self.is_foreign(incarnation);
-        match mine.members.contains_key(&self.view.me)
-            && (greater || (other && !self.joining.is_provisional(&self.view)))
-        {
-            true => Some(mine.clone()),
-            false => self.recovery.stored_table_newer_than(
-                &self.view,
-                &self.peers,
-                &self.directories,
-                incarnation,
-                version,
-            ),
+        let is_needed = greater || (other && !self.joining.is_provisional(&self.view));
+        if mine.members.contains_key(&self.view.me) && is_needed {
+            return Some(mine.clone());
         }
+        // From level 4 on, a stored table may contain uncommitted entries, and only Raft distributes tables.
+        self.recovery.stored_table().cloned().filter(|stored| {
+            stored.incarnation.same_lineage(incarnation)
+                && (stored.incarnation, stored.version) > (incarnation, version)
+                && !self.directories.is_durable(&self.view, &self.peers, stored)
+        })
     }
 
     /// Whether `node` has installed a table of the same incarnation as `table`.
@@ -164,16 +162,9 @@ impl Node {
     /// from another cluster for which this node abandons its own.
     pub(crate) fn screen_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
-        if table.incarnation.0 == 0
-            || (is_foreign
-                && !self.joining.may_switch_to(
-                    &self.view,
-                    &self.peers,
-                    &self.recovery,
-                    from,
-                    table.incarnation,
-                ))
-        {
+        let Node { view, peers, joining, recovery, .. } = self;
+        let may_switch = || joining.may_switch_to(view, peers, recovery, from, table.incarnation);
+        if table.incarnation.0 == 0 || (is_foreign && !may_switch()) {
             self.stats.refused.incarnation += 1;
             if self.joining.take_foreign_warning_due(self.view.now.mono_us) {
                 let (theirs, own) = (table.incarnation, self.view.table.incarnation);
@@ -193,10 +184,8 @@ impl Node {
 
     /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
     pub(crate) fn should_install(&mut self, table: &Table) -> bool {
-        let Node { view, peers, queues, addresses, joining, recovery, departure, .. } = self;
-        let is_acceptable = view.table.incarnation.0 != 0
-            || (!departure.is_requested()
-                && joining.accept_first_table(view, peers, recovery, addresses, queues, table));
+        let is_acceptable = self.view.table.incarnation.0 != 0
+            || (!self.departure.is_requested() && self.accept_first_table(table));
         is_acceptable && (self.is_foreign(table.incarnation) || table.supersedes(&self.view.table))
     }
 
@@ -214,13 +203,11 @@ impl Node {
         let mut table = (**mine).clone();
         table.version = step.version;
         for (id, assignment) in step.partitions {
-            match table.partitions.get_mut(id.index()) {
-                Some(known) => *known = assignment,
-                None => {
-                    self.stats.refused.partition += 1;
-                    return None;
-                }
-            }
+            let Some(known) = table.partitions.get_mut(id.index()) else {
+                self.stats.refused.partition += 1;
+                return None;
+            };
+            *known = assignment;
         }
         Some(table)
     }
@@ -279,7 +266,7 @@ impl Node {
         for (&node, member) in &table.members {
             // Keep dialing members that are down: another process answering at their address proves that they have
             // ended.
-            self.addresses.maintain(&self.view, &mut self.queues, node, member.quic);
+            self.addresses.maintain(self.view.me, &mut self.queues, node, member.quic);
             if member.status == MemberStatus::Down && before.is_live(node) {
                 let served = before.partitions.iter().filter(|held| held.primary == node).count();
                 tracing::warn!(%node, name = member.name, served, "a member is down; others take over its partitions");
@@ -314,9 +301,7 @@ impl Node {
         self.directories.marks_mut().retain_notes(|voter| table.member_of(voter).is_some());
         // Announce the cluster's protocol level, from which restarted nodes learn whether voters resume their Raft
         // logs.
-        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
-            store.level = table.level
-        });
+        self.update_directory(|_, store| store.level = table.level);
         let now = self.view.now;
         self.controller.table_installed(now, &table);
         if before.incarnation != table.incarnation {

@@ -1,7 +1,6 @@
 //! Lets a running member continue its cluster as a new *incarnation*, with a new Raft log. This module gathers what the
 //! member knows, and carries out the result of [`decide`].
 
-use super::loss::Survivors;
 use super::queues::WorkQueues;
 use super::succession::{
     Age, Candidate, Decision, Other, Plan, Presence, Remedy, Role, Rules, Running, Situation, decide,
@@ -128,11 +127,8 @@ impl Node {
                 self.takeover.cancel_wait();
                 let incarnation = table.incarnation.successor(me);
                 tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
-                self.takeover.begin_incarnation(
-                    &self.view,
-                    &mut self.queues,
-                    table.after_takeover(incarnation, me),
-                );
+                let table = table.after_takeover(incarnation, me);
+                self.takeover.begin_incarnation(&self.view, &mut self.queues, table);
             }
             Plan::Survive if !self.may_hold_leases(&survivors) => {
                 let lost = self.continue_with(&survivors);
@@ -144,12 +140,8 @@ impl Node {
             Plan::Reunite if !self.may_hold_leases(&survivors) => {
                 let returned = situation.candidates.iter().filter(|candidate| !candidate.is_running);
                 let returned: BTreeSet<NodeId> = returned.map(|candidate| candidate.node).collect();
-                let Node { view, peers, directories, recovery, .. } = self;
-                let Some(incarnation) = recovery.collect_consents(view, peers, directories, now, &returned)
-                else {
-                    return;
-                };
-                let Survivors { reachable, .. } = survivors;
+                let Some(incarnation) = self.collect_consents(now, &returned) else { return };
+                let reachable = survivors.reachable;
                 tracing::warn!(
                     %incarnation, members = reachable.len(), returned = returned.len(),
                     "too few members run to form a quorum, and the others have returned with their data: continuing with \
@@ -264,11 +256,10 @@ impl Node {
                 || (table.is_live(node) && !self.directories.may_return(&self.peers, node))
         };
         let is_lost = |held: &Assignment| table.settings.replicas < 2 && held.isr.iter().all(is_gone);
+        let is_covered =
+            |held: &Assignment| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held);
         table.members.get(&me).is_some_and(|member| member.weight > 0)
-            && table
-                .partitions
-                .iter()
-                .all(|held| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held))
+            && table.partitions.iter().all(|held| is_covered(held))
     }
 
     /// Whether the replicas of the members that answer are certain to be current, or those members have none.
@@ -279,10 +270,8 @@ impl Node {
         });
         let was_in_sync = |&node: &NodeId| {
             let Some(member) = table.members.get(&node).filter(|_| table.is_live(node)) else { return true };
-            let next = self
-                .peers
-                .iter()
-                .filter(|(other, peer)| *other != node && peer.linked && peer.quic == Some(member.quic));
+            let others = self.peers.iter().filter(|(other, peer)| *other != node && peer.linked);
+            let next = others.filter(|(_, peer)| peer.quic == Some(member.quic));
             let began_us = match member.quic == self.process.member().quic {
                 true => Some(self.process.started_us()),
                 false => next.filter_map(|(_, peer)| peer.began_by_us).max(),

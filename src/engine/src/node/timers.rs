@@ -26,31 +26,17 @@ impl Node {
     /// Repeats this node's requests to join, to leave and to change settings, until the partition table shows their
     /// result.
     pub(crate) fn repeat_requests(&mut self, now: Now) {
-        let now_us = now.mono_us;
-        let me = self.view.me;
-        let table = self.view.table.clone();
-        let in_cluster = table.incarnation.0 != 0;
-        let listed = table.members.get(&me);
-        if in_cluster
-            && listed.is_none()
-            && !self.departure.is_requested()
-            && self.joining.take_repeat_due(now_us)
-        {
-            if self.voting.is_leader() {
-                self.controller.join(now, self.process.member().clone());
-            } else {
-                let join = Message::Join { member: Box::new(self.process.member().clone()), relayed: false };
-                for node in self.next_hops_to_leader() {
-                    self.peers.send_control(node, &join);
-                }
+        let is_listed = self.view.table.members.contains_key(&self.view.me);
+        let is_leaving = self.departure.is_requested();
+        let wants_to_join = self.view.table.incarnation.0 != 0 && !is_listed && !is_leaving;
+        if wants_to_join && self.joining.take_repeat_due(now.mono_us) {
+            let member = self.process.member().clone();
+            match self.voting.is_leader() {
+                true => self.controller.join(now, member),
+                false => self.send_to_leader(&Message::Join { member: Box::new(member), relayed: false }),
             }
         }
-        self.requests.repeat(
-            &self.view,
-            &mut self.queues,
-            now_us,
-            self.departure.is_requested() && listed.is_some(),
-        );
+        self.requests.repeat(&self.view, &mut self.queues, is_leaving && is_listed);
     }
 
     /// Tells the controller when each linked node last answered, and sends a heartbeat to the nodes that have not
@@ -78,13 +64,10 @@ impl Node {
         for forwarded in self.router.expired(now.mono_us) {
             if let ReplyTo::Local(_) = forwarded.reply_to {
                 self.stats.expired_patience += 1;
+                let refusal = Refusal::NotRun(WaitReason::NoPrimary);
                 match forwarded.op.encoded().writes() {
                     true => self.leave_in_doubt(&forwarded),
-                    false => self.refuse(
-                        forwarded.reply_to,
-                        forwarded.partition(),
-                        Refusal::NotRun(WaitReason::NoPrimary),
-                    ),
+                    false => self.refuse(forwarded.reply_to, forwarded.partition(), refusal),
                 }
             }
         }

@@ -2,15 +2,14 @@
 //! the next level, and reports what prevents that.
 
 use super::Node;
+use super::availability::linked_peers;
 use crate::context::NodeView;
-use crate::controller::Controller;
 use crate::message::Message;
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::MemberStatus;
 use ringdove_core::time::Now;
-use std::collections::BTreeSet;
 
 /// This program's version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -26,30 +25,6 @@ pub enum LevelObstacle {
     Silent(NodeId),
 }
 
-/// The delay after which the Raft leader raises the cluster's level.
-#[derive(Default)]
-pub(crate) struct LevelUpgrade {
-    /// Since when all members have supported the next level, if this node is the Raft leader.
-    level_ready_us: Option<u64>,
-}
-
-impl LevelUpgrade {
-    /// Tells the controller to raise the level once `is_ready` has been true without a break for the configured time.
-    fn raise_when_due(&mut self, view: &NodeView, controller: &mut Controller, now: Now, is_ready: bool) {
-        let table = &view.table;
-        if !is_ready {
-            self.level_ready_us = None;
-            controller.raise_level(None);
-            return;
-        }
-        let since_us = *self.level_ready_us.get_or_insert(now.mono_us);
-        if now.mono_us >= since_us + view.config.level_after_us {
-            let members: BTreeSet<NodeId> = table.members.keys().copied().collect();
-            controller.raise_level(Some((table.level.next(), members)));
-        }
-    }
-}
-
 /// Tells `node` this program's version, and whether the local node prevents the level from being raised.
 pub(crate) fn send_build(view: &NodeView, peers: &mut Peers, node: NodeId) {
     let holds_level = view.config.holds_level;
@@ -59,9 +34,8 @@ pub(crate) fn send_build(view: &NodeView, peers: &mut Peers, node: NodeId) {
 impl Node {
     /// Sets whether this node keeps the cluster at its level.
     pub fn hold_level(&mut self, holds: bool) {
-        self.view.set_holds_level(holds);
-        let linked = self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
-        for node in linked.collect::<Vec<_>>() {
+        self.view.edit().config.holds_level = holds;
+        for node in linked_peers(&self.peers) {
             send_build(&self.view, &mut self.peers, node);
         }
     }
@@ -94,8 +68,7 @@ impl Node {
         if self.view.config.mutation.is(Mutant::RaiseUnasked) {
             return None;
         }
-        let others = self.view.table.members.values().filter(|member| member.node != self.view.me);
-        let mut obstacles = others.filter_map(|member| {
+        self.view.table.members.values().filter(|member| member.node != self.view.me).find_map(|member| {
             let node = member.node;
             // A process that has ended never comes back; another build may run in its place.
             if self.addresses.is_replaced(node) {
@@ -110,8 +83,7 @@ impl Node {
                 None if member.status != MemberStatus::Down => Some(LevelObstacle::Silent(node)),
                 Some(false) | None => None,
             }
-        });
-        obstacles.next()
+        })
     }
 
     /// The initial level of a new cluster of this node and its linked peers.
@@ -123,19 +95,18 @@ impl Node {
         linked.map(|(node, _)| self.peers.level(node)).min().unwrap_or(self.level_max())
     }
 
-    /// Raises the level once all members have supported the next one for long enough.
+    /// Raises the level once all members have supported the next one for long enough, without a break.
     pub(crate) fn tick_level(&mut self, now: Now) {
         let table = &self.view.table;
         let next = table.level.next();
+        let is_too_old =
+            |&node: &NodeId| self.peers.builds.get(node).is_some_and(|it| it.level_max < Level::DURABLE);
         // A restarted node resumes its Raft log if that log has an earlier leader's entry for level 4. If a node has
         // done so, raise the level without delay.
         let is_overdue = self.voting.is_leader()
             && table.level < Level::DURABLE
             && self.directories.is_durable(&self.view, &self.peers, table)
-            && !table
-                .members
-                .keys()
-                .any(|&node| self.peers.builds.get(node).is_some_and(|it| it.level_max < Level::DURABLE));
+            && !table.members.keys().any(is_too_old);
         if is_overdue {
             return self.controller.raise_level(Some((next, table.members.keys().copied().collect())));
         }
@@ -143,7 +114,12 @@ impl Node {
             && table.incarnation.0 != 0
             && next <= self.level_max()
             && self.level_obstacle().is_none();
-        self.upgrade.raise_when_due(&self.view, &mut self.controller, now, is_ready);
+        self.level_ready_us = is_ready.then(|| self.level_ready_us.unwrap_or(now.mono_us));
+        match self.level_ready_us {
+            None => self.controller.raise_level(None),
+            Some(since_us) if now.mono_us < since_us + self.view.config.level_after_us => {}
+            Some(_) => self.controller.raise_level(Some((next, table.members.keys().copied().collect()))),
+        }
     }
 
     /// Whether a node is known to run a program that can't be in this cluster.

@@ -6,7 +6,7 @@ use crate::context::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::pubsub::Subscribers;
-use ringdove_core::table::{MemberStatus, Table};
+use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
 use std::ops::Deref;
@@ -52,11 +52,6 @@ impl SharedView {
     /// Returns the subscribers of all nodes for a change.
     pub(crate) fn edit_subscribers(&mut self) -> &mut Subscribers {
         Arc::make_mut(&mut self.edit().subscribers)
-    }
-
-    /// Sets whether this node keeps the cluster at its level.
-    pub(crate) fn set_holds_level(&mut self, holds: bool) {
-        self.edit().config.holds_level = holds;
     }
 
     /// Returns the view for a change that has to reach the lanes.
@@ -114,9 +109,8 @@ impl SharedView {
             self.view.majority_until_us = u64::MAX;
             return;
         }
-        let members = table.members.values().filter(|member| member.status != MemberStatus::Down);
-        let mut answered_us: SmallVec<[u64; 16]> =
-            members.filter(|member| member.node != me).map(|member| peers.answered_us(member.node)).collect();
+        let others = table.live_members().map(|member| member.node).filter(|&node| node != me);
+        let mut answered_us: SmallVec<[u64; 16]> = others.map(|node| peers.answered_us(node)).collect();
         // The number of other members that form a majority together with this node.
         let needed = answered_us.len().div_ceil(2);
         self.view.majority_until_us = match needed.checked_sub(1) {
@@ -130,10 +124,8 @@ impl SharedView {
 
     /// Sets the peers whose memory is too full for writes. Partitions with a replica on such a peer count as full too.
     pub(crate) fn set_full_peers(&mut self, full: SmallVec<[NodeId; 4]>) {
-        let view = &mut self.view;
-        if full != view.full {
-            view.full = full;
-            self.version += 1;
+        if full != self.full {
+            self.edit().full = full;
         }
     }
 

@@ -69,10 +69,6 @@ impl Voting {
         self.me = voter;
     }
 
-    fn set_reported(&mut self, reported: Leadership) {
-        self.reported = reported;
-    }
-
     /// Starts a term as the leader, and discards the state of this node's previous term.
     fn become_leader(&mut self) {
         self.is_leader = true;
@@ -196,15 +192,13 @@ impl Node {
             self.voting.set_voter(self.view.me.as_voter());
         }
         let voter = self.voting.voter();
-        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
-            store.voter = voter
-        });
+        self.update_directory(|_, store| store.voter = voter);
         self.queues.emit(Output::JoinLog(voter, incarnation));
     }
 
     /// Records and acts on a report from this node's Raft instance on the leader and the voters.
     pub(crate) fn leadership(&mut self, now: Now, reported: Leadership) {
-        self.voting.set_reported(reported);
+        self.voting.reported = reported;
         self.follow_leader(now);
     }
 

@@ -243,9 +243,8 @@ impl Tracking {
     /// Handles a gap in the feed of `primary`.
     pub fn uncover(&mut self, table: &Table, primary: NodeId) {
         let assignments = (0..).map(PartitionId).zip(&table.partitions);
-        self.uncover_partitions(
-            assignments.filter(|(_, owned)| owned.primary == primary).map(|(id, _)| id).collect(),
-        );
+        let led = assignments.filter(|(_, owned)| owned.primary == primary).map(|(id, _)| id);
+        self.uncover_partitions(led.collect());
     }
 
     /// Determines which partitions are covered now, and invalidates the partitions whose coverage was interrupted.

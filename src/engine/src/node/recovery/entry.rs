@@ -7,6 +7,7 @@ use super::{Phase, Restart};
 use crate::message::Entry;
 use crate::node::directories::SUPERSEDED;
 use crate::node::{Node, Output};
+use crate::peers::Peer;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
 use ringdove_core::time::Now;
@@ -25,21 +26,19 @@ impl Node {
         // Adopt the time of the members that kept running. If there are none, continue the time stored in the
         // directory.
         if running.is_empty() {
-            self.clock.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
-        } else if !self.clock.try_join(now, incarnation) {
+            self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
+        } else if !self.clock.time.join(now, incarnation) {
             running.into_iter().for_each(|node| self.clock.request_time(&self.view, &mut self.peers, node));
             return None;
         }
-        self.view.set_now(self.clock.cluster_now(now));
+        self.view.set_now(self.clock.time.read(now));
         // Propose cluster level 4 again, because the entry that first raised the level may only have been in another
         // voter's log.
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
         // Mark all absent members down in one entry. Otherwise a dead primary could still count as live, and the
         // controller would remove its absent followers from the in-sync set.
-        let gone = table
-            .live_members()
-            .map(|member| member.node)
-            .filter(|&node| !self.directories.is_checked_by(&self.peers, node));
+        let live = table.live_members().map(|member| member.node);
+        let gone = live.filter(|&node| !self.directories.is_checked_by(&self.peers, node));
         let earlier =
             self.directories.processes().iter().copied().filter(|node| !table.members.contains_key(node));
         let gone = gone.chain(earlier).filter(|&node| node != self.view.me);
@@ -62,7 +61,7 @@ impl Node {
         }
         tracing::info!(%incarnation, present = roll.present(), "elected after a restart: continuing the cluster");
         self.queues.emit(Output::Propose(entry));
-        self.recovery.set_elected_alone(roll.present() == 0);
+        self.recovery.restart.as_mut()?.is_alone = roll.present() == 0;
         Some(Phase::Entering { until_us: now.mono_us + PROPOSAL_US })
     }
 
@@ -71,7 +70,7 @@ impl Node {
     pub(crate) fn finish_recovery(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
         let restart = self.recovery.finish();
         let is_alone = restart.as_ref().is_some_and(|restart| restart.is_alone);
-        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
+        self.update_directory(|_, store| {
             store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }
         });
         self.join_log(table.incarnation, table.level);
@@ -109,12 +108,10 @@ impl Node {
         }
         let (me, table) = (self.view.me, self.view.table.clone());
         for member in table.members.values().filter(|member| member.node != me) {
-            let is_other = self
-                .peers
-                .iter()
-                .any(|(node, peer)| node != member.node && peer.linked && peer.quic == Some(member.quic));
+            let is_there = |peer: &Peer| peer.linked && peer.quic == Some(member.quic);
+            let is_other = self.peers.iter().any(|(node, peer)| node != member.node && is_there(peer));
             if (is_other || member.quic == self.process.member().quic) && !table.is_live(member.node) {
-                self.addresses.mark_replaced(&self.view, &self.peers, &mut self.controller, now, member.node);
+                self.mark_replaced(now, member.node);
             }
         }
     }

@@ -12,20 +12,15 @@
 //! to its journal, and only starts or accepts higher incarnations afterwards.
 
 use super::{ANSWER_WAIT_US, Context, MISSING_AFTER_US, Phase, Recovery, Restart};
-use crate::context::NodeView;
 use crate::message::{Message, Returned};
-use crate::node::addresses::Addresses;
-use crate::node::directories::Directories;
 use crate::node::succession::{Decision, Situation};
 use crate::node::{Node, Output};
-use crate::peers::Peers;
-use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::loss::AcceptLossError;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// A consent is valid for this long after the founder asked for it.
 const CONSENT_VALID_US: u64 = 1_000_000;
@@ -46,83 +41,11 @@ pub(super) struct Reunion {
 }
 
 impl Recovery {
-    /// Records that this node has allowed `founder` to start the next incarnation.
-    fn consent_to(&mut self, founder: NodeId, now: Now) {
-        self.reunion.founder = Some((founder, now.mono_us));
-    }
-
-    /// The table in this returning node's directory, if a member at `incarnation` and `version` lacks it. Always `None`
-    /// from level 4 on, where the table may contain uncommitted entries and only Raft distributes tables.
-    pub(crate) fn stored_table_newer_than(
-        &self,
-        view: &NodeView,
-        peers: &Peers,
-        directories: &Directories,
-        incarnation: Incarnation,
-        version: TableVersion,
-    ) -> Option<Arc<Table>> {
-        let table = &self.restart.as_ref()?.stored.table;
-        let is_newer = (table.incarnation, table.version) > (incarnation, version);
-        (table.incarnation.same_lineage(incarnation)
-            && is_newer
-            && !directories.is_durable(view, peers, table))
-        .then(|| table.clone())
-    }
-
-    /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
-    /// asks them for consent, and returns `None`.
-    pub(crate) fn collect_consents(
-        &mut self,
-        view: &NodeView,
-        peers: &mut Peers,
-        directories: &Directories,
-        now: Now,
-        returned: &BTreeSet<NodeId>,
-    ) -> Option<Incarnation> {
-        let former = self.former_incarnation(view);
-        let latest = directories.latest_promised(former);
-        if latest == former || latest > self.reunion.proposed {
-            self.reunion.proposed = latest.successor(view.me);
-        }
-        let incarnation = self.reunion.proposed;
-        let has_agreed = |node: &NodeId| {
-            let agreed = self.reunion.agreed.get(node);
-            agreed.is_some_and(|&(asked_us, proposed)| {
-                proposed == incarnation && now.mono_us < asked_us + CONSENT_VALID_US
-            })
-        };
-        if returned.iter().all(has_agreed) {
-            return Some(incarnation);
-        }
-        let ask = Message::ProposeIncarnation { asked_us: now.mono_us, incarnation, agreed: false };
-        returned.iter().for_each(|&node| peers.send_control(node, &ask));
-        None
-    }
-
     /// Records a returned node's consent to this node starting `incarnation`.
-    pub(crate) fn record_consent(
-        &mut self,
-        view: &NodeView,
-        from: NodeId,
-        asked_us: u64,
-        incarnation: Incarnation,
-    ) {
-        if asked_us <= view.now.mono_us {
+    pub(crate) fn record_consent(&mut self, now: Now, from: NodeId, asked_us: u64, incarnation: Incarnation) {
+        if asked_us <= now.mono_us {
             self.reunion.agreed.insert(from, (asked_us, incarnation));
         }
-    }
-
-    /// The founder that this node has just consented to.
-    pub(super) fn accepted_founder(
-        &self,
-        view: &NodeView,
-        peers: &Peers,
-        directories: &Directories,
-        addresses: &Addresses,
-    ) -> Option<NodeId> {
-        let (node, agreed_us) = self.reunion.founder?;
-        (view.now.mono_us < agreed_us + FOUNDER_WAIT_US && !directories.has_ended(peers, addresses, node))
-            .then_some(node)
     }
 }
 
@@ -140,8 +63,7 @@ impl Node {
     /// Starts the next incarnation, once the other returned nodes have consented.
     pub(super) fn reunite(&mut self, now: Now, situation: &Situation) -> Option<Phase> {
         let returned = situation.candidates.iter().map(|candidate| candidate.node).collect();
-        let incarnation =
-            self.recovery.collect_consents(&self.view, &mut self.peers, &self.directories, now, &returned)?;
+        let incarnation = self.collect_consents(now, &returned)?;
         self.found_incarnation(now, incarnation, false)
     }
 
@@ -150,8 +72,8 @@ impl Node {
     fn found_incarnation(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
         let Restart { stored, latest, .. } = self.recovery.restart.as_ref()?;
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
-        self.clock.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
-        self.view.set_now(self.clock.cluster_now(now));
+        self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
+        self.view.set_now(self.clock.time.read(now));
         self.joining.record_founding(&self.view, incarnation);
         self.join_log(incarnation, former.level);
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
@@ -192,10 +114,8 @@ impl Node {
         let missing = roll.absent().count();
         tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
         // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
-        let incarnation = self
-            .directories
-            .latest_promised(self.recovery.former_incarnation(&self.view))
-            .decided_by(self.view.me);
+        let latest = self.directories.latest_promised(restart.stored.table.incarnation);
+        let incarnation = latest.decided_by(self.view.me);
         let phase = self.found_incarnation(now, incarnation, missing > 0)?;
         self.recovery.set_phase(phase);
         Some(Ok(missing))
@@ -223,12 +143,7 @@ impl Node {
                         || self.directories.of(from).is_some_and(|it| comes_before(&it.returned)))
             }
         };
-        if !is_founder
-            || self
-                .recovery
-                .accepted_founder(&self.view, &self.peers, &self.directories, &self.addresses)
-                .is_some_and(|founder| founder != from)
-        {
+        if !is_founder || self.accepted_founder().is_some_and(|founder| founder != from) {
             return false;
         }
         if !self.directories.promise(incarnation) {
@@ -237,8 +152,38 @@ impl Node {
             self.directories.send_announcement(&mut self.peers, from);
             return false;
         }
-        self.recovery.consent_to(from, self.view.now);
+        self.recovery.reunion.founder = Some((from, self.view.now.mono_us));
         self.peers.send_control(from, &Message::ProposeIncarnation { asked_us, incarnation, agreed: true });
         true
+    }
+
+    /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
+    /// asks them for consent, and returns `None`.
+    pub(crate) fn collect_consents(&mut self, now: Now, returned: &BTreeSet<NodeId>) -> Option<Incarnation> {
+        let former = self.recovery.former_incarnation(&self.view);
+        let (latest, reunion) = (self.directories.latest_promised(former), &mut self.recovery.reunion);
+        if latest == former || latest > reunion.proposed {
+            reunion.proposed = latest.successor(self.view.me);
+        }
+        let incarnation = reunion.proposed;
+        let has_agreed = |node: &NodeId| {
+            let agreed = reunion.agreed.get(node);
+            agreed.is_some_and(|&(asked_us, proposed)| {
+                proposed == incarnation && now.mono_us < asked_us + CONSENT_VALID_US
+            })
+        };
+        if returned.iter().all(has_agreed) {
+            return Some(incarnation);
+        }
+        let ask = Message::ProposeIncarnation { asked_us: now.mono_us, incarnation, agreed: false };
+        returned.iter().for_each(|&node| self.peers.send_control(node, &ask));
+        None
+    }
+
+    /// The founder that this node has just consented to.
+    pub(super) fn accepted_founder(&self) -> Option<NodeId> {
+        let (node, agreed_us) = self.recovery.reunion.founder?;
+        let has_ended = self.directories.has_ended(&self.peers, &self.addresses, node);
+        (self.view.now.mono_us < agreed_us + FOUNDER_WAIT_US && !has_ended).then_some(node)
     }
 }

@@ -87,12 +87,10 @@ impl Restart {
             candidates.push(Candidate { node, is_running: true, table });
         }
         for (node, returned) in cx.directories.returned_peers(cx.peers) {
+            let own = (stored.table.incarnation, self.version());
             let table = match stored.compare(returned.incarnation) {
                 Some(Ordering::Greater) => Age::LaterIncarnation,
-                Some(_) => Age::of(
-                    (returned.incarnation, returned.version),
-                    (stored.table.incarnation, self.version()),
-                ),
+                Some(_) => Age::of((returned.incarnation, returned.version), own),
                 None => continue,
             };
             candidates.push(Candidate { node, is_running: false, table });
@@ -189,7 +187,7 @@ impl Restart {
                 _ => {
                     let is_stale = |store: Store| {
                         let store = Store { voter, ..store };
-                        cx.directories.marks().descent(node, &[], &store, &other.ancestry) != Descent::Current
+                        cx.directories.marks.descent(node, &[], &store, &other.ancestry) != Descent::Current
                     };
                     let has_settled: bool = is_at_address && has_stayed(EMPTIED_US);
                     // A backup from an earlier incarnation may have another voter id, so that no note reveals it.

@@ -3,7 +3,6 @@
 use crate::journal::marks::Standing;
 use crate::message::{Entry, PROCESSES_MAX, Returned, Store};
 use crate::node::Node;
-use crate::node::directories::displace;
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::quorum::Voters;
 use ringdove_core::table::Table;
@@ -107,7 +106,7 @@ impl Node {
         let former = processes.iter().rev().find_map(|process| table.members.get(process));
         let had_other_address = former.is_some_and(|former| former.quic != quic);
         if had_other_address {
-            displace(&self.view, &mut self.controller, quic, &processes, &table);
+            self.displace(quic, &processes, &table);
         }
         if let Some(log) = &stored.log {
             self.voting.set_voter(log.voter);
@@ -132,7 +131,7 @@ impl Node {
         };
         let now = self.view.now;
         self.recovery.begin(now, stored);
-        self.directories.set_own(&mut self.view, &mut self.peers, &mut self.controller, returned, store);
+        self.set_directory(returned, store);
         self.tick_recovery(now);
     }
 
@@ -150,7 +149,7 @@ impl Node {
             is_moved: false,
             entry: Entry::Waiting,
         };
-        self.directories.set_own(&mut self.view, &mut self.peers, &mut self.controller, returned, store);
+        self.set_directory(returned, store);
     }
 }
 
