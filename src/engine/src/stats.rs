@@ -109,98 +109,59 @@ impl Refused {
             ("oversize", self.oversize),
         ]
     }
+
+    /// Adds two sets of counters, field by field.
+    pub fn plus(self, other: &Refused) -> Refused {
+        Refused {
+            malformed: self.malformed + other.malformed,
+            incarnation: self.incarnation + other.incarnation,
+            epoch: self.epoch + other.epoch,
+            sequence: self.sequence + other.sequence,
+            unasked: self.unasked + other.unasked,
+            partition: self.partition + other.partition,
+            sender: self.sender + other.sender,
+            oversize: self.oversize + other.oversize,
+        }
+    }
 }
 
 impl Stats {
     /// Adds two sets of counters, field by field.
     pub fn plus(self, other: &Stats) -> Stats {
-        let Stats {
-            operations,
-            hits,
-            misses,
-            forwarded,
-            parked,
-            expired_patience,
-            in_doubt,
-            expired,
-            fields_expired,
-            evicted,
-            published,
-            delivered,
-            records_applied,
-            resent,
-            fenced,
-            promotions,
-            snapshots_sent,
-            snapshot_mismatches,
-            snapshot_bytes_sent,
-            snapshot_bytes_received,
-            digests_equal,
-            digest_mismatches,
-            frames_broken,
-            invariant_alarms,
-            refused,
-            divergent,
-            recovered,
-            jobs,
-            transactions,
-            transactions_aborted,
-            transaction_conflicts,
-            lock_waits,
-            cross_slot_scripts,
-        } = *other;
-        let mut sum = self;
-        sum.operations += operations;
-        sum.hits += hits;
-        sum.misses += misses;
-        sum.forwarded += forwarded;
-        sum.parked += parked;
-        sum.expired_patience += expired_patience;
-        sum.in_doubt += in_doubt;
-        sum.expired += expired;
-        sum.fields_expired += fields_expired;
-        sum.evicted += evicted;
-        sum.published += published;
-        sum.delivered += delivered;
-        sum.records_applied += records_applied;
-        sum.resent += resent;
-        sum.fenced += fenced;
-        sum.promotions += promotions;
-        sum.snapshots_sent += snapshots_sent;
-        sum.snapshot_mismatches += snapshot_mismatches;
-        sum.snapshot_bytes_sent += snapshot_bytes_sent;
-        sum.snapshot_bytes_received += snapshot_bytes_received;
-        sum.digests_equal += digests_equal;
-        sum.digest_mismatches += digest_mismatches;
-        sum.frames_broken += frames_broken;
-        sum.invariant_alarms += invariant_alarms;
-        sum.refused = sum.refused.plus(&refused);
-        sum.divergent += divergent;
-        sum.recovered += recovered;
-        sum.jobs += jobs;
-        sum.transactions += transactions;
-        sum.transactions_aborted += transactions_aborted;
-        sum.transaction_conflicts += transaction_conflicts;
-        sum.lock_waits += lock_waits;
-        sum.cross_slot_scripts += cross_slot_scripts;
-        sum
-    }
-}
-
-impl Refused {
-    /// Adds two sets of counters, field by field.
-    pub fn plus(self, other: &Refused) -> Refused {
-        let Refused { malformed, incarnation, epoch, sequence, unasked, partition, sender, oversize } =
-            *other;
-        let mut sum = self;
-        sum.malformed += malformed;
-        sum.incarnation += incarnation;
-        sum.epoch += epoch;
-        sum.sequence += sequence;
-        sum.unasked += unasked;
-        sum.partition += partition;
-        sum.sender += sender;
-        sum.oversize += oversize;
-        sum
+        Stats {
+            operations: self.operations + other.operations,
+            hits: self.hits + other.hits,
+            misses: self.misses + other.misses,
+            forwarded: self.forwarded + other.forwarded,
+            parked: self.parked + other.parked,
+            expired_patience: self.expired_patience + other.expired_patience,
+            in_doubt: self.in_doubt + other.in_doubt,
+            expired: self.expired + other.expired,
+            fields_expired: self.fields_expired + other.fields_expired,
+            evicted: self.evicted + other.evicted,
+            published: self.published + other.published,
+            delivered: self.delivered + other.delivered,
+            records_applied: self.records_applied + other.records_applied,
+            resent: self.resent + other.resent,
+            fenced: self.fenced + other.fenced,
+            promotions: self.promotions + other.promotions,
+            snapshots_sent: self.snapshots_sent + other.snapshots_sent,
+            snapshot_mismatches: self.snapshot_mismatches + other.snapshot_mismatches,
+            snapshot_bytes_sent: self.snapshot_bytes_sent + other.snapshot_bytes_sent,
+            snapshot_bytes_received: self.snapshot_bytes_received + other.snapshot_bytes_received,
+            digests_equal: self.digests_equal + other.digests_equal,
+            digest_mismatches: self.digest_mismatches + other.digest_mismatches,
+            frames_broken: self.frames_broken + other.frames_broken,
+            invariant_alarms: self.invariant_alarms + other.invariant_alarms,
+            refused: self.refused.plus(&other.refused),
+            divergent: self.divergent + other.divergent,
+            recovered: self.recovered + other.recovered,
+            jobs: self.jobs + other.jobs,
+            transactions: self.transactions + other.transactions,
+            transactions_aborted: self.transactions_aborted + other.transactions_aborted,
+            transaction_conflicts: self.transaction_conflicts + other.transaction_conflicts,
+            lock_waits: self.lock_waits + other.lock_waits,
+            cross_slot_scripts: self.cross_slot_scripts + other.cross_slot_scripts,
+        }
     }
 }
