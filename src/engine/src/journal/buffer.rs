@@ -70,7 +70,7 @@ impl Buffer {
     #[inline]
     pub fn push(&mut self, item: &Item<'_>) {
         if self.frames.last().is_none_or(|last| self.bytes.len() - last.at >= self.frame_bytes_max) {
-            self.begin_frame();
+            self.begin_frame(false);
         }
         self.has_changes |=
             matches!(item, Item::Records { .. } | Item::Learned { .. } | Item::Table { .. } | Item::Own(_));
@@ -106,7 +106,7 @@ impl Buffer {
     #[inline]
     pub fn part(&mut self, item: &Item<'_>, goes_on: bool) {
         if goes_on || self.frames.last().is_some_and(|last| last.goes_on) {
-            self.begin_frame();
+            self.begin_frame(false);
         }
         self.push(item);
         if let Some(frame) = self.frames.last_mut() {
@@ -114,9 +114,9 @@ impl Buffer {
         }
     }
 
-    fn begin_frame(&mut self) {
-        self.frames.push(FrameStart { at: self.bytes.len(), goes_on: false });
-        frame::open(&mut self.bytes);
+    fn begin_frame(&mut self, goes_on: bool) {
+        self.frames.push(FrameStart { at: self.bytes.len(), goes_on });
+        self.bytes.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
     }
 
     /// Appends the records of an operation, which are those in `log` from index `from` on. `first` is the sequence
@@ -158,12 +158,9 @@ impl Buffer {
             if !is_last && range.end - start < self.frame_bytes_max {
                 continue;
             }
-            self.begin_frame();
+            self.begin_frame(!is_last);
             Item::Records { partition, epoch, first, count, records: &all[start..range.end] }
                 .encode(&mut self.bytes);
-            if let Some(frame) = self.frames.last_mut() {
-                frame.goes_on = !is_last;
-            }
             (first, start, count) = (Sequence(first.0 + u64::from(count)), range.end, 0);
         }
     }

@@ -144,12 +144,7 @@ fn number_at(bytes: &[u8], at: usize) -> u64 {
     bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |number| u64::from_le_bytes(*number))
 }
 
-/// Reserves space for a frame header, which [`seal`] fills in.
-pub(super) fn open(out: &mut Vec<u8>) {
-    out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
-}
-
-/// Fills in the header of `frame`, which must begin with the bytes that `open` reserved.
+/// Fills in the header of `frame`, which must begin with [`FRAME_HEAD_BYTES`] reserved bytes.
 pub(super) fn seal(frame: &mut [u8], store: StoreId, at: Position, goes_on: bool, synced: Position) {
     let len = u32::try_from(frame.len() - FRAME_HEAD_BYTES).expect("the buffer ends a frame far below 4 GiB");
     frame[..4].copy_from_slice(&len.to_le_bytes());
@@ -207,11 +202,7 @@ impl<'a> Frame<'a> {
         let head = bytes.first_chunk::<FRAME_HEAD_BYTES>().ok_or(FrameFault::Ends)?;
         let len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
         if len == 0 {
-            return Err(if head.iter().all(|&byte| byte == 0) {
-                FrameFault::Ends
-            } else {
-                FrameFault::Damaged
-            });
+            return Err(if *head == [0; FRAME_HEAD_BYTES] { FrameFault::Ends } else { FrameFault::Damaged });
         }
         let frame = bytes.get(..FRAME_HEAD_BYTES + len).ok_or(FrameFault::Ends)?;
         if checksum(store, at, &frame[CHECKED_FROM..]).to_le_bytes() != head[4..8] {

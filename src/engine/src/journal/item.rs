@@ -293,116 +293,57 @@ impl<'a> Item<'a> {
     /// Appends the item.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        let kind = match *self {
-            Item::Table { .. } => TABLE,
-            Item::Records { .. } => RECORDS,
-            Item::Begins { .. } => BEGINS,
-            Item::Entries { .. } => ENTRIES,
-            Item::Replies { .. } => REPLIES,
-            Item::Ends { .. } => ENDS,
-            Item::Time { .. } => TIME,
-            Item::Stopped => STOPPED,
-            Item::Gone { .. } => GONE,
-            Item::Empty { .. } => EMPTY,
-            Item::Process { .. } => PROCESS,
-            Item::Reached { .. } => REACHED,
-            Item::Copied => COPIED,
-            Item::Removed { .. } => REMOVED,
-            Item::Replaced { .. } => REPLACED,
-            Item::Kept { .. } => KEPT,
-            Item::Learns { .. } => LEARNS,
-            Item::Learned { .. } => LEARNED,
-            Item::Unlearned { .. } => UNLEARNED,
-            Item::Commit { .. } => COMMIT,
-            Item::Uncommitted { .. } => UNCOMMITTED,
-            Item::Completed { .. } => COMPLETED,
-            Item::Reverted { .. } => REVERTED,
-            Item::Epoch { .. } => EPOCH,
-            Item::Promised { .. } => PROMISED,
-            Item::Own(_) => OWN_NOTE,
-            Item::Peer(_) => PEER_NOTE,
-            Item::Ancestry { .. } => ANCESTRY,
-            Item::PeerAncestry { .. } => PEER_ANCESTRY,
-        };
-        out.extend_from_slice(&[kind, 0, 0, 0, 0]);
         match *self {
-            Item::Table { node, table } => {
-                out.extend_from_slice(&node.0.to_le_bytes());
-                out.extend_from_slice(table);
-            }
             Item::Records { partition, epoch, first, count, records }
             | Item::Learned { partition, epoch, first, count, records } => {
-                let mut head = [0; 22];
-                head[..2].copy_from_slice(&partition.0.to_le_bytes());
-                head[2..10].copy_from_slice(&epoch.0.to_le_bytes());
-                head[10..18].copy_from_slice(&first.0.to_le_bytes());
-                head[18..].copy_from_slice(&count.to_le_bytes());
+                let mut head = [0; HEAD_BYTES + 22];
+                head[0] = if matches!(self, Item::Records { .. }) { RECORDS } else { LEARNED };
+                head[5..7].copy_from_slice(&partition.0.to_le_bytes());
+                head[7..15].copy_from_slice(&epoch.0.to_le_bytes());
+                head[15..23].copy_from_slice(&first.0.to_le_bytes());
+                head[23..].copy_from_slice(&count.to_le_bytes());
                 out.reserve(head.len() + records.len());
                 out.extend_from_slice(&head);
                 out.extend_from_slice(records);
             }
-            Item::Begins { partition }
-            | Item::Gone { partition }
-            | Item::Empty { partition }
-            | Item::Replaced { partition }
-            | Item::Completed { partition }
-            | Item::Reverted { partition }
-            | Item::Unlearned { partition } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
+            Item::Table { node, table } => put(out, TABLE, None, &[node.0], table),
+            Item::Begins { partition } => put(out, BEGINS, Some(partition), &[], &[]),
+            Item::Entries { partition, as_of, records } => {
+                put(out, ENTRIES, Some(partition), &[as_of.0], records)
             }
+            Item::Replies { partition, state } => put(out, REPLIES, Some(partition), &[], state),
+            Item::Ends { partition, last, entries, digest, clock } => {
+                put(out, ENDS, Some(partition), &[last.0, entries, digest, clock.0], &[])
+            }
+            Item::Time { ahead_ms } => put(out, TIME, None, &[ahead_ms.cast_unsigned()], &[]),
+            Item::Stopped => put(out, STOPPED, None, &[], &[]),
+            Item::Gone { partition } => put(out, GONE, Some(partition), &[], &[]),
+            Item::Empty { partition } => put(out, EMPTY, Some(partition), &[], &[]),
+            Item::Process { node } => put(out, PROCESS, None, &[node.0], &[]),
             Item::Reached { partition, last, clock } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(&last.0.to_le_bytes());
-                out.extend_from_slice(&clock.0.to_le_bytes());
+                put(out, REACHED, Some(partition), &[last.0, clock.0], &[])
             }
-            Item::Learns { partition, after } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(&after.0.to_le_bytes());
-            }
-            Item::Epoch { partition, epoch } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(&epoch.0.to_le_bytes());
-            }
+            Item::Copied => put(out, COPIED, None, &[], &[]),
+            Item::Removed { before } => put(out, REMOVED, None, &[before.0], &[]),
+            Item::Replaced { partition } => put(out, REPLACED, Some(partition), &[], &[]),
+            Item::Kept { partition, entries } => put(out, KEPT, Some(partition), &[], entries),
+            Item::Learns { partition, after } => put(out, LEARNS, Some(partition), &[after.0], &[]),
+            Item::Unlearned { partition } => put(out, UNLEARNED, Some(partition), &[], &[]),
+            Item::Promised { incarnation } => put(out, PROMISED, None, &[incarnation.0], &[]),
+            Item::Own(note) => put_note(out, OWN_NOTE, &note),
+            Item::Peer(note) => put_note(out, PEER_NOTE, &note),
+            Item::Ancestry { ancestry } => put(out, ANCESTRY, None, &[], ancestry),
+            Item::PeerAncestry { peer_ancestry } => put(out, PEER_ANCESTRY, None, &[], peer_ancestry),
             Item::Commit { partition, commit, housekeeping } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(&commit.0.to_le_bytes());
-                out.extend_from_slice(housekeeping);
+                put(out, COMMIT, Some(partition), &[commit.0], housekeeping)
             }
             Item::Uncommitted { partition, first, count, records } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(&first.0.to_le_bytes());
-                out.extend_from_slice(&count.to_le_bytes());
+                put(out, UNCOMMITTED, Some(partition), &[first.0], &count.to_le_bytes());
                 out.extend_from_slice(records);
             }
-            Item::Removed { before } => out.extend_from_slice(&before.0.to_le_bytes()),
-            Item::Process { node } => out.extend_from_slice(&node.0.to_le_bytes()),
-            Item::Promised { incarnation } => out.extend_from_slice(&incarnation.0.to_le_bytes()),
-            Item::Entries { partition, as_of, records } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(&as_of.0.to_le_bytes());
-                out.extend_from_slice(records);
-            }
-            Item::Kept { partition, entries } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(entries);
-            }
-            Item::Replies { partition, state } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                out.extend_from_slice(state);
-            }
-            Item::Ends { partition, last, entries, digest, clock } => {
-                out.extend_from_slice(&partition.0.to_le_bytes());
-                for number in [last.0, entries, digest, clock.0] {
-                    out.extend_from_slice(&number.to_le_bytes());
-                }
-            }
-            Item::Time { ahead_ms } => out.extend_from_slice(&ahead_ms.to_le_bytes()),
-            Item::Own(note) => append(&note, out),
-            Item::Peer(note) => append(&note, out),
-            Item::Ancestry { ancestry: runs } | Item::PeerAncestry { peer_ancestry: runs } => {
-                out.extend_from_slice(runs)
-            }
-            Item::Stopped | Item::Copied => {}
+            Item::Completed { partition } => put(out, COMPLETED, Some(partition), &[], &[]),
+            Item::Reverted { partition } => put(out, REVERTED, Some(partition), &[], &[]),
+            Item::Epoch { partition, epoch } => put(out, EPOCH, Some(partition), &[epoch.0], &[]),
         }
         let len = u32::try_from(out.len() - start - HEAD_BYTES).expect("records are split far below 4 GiB");
         out[start + 1..start + HEAD_BYTES].copy_from_slice(&len.to_le_bytes());
@@ -479,7 +420,18 @@ impl<'a> Item<'a> {
     }
 }
 
-fn append(note: &impl serde::Serialize, out: &mut Vec<u8>) {
+/// Appends an item whose length has yet to be filled in.
+fn put(out: &mut Vec<u8>, kind: u8, partition: Option<PartitionId>, numbers: &[u64], rest: &[u8]) {
+    out.extend_from_slice(&[kind, 0, 0, 0, 0]);
+    if let Some(partition) = partition {
+        out.extend_from_slice(&partition.0.to_le_bytes());
+    }
+    numbers.iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+    out.extend_from_slice(rest);
+}
+
+fn put_note(out: &mut Vec<u8>, kind: u8, note: &impl serde::Serialize) {
+    put(out, kind, None, &[], &[]);
     postcard::to_io(note, out).expect("a vector takes any number of bytes");
 }
 
