@@ -98,16 +98,8 @@ impl ExportBuilder {
                 coverage.incomplete += usize::from(!replica.shard.is_empty());
             }
         }
-        Some(Export {
-            lanes,
-            table,
-            shards,
-            cursor: 0,
-            now_ms,
-            databases: BTreeMap::new(),
-            coverage,
-            keys: 0,
-        })
+        let databases = BTreeMap::new();
+        Some(Export { lanes, table, shards, cursor: 0, now_ms, databases, coverage, keys: 0 })
     }
 }
 

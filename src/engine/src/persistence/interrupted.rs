@@ -24,7 +24,7 @@ const SAMPLED_BYTES_MIN: usize = 4 << 10;
 const MEASURED_STEP_BYTES: usize = 64 << 10;
 
 /// The progress of a rewrite whose end the replay has not read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct OpenRewrite {
     pub partition: PartitionId,
     /// The entries before this scan cursor are written, except for those in `shared`.
@@ -69,26 +69,16 @@ impl OpenRewrite {
     /// records change its replica.
     pub fn follow(open: &mut Option<OpenRewrite>, item: &Item<'_>) {
         if let Item::Begins { partition } = *item {
-            *open = Some(OpenRewrite::new(partition));
+            *open = Some(OpenRewrite { partition, ..OpenRewrite::default() });
         }
         let Some(rewrite) = open else { return };
-        let ended = match *item {
-            Item::Entries { partition, records, .. } if !records.is_empty() => {
-                if partition == rewrite.partition {
-                    rewrite.note_entries(records);
-                }
-                None
+        let own: PartitionId = rewrite.partition;
+        match *item {
+            Item::Entries { partition, records, .. } if partition == own && !records.is_empty() => {
+                rewrite.note_entries(records)
             }
-            Item::Records { partition, records, .. } => {
-                if partition == rewrite.partition {
-                    rewrite.note_shares(records);
-                }
-                None
-            }
-            Item::Process { .. } => {
-                rewrite.recent.clear();
-                None
-            }
+            Item::Records { partition, records, .. } if partition == own => rewrite.note_shares(records),
+            Item::Process { .. } => rewrite.recent.clear(),
             // An `Entries` item without records announces entries from another node, which come in any order.
             Item::Entries { partition, .. }
             | Item::Reached { partition, .. }
@@ -101,8 +91,9 @@ impl OpenRewrite {
             | Item::Learned { partition, .. }
             | Item::Completed { partition }
             | Item::Reverted { partition }
-            | Item::Unlearned { partition } => Some(partition),
+            | Item::Unlearned { partition } => drop(open.take_if(|_| partition == own)),
             Item::Begins { .. }
+            | Item::Records { .. }
             | Item::Replies { .. }
             | Item::Commit { .. }
             | Item::Epoch { .. }
@@ -116,19 +107,7 @@ impl OpenRewrite {
             | Item::Peer(_)
             | Item::Promised { .. }
             | Item::Removed { .. }
-            | Item::Copied => None,
-        };
-        open.take_if(|rewrite| Some(rewrite.partition) == ended);
-    }
-
-    fn new(partition: PartitionId) -> OpenRewrite {
-        OpenRewrite {
-            partition,
-            cursor: 0,
-            recent: BTreeSet::new(),
-            scanned: BTreeMap::new(),
-            shared: BTreeMap::new(),
-            reader: None,
+            | Item::Copied => {}
         }
     }
 
@@ -180,12 +159,12 @@ impl OpenRewrite {
     /// The bytes of entries that [`OpenRewrite::read`] appends from its first call to its last. This encodes them all,
     /// because the size of the shard says nothing about how much of it is written: entries may have changed since.
     pub fn rest_bytes(&self, shard: &Shard, arena: &Arena) -> u64 {
-        let (mut reader, mut out, mut bytes) = (None, Vec::new(), 0);
+        let (mut reader, mut out, mut bytes) = (self.reader_of_rest(shard, arena), Vec::new(), 0);
         loop {
-            let is_at_end: bool = self.read_with(&mut reader, shard, arena, MEASURED_STEP_BYTES, &mut out);
+            reader.read(shard, arena, MEASURED_STEP_BYTES, |entry| self.is_unknown(entry), &mut out);
             bytes += out.len() as u64;
             out.clear();
-            if is_at_end {
+            if reader.is_at_end() {
                 return bytes;
             }
         }
@@ -194,38 +173,27 @@ impl OpenRewrite {
     /// Appends about `bytes_max` bytes of the entries that may not be written yet. `shard` must not change between calls.
     /// Returns true if no entries remain.
     pub fn read(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        let mut reader: Option<Reader> = self.reader.take();
-        let is_at_end: bool = self.read_with(&mut reader, shard, arena, bytes_max, out);
-        self.reader = reader;
-        is_at_end
+        let mut reader: Reader = self.reader.take().unwrap_or_else(|| self.reader_of_rest(shard, arena));
+        reader.read(shard, arena, bytes_max, |entry| self.is_unknown(entry), out);
+        self.reader.insert(reader).is_at_end()
     }
 
-    fn read_with(
-        &self,
-        reader: &mut Option<Reader>,
-        shard: &Shard,
-        arena: &Arena,
-        bytes_max: usize,
-        out: &mut Vec<u8>,
-    ) -> bool {
-        let OpenRewrite { cursor, scanned, shared, .. } = self;
-        let reader = reader.get_or_insert_with(|| {
-            let mut reader = Reader::starting_at(*cursor);
-            let known = scanned.iter().map(|((_, key), progress)| (key, progress)).chain(shared.iter());
-            for ((map, key), progress) in known {
-                if let Progress::Before(from) = progress
-                    && let Some(entry) = shard.get(arena, KeyRef::new(*map, key))
-                {
-                    reader.add_rest(&entry, from.clone());
-                }
+    /// A reader that continues the scan, and the collections that are partly written.
+    fn reader_of_rest(&self, shard: &Shard, arena: &Arena) -> Reader {
+        let mut reader = Reader::starting_at(self.cursor);
+        let known = self.scanned.iter().map(|((_, key), progress)| (key, progress)).chain(&self.shared);
+        for ((map, key), progress) in known {
+            if let Progress::Before(from) = progress
+                && let Some(entry) = shard.get(arena, KeyRef::new(*map, key))
+            {
+                reader.add_rest(&entry, from.clone());
             }
-            reader
-        });
-        let is_unknown = |entry: &EntryView<'_>| {
-            let id: (u64, SharedKey) = (cursor_of(entry.map, entry.key), (entry.map, entry.key.into()));
-            !shared.contains_key(&id.1) && !scanned.contains_key(&id)
-        };
-        reader.read(shard, arena, bytes_max, is_unknown, out);
-        reader.is_at_end()
+        }
+        reader
+    }
+
+    fn is_unknown(&self, entry: &EntryView<'_>) -> bool {
+        let id: (u64, SharedKey) = (cursor_of(entry.map, entry.key), (entry.map, entry.key.into()));
+        !self.shared.contains_key(&id.1) && !self.scanned.contains_key(&id)
     }
 }

@@ -128,6 +128,13 @@ impl Restored {
         }
     }
 
+    /// Frees the learner's records, the replica, and the replica that it replaces.
+    fn discard(mut self, state: &mut LaneState) {
+        self.learning.end(state);
+        state.free_lazily(self.replica.shard);
+        self.replaced.into_iter().for_each(|replaced| state.free_lazily(replaced.replica.shard));
+    }
+
     /// Returns to the old replica if its replacement is unfinished. Returns whether that was so.
     fn revert(&mut self, state: &mut LaneState) -> bool {
         let Some(replaced) = self.replaced.take() else { return false };
@@ -232,11 +239,8 @@ impl ReplayState {
         let keys = std::iter::from_fn(|| Item::decode(items).ok()).filter_map(|item| {
             let Item::Records { partition, mut records, .. } = item else { return None };
             let key = record::decode(&mut records).ok()?.key_ref()?;
-            Some((
-                lanes.arena_of(partition),
-                &self.partitions.get(partition.index())?.replica.shard,
-                key.hash,
-            ))
+            let arena = lanes.arena_of(partition);
+            Some((arena, &self.partitions.get(partition.index())?.replica.shard, key.hash))
         });
         Shard::prefetch_heads(keys);
     }
@@ -351,37 +355,27 @@ impl ReplayState {
                 replica.is_inconsistent = false;
             }
             Item::Ends { partition, last, entries, digest, clock } => {
-                let Restored {
-                    replica,
-                    replaced,
-                    learning,
-                    is_whole,
-                    is_known,
-                    lacks_kept,
-                    begun_at,
-                    origin,
-                    needed_from,
-                    ..
-                } = self.partition(partition)?;
+                let restored: &mut Restored = self.partition(partition)?;
+                let replica: &mut Replica = &mut restored.replica;
                 let found = replica.shard.len() as u64;
-                let replaced = replaced.take();
-                if let Some(begun_at) = begun_at.take() {
+                let replaced = restored.replaced.take();
+                if let Some(begun_at) = restored.begun_at.take() {
                     let is_equal = found == entries && replica.shard.digest() == digest;
-                    let may_differ = replaced.is_some() || std::mem::take(lacks_kept);
-                    if !is_equal && (*is_known || !may_differ) && !accepts_gaps {
+                    let may_differ = replaced.is_some() || std::mem::take(&mut restored.lacks_kept);
+                    if !is_equal && (restored.is_known || !may_differ) && !accepts_gaps {
                         return Err(ReplayError::Differs { partition, found, written: entries });
                     }
                     // If the reused entries were in removed segments, the whole partition follows again later.
-                    (*is_whole, *is_known) = (is_equal, is_equal);
+                    (restored.is_whole, restored.is_known) = (is_equal, is_equal);
                     replica.is_inconsistent = false;
                     // Below level 5, no `Item::Epoch` follows. Unless the node is in sync, we then only know that the
                     // replica is not older than the epoch in which the partition last started empty.
-                    replica.epoch = replica.epoch.max(*origin);
+                    replica.epoch = replica.epoch.max(restored.origin);
                     if is_equal {
-                        learning.complete(&mut lanes.lane_of(partition).state);
+                        restored.learning.complete(&mut lanes.lane_of(partition).state);
                     }
                     if replaced.as_ref().is_none_or(|replaced| is_equal && replaced.kept.is_empty()) {
-                        *needed_from = begun_at;
+                        restored.needed_from = begun_at;
                     }
                 }
                 replica.hlc.observe(clock);
@@ -424,22 +418,15 @@ impl ReplayState {
             Restored { is_whole, is_known: true, needed_from: at, ..Restored::empty(self.epoch_of(id)) };
         let partition = self.partition(id)?;
         let mut former = std::mem::replace(partition, empty);
-        match is_whole {
-            true => former.learning.end(&mut lanes.lane_of(id).state),
-            false => {
-                // The learner's records are needed until the replica that follows is complete.
-                partition.learning = std::mem::take(&mut former.learning);
-                partition.learning.replace();
-                if partition.learning.has_records() {
-                    partition.needed_from = former.needed_from;
-                }
+        if !is_whole {
+            // The learner's records are needed until the replica that follows is complete.
+            partition.learning = std::mem::take(&mut former.learning);
+            partition.learning.replace();
+            if partition.learning.has_records() {
+                partition.needed_from = former.needed_from;
             }
         }
-        let memory = &mut lanes.lane_of(id).state.memory;
-        [Some(former.replica), former.replaced.map(|replaced| replaced.replica)]
-            .into_iter()
-            .flatten()
-            .for_each(|replica| memory.free_lazily(replica.shard));
+        former.discard(&mut lanes.lane_of(id).state);
         Ok(())
     }
 
@@ -488,12 +475,8 @@ impl ReplayState {
         if self.partitions.len() != count {
             self.open_rewrite = None;
             // The node was in another cluster before.
-            for (id, mut former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
-                former.learning.end(&mut lanes.lane_of(id).state);
-                let replicas = [Some(former.replica), former.replaced.map(|replaced| replaced.replica)]
-                    .into_iter()
-                    .flatten();
-                replicas.for_each(|replica| lanes.lane_of(id).state.memory.free_lazily(replica.shard));
+            for (id, former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
+                former.discard(&mut lanes.lane_of(id).state);
             }
         }
         self.partitions.resize_with(count, || Restored::empty(Epoch(0)));
@@ -571,7 +554,7 @@ impl ReplayState {
         })
     }
 
-    /// See [`Engine::interrupted_rewrite_bytes`](crate::interface::Engine::interrupted_rewrite_bytes).
+    /// See [`Resumed::interrupted_rewrite_bytes`](crate::interface::Resumed::interrupted_rewrite_bytes).
     pub(crate) fn interrupted_rewrite_bytes(&self, lanes: &Lanes) -> Option<u64> {
         let (rewrite, replica) = self.continuable_rewrite()?;
         Some(rewrite.rest_bytes(&replica.shard, lanes.arena_of(rewrite.partition)))
@@ -629,14 +612,8 @@ impl ReplayState {
             let Restored { mut replica, replaced, tail, learning, is_whole, known_loss, .. } = restored;
             replaced.into_iter().for_each(|replaced| state.memory.free_lazily(replaced.replica.shard));
             tail.finish(&mut replica);
-            Replayed {
-                id,
-                replica,
-                is_whole: is_whole || accepts_gaps,
-                is_reverted,
-                known_loss,
-                learner: learning.into_state(),
-            }
+            let is_whole: bool = is_whole || accepts_gaps;
+            Replayed { id, replica, is_whole, is_reverted, known_loss, learner: learning.into_state() }
         };
         (0..).map(PartitionId).zip(partitions).map(finish).collect()
     }

@@ -85,12 +85,8 @@ impl TailReplay {
         }
         let mut rest = Bytes::from(Vec::from(self.records));
         while let Some(Part { first, count, bytes }) = self.parts.pop_front() {
-            replica.tail.push(Group {
-                first,
-                count,
-                goes_on: !self.parts.is_empty(),
-                records: rest.split_to(bytes),
-            });
+            let goes_on: bool = !self.parts.is_empty();
+            replica.tail.push(Group { first, count, goes_on, records: rest.split_to(bytes) });
         }
     }
 }
