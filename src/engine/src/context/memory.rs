@@ -4,6 +4,7 @@ use ringdove_store::{Arena, Shard};
 use std::collections::VecDeque;
 
 /// Memory of a lane's entries.
+#[derive(Default)]
 pub struct Memory {
     /// Entry memory of this lane.
     pub arena: Arena,
@@ -22,17 +23,6 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn new() -> Memory {
-        Memory {
-            arena: Arena::new(),
-            elsewhere_bytes: 0,
-            elsewhere_held_bytes: 0,
-            reserved_bytes: 0,
-            overdraft_bytes: 0,
-            to_free: VecDeque::new(),
-        }
-    }
-
     /// Bytes that the node's entries take.
     #[inline]
     pub fn bytes_used(&self) -> u64 {

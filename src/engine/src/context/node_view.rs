@@ -68,6 +68,12 @@ pub struct NodeView {
     reserved_part: u64,
 }
 
+impl Default for NodeView {
+    fn default() -> NodeView {
+        NodeView::new(NodeId(0), EngineConfig::default())
+    }
+}
+
 impl NodeView {
     /// Creates the view of a node that doesn't know any other node yet.
     pub fn new(me: NodeId, config: EngineConfig) -> NodeView {
@@ -117,23 +123,12 @@ impl NodeView {
         before
     }
 
-    /// Updates this copy from `others`, the original that the node maintains, except for the time and the table, which
-    /// are set separately.
+    /// Updates this copy from `others`, the original that the node maintains, except for the time, the table and what
+    /// follows from the table. Those are set separately.
     pub fn learn(&mut self, others: &NodeView) {
-        self.config = others.config;
-        self.reported = others.reported;
-        self.subscribers.clone_from(&others.subscribers);
-        self.stopwatch.clone_from(&others.stopwatch);
-        self.majority_until_us = others.majority_until_us;
-        self.missed_version = others.missed_version;
-        self.live_since_us = others.live_since_us;
-        self.full.clone_from(&others.full);
-        self.outgrown.clone_from(&others.outgrown);
-        self.processes.clone_from(&others.processes);
-        self.is_disk_full = others.is_disk_full;
-        self.is_raft_log_full = others.is_raft_log_full;
-        self.disk_free_bytes = others.disk_free_bytes;
-        self.full_disks.clone_from(&others.full_disks);
+        let NodeView { me, now, pause, replicas_min, reserved_part, .. } = *self;
+        let table = self.table.clone();
+        *self = NodeView { me, now, table, pause, replicas_min, reserved_part, ..others.clone() };
         let is_disk_tight =
             self.is_disk_full || self.disk_free_bytes.is_some() || !self.full_disks.is_empty();
         self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;

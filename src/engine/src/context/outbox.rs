@@ -1,6 +1,6 @@
 //! The messages that a lane (a group of partitions) has queued for peers, the controller and clients.
 
-use super::Activity;
+use super::{Activity, LaneState};
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records, forward_reply};
 use crate::peers::{Mark, ToPeer};
@@ -164,11 +164,6 @@ impl Outbox {
         self.for_node().reports.push(report);
     }
 
-    /// Reports a script that has failed with `CROSSSLOT`.
-    pub(crate) fn report_cross_slot(&mut self, failed: CrossSlotScript) {
-        self.for_node().cross_slot_script = Some(Box::new(failed));
-    }
-
     /// Asks `node` for its table soon.
     pub fn pull_table(&mut self, node: NodeId) {
         self.for_node().pulls.insert(node);
@@ -218,5 +213,13 @@ impl Outbox {
         empty(&mut self.scratch);
         self.to_peers.retain_mut(|(node, to)| take(*node, to));
         std::mem::take(&mut self.for_node)
+    }
+}
+
+impl LaneState {
+    /// Counts a script that has failed with `CROSSSLOT`, and reports it to the node.
+    pub(crate) fn note_cross_slot(&mut self, failed: CrossSlotScript) {
+        self.stats.cross_slot_scripts += 1;
+        self.outbox.for_node().cross_slot_script = Some(Box::new(failed));
     }
 }

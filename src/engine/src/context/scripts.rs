@@ -1,8 +1,8 @@
 //! The Lua interpreter of a lane, and the schedule by which the lane's scripts share the thread with other work.
 
-use super::{LaneState, NodeView};
+use super::NodeView;
 use crate::waiting::ReplyTo;
-use ringdove_commands::command::{CommandSpec, CrossSlotScript, wrapped_command};
+use ringdove_commands::command::{CommandSpec, wrapped_command};
 use ringdove_commands::op::Op;
 use ringdove_core::ids::PartitionId;
 use ringdove_script::{Interpreter, KillSwitch, Overrun};
@@ -102,13 +102,5 @@ impl Scripts {
     /// Clears the queue. Call it before the partitions are replaced.
     pub(crate) fn forget_partitions(&mut self) {
         self.waiting.clear();
-    }
-}
-
-impl LaneState {
-    /// Counts a script that has failed with `CROSSSLOT`, and reports it to the node.
-    pub(crate) fn note_cross_slot(&mut self, failed: CrossSlotScript) {
-        self.stats.cross_slot_scripts += 1;
-        self.outbox.report_cross_slot(failed);
     }
 }

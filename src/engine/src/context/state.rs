@@ -23,6 +23,7 @@ const DOWN_WITHIN_US: u64 = 10_000_000;
 pub type SharedKey = (MapId, Box<[u8]>);
 
 /// State that the partitions of a lane share.
+#[derive(Default)]
 pub struct LaneState {
     /// This lane's copy of the node-wide state.
     pub view: NodeView,
@@ -103,33 +104,10 @@ impl LaneState {
     pub fn new(me: NodeId, config: EngineConfig, entropy: u64) -> LaneState {
         LaneState {
             view: NodeView::new(me, config),
-            peers: PeerViews::default(),
-            memory: Memory::new(),
-            outbox: Outbox::default(),
-            stats: Stats::default(),
-            waiters: Queues::default(),
             lone_log: if config.keeps_journal { RecordLog::new() } else { RecordLog::counting() },
             journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
-            compacting: None,
-            shared: Vec::new(),
-            unsaved: VecDeque::new(),
-            restored: (0, 0),
-            has_freed_memory: false,
-            is_in_job: false,
-            rests_until_us: 0,
-            delayed_us: 0,
-            delay_counted_us: 0,
-            learned: (0, 0),
-            may_have_missed_rebuilds: false,
-            ticked_us: 0,
-            runs_since_us: 0,
-            notifications: None,
-            dirty: Vec::new(),
-            needs_tick: PartitionSet::default(),
-            snapshots: SnapshotPace::default(),
-            scripts: Scripts::default(),
             entropy: entropy | 1,
-            attempts: 0,
+            ..LaneState::default()
         }
     }
 
