@@ -11,12 +11,10 @@
 mod bounds;
 mod directories;
 mod feeds;
-mod replies;
 mod rivals;
 
 pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
 pub use feeds::{FeedHeader, Interest};
-pub(crate) use replies::forward_reply;
 pub(crate) use rivals::Stance;
 pub use rivals::{Rival, RivalNotice};
 
@@ -24,6 +22,7 @@ use crate::controller::{Order, Report, Sealed};
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::pubsub::TopicsVersion;
 use ringdove_core::table::{Assignment, Member, Past, Table};
@@ -762,6 +761,14 @@ pub enum ForwardOutcome {
     Expired(Unavailable),
     /// Unknown: the primary was deposed while the operation waited for its commit.
     InDoubt,
+}
+
+const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be forwarded; ask for fewer keys at a time\r\n";
+
+/// Builds the answer to a forwarded operation. A reply that is too large to send is replaced by an error.
+pub(crate) fn forward_reply(id: u64, outcome: ForwardOutcome, reply: &[u8]) -> Message<'_> {
+    let reply = if reply.len() > OPERATION_BYTES_MAX { REPLY_TOO_LONG } else { reply };
+    Message::ForwardReply { id, outcome, reply }
 }
 
 /// The learner's verdict on a finished snapshot.
