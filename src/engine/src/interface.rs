@@ -7,9 +7,8 @@
 //! `Engine` itself has the inputs and the outputs. Everything else has a type of its own: [`EngineView`] for queries,
 //! [`Admin`] for operators, [`EngineSink`] for connections, [`Replay`] for the start, and [`JournalHandle`] for the disk.
 //!
-//! Work that involves both the node and the lanes keeps its state in the engine's other parts: `TableInstaller`,
-//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers` and `Databases`. Each part has private fields, and
-//! receives the lanes or the node's state as arguments.
+//! Work that involves both the node and the lanes keeps its state in the engine's other parts: `Installation`,
+//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers` and `Databases`.
 //!
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
@@ -28,7 +27,6 @@ mod eviction;
 mod follow_up;
 mod frames;
 mod full_disks;
-mod installer;
 mod jobs;
 mod journal;
 mod journal_state;
@@ -40,7 +38,6 @@ mod readiness;
 mod restart;
 mod rivals;
 mod routing;
-mod schedule;
 mod scripts;
 mod seals;
 mod sharing;
@@ -65,7 +62,6 @@ pub use admin::Admin;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;
 use eviction::Offers;
-use installer::TableInstaller;
 use jobs::Jobs;
 pub use journal::JournalHandle;
 use journal_state::JournalState;
@@ -78,13 +74,14 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
-use schedule::TickSchedule;
 use seals::PendingSeals;
 use sharing::Sharing;
 pub use sharing::Summary;
 pub use sink::EngineSink;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tables::Installation;
+use timers::TickSchedule;
 pub use view::EngineView;
 
 /// The engine of one node.
@@ -94,7 +91,7 @@ pub struct Engine {
     /// The partitions and their data.
     lanes: Lanes,
     /// The partition table that some lanes don't have yet.
-    installer: TableInstaller,
+    installation: Option<Installation>,
     /// When the next tick is due.
     schedule: TickSchedule,
     /// The replay and the compaction of the journal.
@@ -159,7 +156,7 @@ impl Engine {
         Engine {
             lanes: Lanes::new(member.node, config, entropy),
             node: Node::new(member, config, membership, entropy),
-            installer: TableInstaller::default(),
+            installation: None,
             schedule: TickSchedule::default(),
             journal_state: JournalState::default(),
             seals: PendingSeals::default(),
@@ -192,15 +189,15 @@ impl Engine {
     /// Read-only access to the state of the node.
     #[inline(always)]
     pub fn view(&self) -> EngineView<'_> {
-        let Engine { node, lanes, installer, journal_state, databases, .. } = self;
-        EngineView { node, lanes, installer, journal_state, databases }
+        let Engine { node, lanes, installation, journal_state, databases, .. } = self;
+        EngineView { node, lanes, installation, journal_state, databases }
     }
 
     /// Access to the journal.
     #[inline(always)]
     pub fn journal(&mut self) -> JournalHandle<'_> {
-        let Engine { node, lanes, installer, journal_state, .. } = self;
-        JournalHandle { node, lanes, installer, journal_state }
+        let Engine { node, lanes, installation, journal_state, .. } = self;
+        JournalHandle { node, lanes, installation, journal_state }
     }
 
     /// Access to the settings of the node and its cluster.
@@ -227,10 +224,9 @@ impl Engine {
     #[inline(never)]
     fn copy_views(&mut self) {
         let (Node { view, peers, .. }, known) = (&mut self.node, &mut self.peer_views);
-        peers
-            .take_changed_views()
-            .into_iter()
-            .for_each(|(node, peer_view)| known.peers.set_view(node, peer_view));
+        for (node, peer_view) in peers.take_changed_views() {
+            known.peers.set_view(node, peer_view);
+        }
         (known.peers.leader, known.peers.epochs_version) = (peers.leader, peers.epochs_version());
         (known.version, known.view_version) = (known.version + 1, view.version());
     }
@@ -304,7 +300,9 @@ impl Engine {
         self.input(now, |engine| {
             engine.finish_installing();
             if engine.must_await_lanes(&table) {
-                return engine.postpone_table(table);
+                // The Raft log will not deliver this table again.
+                engine.jobs.postponed = Some(table);
+                return;
             }
             if !engine.node.accept_committed(&table) {
                 return;
@@ -372,57 +370,13 @@ impl Engine {
 
     /// Like [`Engine::stop_waiting`], but only for the connection's operations with these numbers.
     pub fn cancel(&mut self, now: Now, sink: u64, numbers: std::ops::Range<u64>) {
-        self.input(now, |engine| {
-            engine.unblock(Gone::Local { sink, numbers });
-        });
+        self.input(now, |engine| engine.unblock(Gone::Local { sink, numbers }));
     }
 
     /// Cancels the blocked operations whose requesters are gone.
     fn unblock(&mut self, gone: Gone) {
         self.tell_lanes(&LaneInput::Unblock(gone.clone()));
         self.node.unblock(&|reply_to| gone.includes(reply_to));
-    }
-
-    /// The time at which [`Engine::tick`] must be called next, at the latest.
-    pub fn next_wake_us(&self) -> u64 {
-        self.schedule.next_wake_us()
-    }
-
-    /// Runs the timers that are due.
-    pub fn tick(&mut self, now: Now) {
-        self.input(now, |engine| {
-            let is_slow = engine.schedule.begin_tick(now);
-            // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
-            engine.node.view.mark_changed();
-            engine.node.process.record_tick(now);
-            engine.node.membership.tick(now);
-            engine.node.drain_membership();
-            engine.node.peers.expire_batches(now.mono_us);
-            engine.tick_installing();
-            engine.tick_seals();
-            engine.journal().write_notes();
-            engine.lanes().lanes_mut().for_each(|lane| lane.tick());
-            engine.node.tick_parked();
-            engine.node.catalog.tick(&engine.node.view, &mut engine.node.peers, &mut engine.node.queues);
-            engine.node.tick_surveys();
-            engine.node.pubsub.sharing.tick(
-                &mut engine.node.view,
-                &mut engine.node.peers,
-                &mut engine.node.queues,
-            );
-            engine.node.tick_clients();
-            if engine.node.voting.is_leader() {
-                if engine.node.controller.awaits_answers() {
-                    engine.node.probe_peers(now);
-                }
-                engine.node.controller.tick(now);
-            }
-            if is_slow {
-                engine.tick_slow(now);
-            }
-            engine.update_lanes();
-            engine.lanes.tick_expiry(&engine.node.view);
-        });
     }
 
     /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false

@@ -184,7 +184,7 @@ pub enum AckFault {
 }
 
 /// All peers, and the fields that go into every batch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Peers {
     config: PeerConfig,
     peers: BTreeMap<NodeId, Peer>,
@@ -218,27 +218,12 @@ pub struct Peers {
 impl Peers {
     /// Creates an empty set of peers.
     pub fn new(config: PeerConfig) -> Peers {
-        Peers {
-            config,
-            peers: BTreeMap::new(),
-            builds: Builds::default(),
-            incarnation: Incarnation(0),
-            table_version: TableVersion(0),
-            epochs_version: TableVersion(0),
-            term: 0,
-            leader: None,
-            is_quorate: true,
-            is_changing_voters: false,
-            load: Load::default(),
-            trusted_from_us: 0,
-            outgoing: VecDeque::new(),
-            changed: SmallVec::new(),
-        }
+        Peers { config, is_quorate: true, ..Peers::default() }
     }
 
-    /// The current limits and timeouts.
-    pub fn config(&self) -> &PeerConfig {
-        &self.config
+    /// The load that `node` last reported, or the default if the node is unknown.
+    pub fn load_of(&self, node: NodeId) -> Load {
+        self.peers.get(&node).map(|peer| peer.load).unwrap_or_default()
     }
 
     /// A peer, if it was ever linked.
@@ -557,11 +542,6 @@ impl Peers {
         self.outgoing.pop_front()
     }
 
-    /// Whether records wait to be sent, as after a flush while too many batches are in flight.
-    pub fn records_waiting(&self) -> bool {
-        self.peers.values().any(|peer| !peer.records.is_empty())
-    }
-
     /// Handles an ack: renews the lease, and returns what the ack confirms for each `Records` message in the batch.
     ///
     /// # Errors
@@ -576,7 +556,7 @@ impl Peers {
             }
             Vec::new()
         } else if let Some(index) = peer.in_flight.iter().position(|batch| batch.number == ack.number) {
-            if peer.in_flight.get(index).is_none_or(|batch| batch.sent_us != ack.echo_us) {
+            if peer.in_flight[index].sent_us != ack.echo_us {
                 return Err(AckFault::Impossible);
             }
             let Some(batch) = peer.in_flight.remove(index) else { return Err(AckFault::UnexpectedAnswer) };
@@ -753,7 +733,7 @@ impl Peer {
         self.urgent.clear();
         self.backlog = Backlog::default();
         self.control.clear();
-        self.tables.clear();
+        self.tables.large = None;
         self.records.clear();
         self.marks.clear();
         self.in_flight.clear();
@@ -800,7 +780,7 @@ mod tests {
             assert_eq!(peers.acked(node, flush, &ack).map(|marks| marks.len()), Ok(1));
         }
         assert_eq!(sent.iter().filter(|&&bytes| bytes > value.len()).count(), 3);
-        assert!(!peers.records_waiting());
+        assert!(!peers.has_output_for(node));
     }
 
     #[test]

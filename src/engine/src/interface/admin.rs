@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::config::EngineConfig;
 use crate::message::Message;
-use crate::node::SwapError;
+use crate::node::{Node, SwapError};
 use ringdove_core::acl::User;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::NodeId;
@@ -41,35 +41,24 @@ impl Admin<'_> {
     /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::accepts_map)
     /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, definition: MapDefinition) {
-        self.engine.node.requests.define_map(
-            &self.engine.node.view,
-            &mut self.engine.node.queues,
-            definition,
-        );
+        let Node { requests, view, queues, .. } = &mut self.engine.node;
+        requests.define_map(view, queues, definition);
     }
 
     /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
     /// member doesn't support this yet, or if there is currently no Raft leader.
     pub fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
         let can_commit = self.engine.node.can_commit();
-        self.engine.node.requests.set_replicas(
-            &self.engine.node.view,
-            &mut self.engine.node.queues,
-            replicas,
-            can_commit,
-        )
+        let Node { requests, view, queues, .. } = &mut self.engine.node;
+        requests.set_replicas(view, queues, replicas, can_commit)
     }
 
     /// Requests a change to the classes of keyspace notifications. Returns false if some member doesn't support this
     /// yet, or if there is currently no Raft leader.
     pub fn set_notifications(&mut self, classes: Classes) -> bool {
         let can_commit = self.engine.node.can_commit();
-        self.engine.node.requests.set_notifications(
-            &self.engine.node.view,
-            &mut self.engine.node.queues,
-            classes,
-            can_commit,
-        )
+        let Node { requests, view, queues, .. } = &mut self.engine.node;
+        requests.set_notifications(view, queues, classes, can_commit)
     }
 
     /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
@@ -106,12 +95,8 @@ impl Admin<'_> {
     /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
     /// Once it returns 0, the node can stop without affecting the clients of other nodes.
     pub fn prepare_stop(&mut self) -> usize {
-        let left = self.engine.node.shutdown.advance(
-            &self.engine.node.view,
-            &mut self.engine.node.peers,
-            &mut self.engine.node.queues,
-            self.engine.node.voting.is_leader(),
-        );
+        let Node { shutdown, view, peers, queues, voting, .. } = &mut self.engine.node;
+        let left = shutdown.advance(view, peers, queues, voting.is_leader());
         self.engine.node.tick_voters(self.engine.node.view.now);
         left
     }

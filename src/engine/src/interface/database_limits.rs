@@ -23,7 +23,7 @@ pub(crate) struct PrimaryDatabase {
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
     /// The sizes last reported to the other nodes.
-    reported: Vec<DatabaseLoad>,
+    pub(super) reported: Vec<DatabaseLoad>,
     /// The databases for which a size warning has been logged.
     warned: SmallVec<[MapId; 2]>,
     /// When the databases are measured next.
@@ -69,11 +69,6 @@ impl Databases {
         self.reported = loads;
     }
 
-    /// The sizes of the databases that this node is the primary of, as last reported to its peers.
-    pub(crate) fn reported(&self) -> &[DatabaseLoad] {
-        &self.reported
-    }
-
     /// Warns an operator once before a database outgrows its node.
     fn warn_if_nearly_full(&mut self, map: MapId, load: &DatabaseLoad) {
         let warned = &mut self.warned;
@@ -108,10 +103,7 @@ fn size_limits(
     if view.config.eviction.evicts_any_key() {
         return (None, None);
     }
-    let load_of = |node: NodeId| match peers.get(node) {
-        _ if node == view.me => peers.load,
-        peer => peer.map_or(Load::default(), |peer| peer.load),
-    };
+    let load_of = |node: NodeId| if node == view.me { peers.load } else { peers.load_of(node) };
     let bounded = assignment.ack_set().map(load_of).filter(|load| load.bytes_max > 0);
     let here = bounded.map(|load| {
         let others = load.bytes.saturating_sub(bytes);

@@ -4,6 +4,7 @@
 use super::database_limits::PrimaryDatabase;
 use super::{Engine, EngineView};
 use crate::message::DatabaseLoad;
+use crate::partition::Partition;
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_store::{Arena, EntryView, Shard};
@@ -122,8 +123,7 @@ impl<'a> EngineView<'a> {
     fn count_by_database(&self, property: Property) -> [u64; DATABASES as usize] {
         let (mut counts, mut total) = ([0; DATABASES as usize], 0);
         for lane in self.lanes.lanes() {
-            let led = lane.partitions().iter().filter(|partition| partition.is_primary());
-            for shard in led.filter_map(|partition| Some(&partition.replica.as_ref()?.shard)) {
+            for shard in lane.shards(Partition::is_primary) {
                 total += (property.total)(shard) as u64;
                 for map in shard.named_maps() {
                     if let Some(number) = self.table().places.number_of(map) {
@@ -140,7 +140,7 @@ impl<'a> EngineView<'a> {
     /// The sizes of the databases that this node is the primary of. For database 0, only the partitions that this node
     /// is the primary of are counted.
     pub fn own_databases(&self) -> &'a [DatabaseLoad] {
-        self.databases.reported()
+        &self.databases.reported
     }
 
     /// The sizes of all databases that have keys, as last reported by their primaries. A database that is stored in a

@@ -25,11 +25,8 @@ impl Engine {
             DirectoryMessage::Checked { is_stale } => {
                 if self.node.handle_check_result(from, is_stale) {
                     let incarnation = self.table().incarnation;
-                    self.record_data_loss(
-                        incarnation,
-                        incarnation,
-                        "the data directory had been set back to an older state",
-                    );
+                    let reason = "the data directory had been set back to an older state";
+                    self.record_data_loss(incarnation, incarnation, reason);
                     self.node.directories.marks_mut().found_stale();
                     self.journal().with_marks(|marks, journal| marks.write_own(journal));
                 }

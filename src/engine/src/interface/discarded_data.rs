@@ -28,11 +28,9 @@ impl Engine {
     pub(super) fn set_aside_unreplaced(&mut self, before: &Table, table: &Table) {
         let partitions = table.partition_ids().zip(&table.partitions);
         let keys: u64 = partitions.map(|(id, held)| self.unreplaced_keys(id, before, held)).sum();
-        if keys > 0 {
-            let reason = "partitions have continued from data that may lack writes of this node's replicas";
-            let (former, next) = (table.incarnation, table.incarnation);
-            self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
-        }
+        let reason = "partitions have continued from data that may lack writes of this node's replicas";
+        let (former, next) = (table.incarnation, table.incarnation);
+        self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
     }
 
     fn unreplaced_keys(&self, id: PartitionId, before: &Table, held: &Assignment) -> u64 {
@@ -40,11 +38,8 @@ impl Engine {
         let is_chosen: bool = since > held.origin && held.isr.iter().any(|&node| self.node.view.is_own(node));
         let Some(partition) = self.lanes.get(id.index()) else {
             let is_new: bool = before.assignment(id).is_some_and(|known| known.lossless_since() < since);
-            return self
-                .lanes
-                .busy_figures(id)
-                .filter(|_| is_new && !is_chosen)
-                .map_or(0, |figures| figures.keys);
+            let figures = self.lanes.busy_figures(id).filter(|_| is_new && !is_chosen);
+            return figures.map_or(0, |figures| figures.keys);
         };
         if partition.known_loss >= since {
             return 0;
@@ -65,8 +60,6 @@ impl Engine {
     pub(super) fn record_data_loss(&mut self, former: Incarnation, next: Incarnation, reason: &'static str) {
         let replicas = self.lanes.iter().filter_map(|partition| partition.replica.as_ref());
         let keys: u64 = replicas.map(|replica| replica.shard.key_count() as u64).sum();
-        if keys > 0 {
-            self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
-        }
+        self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
     }
 }

@@ -123,16 +123,11 @@ impl Engine {
     /// limit. A whole send window can arrive before the node reports its load again, and the node may have no primary
     /// from which it could evict that much itself.
     pub(super) fn evict_for_chunk(&mut self, node: NodeId, bytes: u64) {
-        let view = &self.node.view;
-        let Some(Load { bytes: used, bytes_max: bytes_max @ 1.., .. }) =
-            self.node.peers.get(node).map(|peer| peer.load)
-        else {
-            return;
-        };
-        if view.config.eviction == EvictionPolicy::NoEviction {
+        let Load { bytes: used, bytes_max, .. } = self.node.peers.load_of(node);
+        if bytes_max == 0 || self.config().eviction == EvictionPolicy::NoEviction {
             return;
         }
-        let (me, excess) = (view.me, used.saturating_add(bytes).saturating_sub(bytes_max).min(bytes));
+        let (me, excess) = (self.me(), used.saturating_add(bytes).saturating_sub(bytes_max).min(bytes));
         let freed: u64 = match excess {
             0 => 0,
             _ => self.lanes().evict_from(excess, Coldness::default(), held_by(node, me)),
@@ -160,8 +155,8 @@ impl Engine {
         let table = self.node.view.table.clone();
         let mut offers = Vec::new();
         for node in table.live_members().map(|member| member.node) {
-            let peer_load = || self.node.peers.get(node).map(|peer| peer.load).unwrap_or_default();
-            let Load { bytes, bytes_max, .. } = if node == me { *self.node.load() } else { peer_load() };
+            let Load { bytes, bytes_max, .. } =
+                if node == me { *self.node.load() } else { self.node.peers.load_of(node) };
             let limit = self.node.view.bytes_writable(bytes_max);
             // Offers begin well below the limit, so that they have usually arrived when eviction begins.
             if bytes_max == 0 || bytes < limit - limit / 4 {

@@ -110,11 +110,8 @@ impl Engine {
                     self.node.queues.pull_table(from);
                 }
                 if let Some(load) = &head.load
-                    && self
-                        .node
-                        .peers
-                        .get(from)
-                        .is_some_and(|peer| peer.load.bytes != load.bytes || self.offers.is_deferred(from))
+                    && let Some(peer) = self.node.peers.get(from)
+                    && (peer.load.bytes != load.bytes || self.offers.is_deferred(from))
                 {
                     self.evict_share(from, load.bytes, load.bytes_max);
                 }

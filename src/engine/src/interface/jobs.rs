@@ -54,7 +54,7 @@ pub(super) struct Jobs {
     /// The jobs that the driver has not taken yet.
     ready: VecDeque<Job>,
     /// A committed table of another incarnation, which waits until no lane is busy. No job starts meanwhile.
-    postponed: Option<Arc<Table>>,
+    pub(super) postponed: Option<Arc<Table>>,
     /// No job starts before this time.
     none_until_us: u64,
     /// For each lane, its total delay when other nodes were last told about it.
@@ -78,11 +78,6 @@ impl Engine {
             self.jobs.none_until_us = self.node.view.now.mono_us + 1_000_000;
         }
         must
-    }
-
-    /// Keeps a table from the Raft log, which will not be delivered again, until no lane is busy.
-    pub(super) fn postpone_table(&mut self, table: Arc<Table>) {
-        self.jobs.postponed = Some(table);
     }
 
     /// Whether many short operations have together occupied the engine for too long during the current input.
@@ -111,7 +106,8 @@ impl Engine {
             self.lanes().free_memory_for_write(op.partition, op.bytes());
         }
         let owned = OwnedOp::new(op, &self.node.view.table.places);
-        let work = Work::operation(Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job });
+        let parked = Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job };
+        let work = Work::Operation { parked, executed: Executed::NotNow(WaitReason::Job), reply: Vec::new() };
         let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
         let script = op.spec.flags.has(Flags::SCRIPT).then(|| ScriptInProgress::new(op, reply_to, now_us));
         self.lend(job, script, work);
@@ -127,11 +123,8 @@ impl Engine {
         if script.as_ref().is_some_and(|script| script.spec.is_write()) {
             self.lanes().free_memory_for_write(partition, 0);
         }
-        let job = BusyLane {
-            partition,
-            command: script.as_ref().map(|script| script.spec.name),
-            since_us: self.node.view.now.mono_us,
-        };
+        let command = script.as_ref().map(|script| script.spec.name);
+        let job = BusyLane { partition, command, since_us: self.node.view.now.mono_us };
         self.lend(job, script, Work::Script(partition));
     }
 
@@ -218,9 +211,9 @@ impl Engine {
             }
             LaneInput::Order(from, order) => self.order(from, order),
             LaneInput::Acked(from, mark) => {
-                lane.enter(mark.partition)
-                    .into_iter()
-                    .for_each(|(partition, state)| partition.acked(state, from, mark));
+                if let Some((partition, state)) = lane.enter(mark.partition) {
+                    partition.acked(state, from, mark);
+                }
                 lane.state.schedule_notifications();
             }
             LaneInput::Refused(from, mark, refusal) => {
@@ -230,9 +223,7 @@ impl Engine {
             }
             LaneInput::LinkUp(peer) => lane.each(|partition, state| partition.relinked(state, peer)),
             LaneInput::LinkDown => lane.each(|partition, state| partition.check_links(state)),
-            LaneInput::Unblock(gone) => {
-                lane.each(|partition, state| partition.unblock(state, &gone));
-            }
+            LaneInput::Unblock(gone) => lane.each(|partition, state| partition.unblock(state, &gone)),
             LaneInput::StepAnswered(call, reply) => {
                 if let Some((partition, state)) = lane.enter(call.partition()) {
                     partition.step_answered(state, call, &reply);
@@ -291,7 +282,7 @@ impl Engine {
         let duration_us = now.mono_us.saturating_sub(lane.state.view.now.mono_us);
         lane.state.delayed_us += duration_us;
         lane.state.scripts.kill_switch.set(false);
-        let Some(mut absence) = self.lanes.take_back(id, lane) else { return };
+        let Some(absence) = self.lanes.take_back(id, lane) else { return };
         self.catch_up(id);
         // No other job may start until the short operations that have waited are done.
         self.set_rest(id, u64::MAX);
@@ -307,7 +298,7 @@ impl Engine {
                 executed => self.conclude(parked.reply_to, executed, &reply),
             }
         }
-        absence.take_inputs().into_iter().for_each(|input| self.tell_lane(id, input));
+        absence.inputs.into_iter().for_each(|input| self.tell_lane(id, input));
         self.tick_seals();
         let mut rest_us = 0;
         for &(primary, partition) in &absence.refused {

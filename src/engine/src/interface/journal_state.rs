@@ -1,18 +1,21 @@
 //! The engine's state for the journal: the replay at startup, compaction, and the replicas that wait for a sync.
 
-use crate::interface::DiscardedData;
-use crate::journal::{Buffer, Item, Position};
+use super::{DiscardedData, EngineView, JournalHandle};
+use crate::journal::{Item, Position};
 use crate::lane::Lanes;
+use crate::partition::Partition;
+use crate::persistence::compaction::Turn;
 use crate::persistence::{Compaction, ReplayState};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::time::Now;
 
 /// What the engine has read from the journal, and what it still has to write or sync.
 #[derive(Default)]
 pub(super) struct JournalState {
     /// The state replayed from the journal. It exists from the start of the replay until its replicas have been moved
     /// into the partitions.
-    replay: Option<Box<ReplayState>>,
+    pub(super) replay: Option<Box<ReplayState>>,
     compaction: Compaction,
     /// Describes data that this node has discarded, until the driver takes the notice and preserves the old journal for
     /// an operator.
@@ -24,35 +27,12 @@ pub(super) struct JournalState {
     synced: Position,
     /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
     journaled_ahead_ms: i64,
-    /// The level of the last partition table that the replay has found, if the node returns to that cluster.
-    level_at_start: Option<Level>,
+    /// The level of the last partition table that the replay has found, if the node returns to that cluster. It
+    /// applies to the segments that begin before the node has entered a cluster. The Raft log may propose a higher level.
+    pub(super) level_at_start: Option<Level>,
 }
 
 impl JournalState {
-    /// The level of the segments that begin before the node has entered a cluster. The Raft log may propose a higher level.
-    pub(super) fn level_at_start(&self) -> Level {
-        self.level_at_start.unwrap_or(Level::FIRST)
-    }
-
-    pub(super) fn set_level_at_start(&mut self, level: Level) {
-        self.level_at_start = Some(level);
-    }
-
-    /// The state that was replayed from the journal, until its replicas are moved into the partitions.
-    #[inline]
-    pub(super) fn replay(&self) -> Option<&ReplayState> {
-        self.replay.as_deref()
-    }
-
-    pub(super) fn replay_mut(&mut self) -> Option<&mut ReplayState> {
-        self.replay.as_deref_mut()
-    }
-
-    /// Drops the replayed state, because the journal records no cluster that this node belongs to.
-    pub(super) fn discard_replay(&mut self) {
-        self.replay = None;
-    }
-
     /// Takes the replayed state, and makes compaction keep the segments that its replicas were read from.
     pub(super) fn finish_replay(&mut self) -> Option<Box<ReplayState>> {
         let replay = self.replay.take()?;
@@ -60,94 +40,11 @@ impl JournalState {
         Some(replay)
     }
 
-    pub(super) fn compaction(&self) -> &Compaction {
-        &self.compaction
-    }
-
-    /// Keeps a notice of discarded data until the driver takes it.
+    /// Keeps a notice of discarded data until the driver takes it. Does nothing if no keys are discarded.
     pub(super) fn record_discarded(&mut self, notice: DiscardedData) {
-        self.discarded_data.get_or_insert(notice);
-    }
-
-    /// Appends the offset of the cluster's time, if it differs by at least `ms_min` from the offset last written.
-    pub(super) fn write_time(&mut self, journal: &mut Buffer, ahead_ms: i64, ms_min: u64) {
-        if (ahead_ms - self.journaled_ahead_ms).unsigned_abs() >= ms_min {
-            journal.push(&Item::Time { ahead_ms });
-            self.journaled_ahead_ms = ahead_ms;
+        if notice.keys > 0 {
+            self.discarded_data.get_or_insert(notice);
         }
-    }
-
-    /// See [`Engine::begin_replay`](super::Engine::begin_replay).
-    pub(super) fn begin_replay(&mut self) {
-        self.replay = Some(Box::default());
-    }
-
-    /// See [`JournalHandle::turn_to_oldest`](super::JournalHandle::turn_to_oldest).
-    pub(super) fn turn_to_oldest(&mut self, lanes: &Lanes) -> bool {
-        if lanes.is_empty() {
-            return false;
-        }
-        if self.compaction.partitions() != lanes.len() {
-            // The node has joined its first cluster, or one with another number of partitions.
-            self.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
-        }
-        self.compaction.turn_to_oldest();
-        true
-    }
-
-    /// See [`JournalHandle::rewrite`](super::JournalHandle::rewrite).
-    pub(super) fn compact(&mut self, lanes: &mut Lanes, at: Position, bytes_max: usize) -> bool {
-        if self.compaction.turn().is_none() {
-            self.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
-        }
-        // A received replica in a busy lane keeps its turn, because its sender would otherwise wait forever.
-        let busy = self.compaction.turn().and_then(|turn| lanes.busy_figures(PartitionId(turn as u16)));
-        let keeps_turn = self.compaction.reads() && busy.is_some_and(|figures| figures.is_unsaved);
-        if !keeps_turn
-            && !self.is_saving(lanes)
-            && let Some(unsaved) = lanes.lanes_mut().find_map(|lane| lane.state.unsaved.pop_front())
-        {
-            self.compaction.turn_to(unsaved);
-        }
-        let Some(turn) = self.compaction.turn() else { return true };
-        let id = PartitionId(turn as u16);
-        if lanes.is_busy(id) {
-            return false;
-        }
-        let Some((partition, lane)) = lanes.enter(id) else { return true };
-        let Some(journal) = &mut lane.journal else { return true };
-        if partition.paused_script().is_some() && !lane.view.config.mutation.is(Mutant::CompactDuringScript) {
-            if !self.compaction.reads() && partition.replica.as_ref().is_some_and(|replica| !replica.is_saved)
-            {
-                lane.unsaved.push_back(partition.id);
-            }
-            return false;
-        }
-        if lane.compacting != Some(partition.id) {
-            self.compaction.start_again();
-        }
-        self.compaction.add(lane.shared.drain(..));
-        let is_written = self.compaction.step(partition, &lane.memory.arena, at, bytes_max, journal);
-        lane.compacting = self.compaction.reads().then_some(partition.id);
-        if is_written {
-            partition.journal_after_rewrite(lane);
-        }
-        if let Some(replica) = partition.replica.as_mut().filter(|replica| is_written && !replica.is_saved) {
-            replica.kept = None;
-            self.written.push((at, partition.id, replica.attempt));
-        }
-        true
-    }
-
-    /// See [`EngineView::has_unsynced`](super::EngineView::has_unsynced).
-    pub(super) fn has_unsynced(&self) -> bool {
-        !self.written.is_empty()
-    }
-
-    /// See [`JournalHandle::synced`](super::JournalHandle::synced).
-    pub(super) fn synced(&mut self, lanes: &mut Lanes, synced: Position) {
-        self.synced = synced;
-        self.apply_sync(lanes);
     }
 
     /// Marks the replicas as saved that the last sync has covered, except for those in busy lanes.
@@ -156,23 +53,173 @@ impl JournalState {
             |&mut (at, id, _): &mut (Position, PartitionId, u64)| at < self.synced && !lanes.is_busy(id);
         for (_, id, attempt) in self.written.extract_if(.., is_due).collect::<Vec<_>>() {
             let replica = lanes.enter(id).and_then(|(partition, _)| partition.replica.as_mut());
-            replica
-                .filter(|replica| replica.attempt == attempt)
-                .into_iter()
-                .for_each(|replica| replica.is_saved = true);
+            if let Some(replica) = replica.filter(|replica| replica.attempt == attempt) {
+                replica.is_saved = true;
+            }
         }
     }
 
-    /// See [`JournalHandle::take_discarded_data`](super::JournalHandle::take_discarded_data).
-    #[inline]
-    pub(super) fn take_discarded_data(&mut self) -> Option<DiscardedData> {
-        self.discarded_data.take()
-    }
-
     /// True if compaction is writing a replica that was received from another node.
-    pub(super) fn is_saving(&self, lanes: &Lanes) -> bool {
+    fn is_saving(&self, lanes: &Lanes) -> bool {
         let turn = self.compaction.turn().filter(|_| self.compaction.reads());
         let partition = turn.and_then(|turn| lanes.get(turn));
         partition.is_some_and(|partition| partition.replica.as_ref().is_some_and(|replica| !replica.is_saved))
     }
 }
+
+impl JournalHandle<'_> {
+    /// Journals the offset between the cluster's time and the wall clock, if it has changed by at least `ms_min`
+    /// milliseconds.
+    pub(super) fn write_time(&mut self, now: Now, ms_min: u64) {
+        let ahead_ms = self.node.time_ahead_ms(now);
+        if let Some(journal) = self.lanes.journal()
+            && (ahead_ms - self.journal_state.journaled_ahead_ms).unsigned_abs() >= ms_min
+        {
+            journal.push(&Item::Time { ahead_ms });
+            self.journal_state.journaled_ahead_ms = ahead_ms;
+        }
+    }
+
+    /// Makes [`JournalHandle::rewrite`] continue with the partition that needs the oldest segments, unless it is in the middle
+    /// of another one. Returns false if there are no partitions.
+    pub fn turn_to_oldest(&mut self) -> bool {
+        if self.lanes.is_empty() {
+            return false;
+        }
+        let compaction: &mut Compaction = &mut self.journal_state.compaction;
+        if compaction.partitions() != self.lanes.len() {
+            // The node has joined its first cluster, or one with another number of partitions.
+            *compaction = Compaction::new(vec![Position::default(); self.lanes.len()]);
+        }
+        compaction.turn_to_oldest();
+        true
+    }
+
+    /// Runs one step of compaction: appends about `bytes_max` bytes of the partition whose turn it is. `at` is the
+    /// current end of the journal. Returns false if compaction has to wait for a paused script or a job.
+    pub fn rewrite(&mut self, at: Position, bytes_max: usize) -> bool {
+        let JournalHandle { lanes, journal_state: state, .. } = self;
+        if state.compaction.turn().is_none() {
+            state.compaction = Compaction::new(vec![Position::default(); lanes.len()]);
+        }
+        // A received replica in a busy lane keeps its turn, because its sender would otherwise wait forever.
+        let busy = state.compaction.turn().and_then(|turn| lanes.busy_figures(PartitionId(turn as u16)));
+        let keeps_turn = state.compaction.reads() && busy.is_some_and(|figures| figures.is_unsaved);
+        if !keeps_turn
+            && !state.is_saving(lanes)
+            && let Some(unsaved) = lanes.lanes_mut().find_map(|lane| lane.state.unsaved.pop_front())
+        {
+            state.compaction.turn_to(unsaved);
+        }
+        let Some(turn) = state.compaction.turn() else { return true };
+        let id = PartitionId(turn as u16);
+        if lanes.is_busy(id) {
+            return false;
+        }
+        let Some((partition, lane)) = lanes.enter(id) else { return true };
+        let Some(journal) = &mut lane.journal else { return true };
+        if partition.paused_script().is_some() && !lane.view.config.mutation.is(Mutant::CompactDuringScript) {
+            if !state.compaction.reads()
+                && partition.replica.as_ref().is_some_and(|replica| !replica.is_saved)
+            {
+                lane.unsaved.push_back(partition.id);
+            }
+            return false;
+        }
+        if lane.compacting != Some(partition.id) {
+            state.compaction.start_again();
+        }
+        state.compaction.add(lane.shared.drain(..));
+        let is_written = state.compaction.step(partition, &lane.memory.arena, at, bytes_max, journal);
+        lane.compacting = state.compaction.reads().then_some(partition.id);
+        if is_written {
+            partition.journal_after_rewrite(lane);
+        }
+        if let Some(replica) = partition.replica.as_mut().filter(|replica| is_written && !replica.is_saved) {
+            replica.kept = None;
+            state.written.push((at, partition.id, replica.attempt));
+        }
+        true
+    }
+
+    /// Drops from the journal the data that keeps the oldest segments alive (see `needs_segments`), because disk space
+    /// is more important.
+    pub fn release_segments(&mut self) {
+        let Some(index) = self.journal_state.compaction.earliest() else { return };
+        if let Some((partition, lane)) = self.lanes.enter(PartitionId(index as u16)) {
+            partition.release_segments(lane);
+        }
+    }
+
+    /// Tells the engine that the journal is synced up to this position.
+    pub fn synced(&mut self, synced: Position) {
+        self.journal_state.synced = synced;
+        self.journal_state.apply_sync(self.lanes);
+    }
+
+    /// Returns the notice of discarded data, if there has been one since the last call. A driver must call this before
+    /// it writes the [unwritten](JournalHandle::unwritten) items, because those items delete the data from the journal.
+    #[inline]
+    pub fn take_discarded_data(&mut self) -> Option<DiscardedData> {
+        self.journal_state.discarded_data.take()
+    }
+}
+
+impl EngineView<'_> {
+    /// The number of journal bytes that are waiting to be written.
+    #[inline]
+    pub fn unwritten_bytes(&self) -> usize {
+        self.lanes.unwritten_bytes()
+    }
+
+    /// True if the oldest segments hold data that compaction cannot rewrite, such as records that a learner has
+    /// received. Further compaction would not free these segments.
+    pub fn needs_segments(&self) -> bool {
+        let partition = self.journal_state.compaction.earliest().and_then(|index| self.lanes.get(index));
+        partition.is_some_and(Partition::needs_segments)
+    }
+
+    /// True if replicas that were received from other nodes have yet to be written to the journal. Their senders wait
+    /// for that.
+    #[inline]
+    pub fn has_unsaved(&self) -> bool {
+        self.lanes.active_lanes().any(|lane| !lane.state.unsaved.is_empty())
+            || self.journal_state.is_saving(self.lanes)
+    }
+
+    /// True if replicas that were received from other nodes have been written, but may not be synced yet.
+    pub fn has_unsynced(&self) -> bool {
+        !self.journal_state.written.is_empty()
+    }
+
+    /// The oldest journal position that is still needed once everything written so far is synced.
+    pub fn needed_from(&self) -> Position {
+        self.journal_state.compaction.needed_from()
+    }
+
+    /// True while the journal is being read, and afterwards until this node has rejoined its cluster.
+    pub fn is_loading(&self) -> bool {
+        self.journal_state.replay.is_some()
+    }
+
+    /// Whether the journal is still being read.
+    pub fn is_reading(&self) -> bool {
+        self.journal_state.replay.as_ref().is_some_and(|replay| !replay.is_read)
+    }
+
+    /// The partitions, in the order in which compaction rewrites them if the driver calls [`JournalHandle::turn_to_oldest`].
+    pub fn compaction_turns(&self) -> Vec<Turn> {
+        self.journal_state.compaction.turns(self.lanes.figures().map(|figures| match figures.has_replica {
+            true => (figures.bytes + PARTITION_BYTES, !figures.is_unsaved),
+            false => (0, true),
+        }))
+    }
+
+    /// The number of bytes that compaction has written for its current partition.
+    pub fn compacted_of_partition(&self) -> u64 {
+        self.journal_state.compaction.done_bytes()
+    }
+}
+
+/// The approximate number of journal bytes that a partition takes in addition to its entries.
+const PARTITION_BYTES: u64 = 128;

@@ -3,19 +3,19 @@
 use super::Engine;
 use crate::lane::{LaneInput, Lanes};
 use crate::message::{Ack, Message};
-use crate::node::Answer;
+use crate::node::{Answer, Node};
 use crate::peers::{AckFault, Arrival, Mark};
 use crate::waiting::{Gone, ReplyTo};
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::pubsub::Publication;
 use std::sync::Arc;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {
         let now = self.node.view.now;
-        let partition_of = |message: &Message<'_>| match message {
+        match message {
             Message::Attach { partition, .. }
             | Message::Attached { partition, .. }
             | Message::SnapshotChunk { partition, .. }
@@ -30,25 +30,7 @@ impl Engine {
             | Message::DigestMismatch { partition, .. }
             | Message::Resume { partition }
             | Message::Delta { partition, .. }
-            | Message::DeltaAck { partition, .. } => Some(*partition),
-            _ => None,
-        };
-        if let Some(id) = partition_of(&message) {
-            if self.queue_if_busy(from, id, &message) {
-                return;
-            }
-            if let (Message::SnapshotChunk { entries, .. }, bytes_max @ 1..) =
-                (&message, self.config().bytes_max)
-            {
-                self.lanes().free_memory_for_replica(id, entries.len(), bytes_max);
-            }
-            let Some((partition, lane)) = self.enter(id) else {
-                self.node.stats.refused.partition += 1;
-                return;
-            };
-            return partition.message(lane, from, message);
-        }
-        match message {
+            | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),
             Message::Ack(ack) => self.acked(from, ack),
             Message::Forward { id, patience_ms, op } => {
                 let arrival = self.node.peers.arrived(from, id);
@@ -78,14 +60,9 @@ impl Engine {
             }
             Message::ForwardReply { id, outcome, reply } => self.node.forward_reply(from, id, outcome, reply),
             Message::Publish { number, sharded, channel, payload } => {
-                self.node.pubsub.handle_publish(
-                    &mut self.node.peers,
-                    &mut self.node.queues,
-                    &mut self.node.stats,
-                    from,
-                    number,
-                    &Publication { sharded, channel, payload },
-                );
+                let Node { pubsub, peers, queues, stats, .. } = &mut self.node;
+                let publication = Publication { sharded, channel, payload };
+                pubsub.handle_publish(peers, queues, stats, from, number, &publication);
             }
             Message::TopicsPull { asked_us, version, has_gap } => {
                 self.node.handle_topics_pull(from, asked_us, version, has_gap)
@@ -136,14 +113,10 @@ impl Engine {
             {
                 self.node.stats.refused.sender += 1;
             }
-            Message::Returned(returned) => self.node.directories.handle_returned(
-                &self.node.view,
-                &mut self.node.peers,
-                &mut self.node.controller,
-                &mut self.node.queues,
-                from,
-                *returned,
-            ),
+            Message::Returned(returned) => {
+                let Node { directories, view, peers, controller, queues, .. } = &mut self.node;
+                directories.handle_returned(view, peers, controller, queues, from, *returned);
+            }
             Message::ProposeIncarnation { asked_us, incarnation, agreed: false } => {
                 if self.node.incarnation_proposed(from, asked_us, incarnation) {
                     self.journal().write_promise();
@@ -193,24 +166,24 @@ impl Engine {
             }
             // Ignore `Sealed` if this node is no longer the leader.
             Message::Sealed(_) => {}
-            // `Engine::frame` handles batches and records. The other messages were passed to their partition above.
-            Message::Batch(_)
-            | Message::Records(_)
-            | Message::Attach { .. }
-            | Message::Attached { .. }
-            | Message::SnapshotChunk { .. }
-            | Message::SnapshotAck { .. }
-            | Message::SnapshotEnd { .. }
-            | Message::SnapshotDone { .. }
-            | Message::Base { .. }
-            | Message::Manifest { .. }
-            | Message::DigestManifest { .. }
-            | Message::MissingKeys { .. }
-            | Message::Digest { .. }
-            | Message::DigestMismatch { .. }
-            | Message::Resume { .. }
-            | Message::Delta { .. }
-            | Message::DeltaAck { .. } => {}
+            // `Engine::frame` handles batches and records.
+            Message::Batch(_) | Message::Records(_) => {}
+        }
+    }
+
+    /// Passes a message to the partition `id`, now or when its lane returns from a job.
+    fn partition_message(&mut self, from: NodeId, id: PartitionId, message: Message<'_>) {
+        if self.queue_if_busy(from, id, &message) {
+            return;
+        }
+        if let Message::SnapshotChunk { entries, .. } = &message
+            && let bytes_max @ 1.. = self.config().bytes_max
+        {
+            self.lanes().free_memory_for_replica(id, entries.len(), bytes_max);
+        }
+        match self.enter(id) {
+            Some((partition, lane)) => partition.message(lane, from, message),
+            None => self.node.stats.refused.partition += 1,
         }
     }
 

@@ -92,7 +92,7 @@ impl Replay {
         items: &[u8],
     ) -> Result<(), ReplayError> {
         engine.node.view.set_now(now);
-        engine.journal_state.replay_mut().expect(REPLAYS).apply(&mut engine.lanes, now, at, items)
+        engine.journal_state.replay.as_deref_mut().expect(REPLAYS).apply(&mut engine.lanes, now, at, items)
     }
 
     /// Gives a preallocated block from `prepared` to each lane whose arena has none in reserve.
@@ -140,7 +140,7 @@ impl Resumed {
     /// The bytes of entries that remain of a rewrite that the previous process did not finish. `None` if there is no such
     /// rewrite, or if the node has rejoined its cluster. The time of a call grows with the result.
     pub fn interrupted_rewrite_bytes(&self, engine: &Engine) -> Option<u64> {
-        engine.journal_state.replay()?.interrupted_rewrite_bytes(&engine.lanes)
+        engine.journal_state.replay.as_ref()?.interrupted_rewrite_bytes(&engine.lanes)
     }
 
     /// Appends about `bytes_max` bytes of the interrupted rewrite. `at` is the current end of the journal. Returns false if
@@ -149,7 +149,7 @@ impl Resumed {
     /// Afterwards the driver must begin a new segment before it passes any other event to the engine: the appended items
     /// follow no partition table, so their segment must never become the first.
     pub fn continue_rewrite(&self, engine: &mut Engine, at: Position, bytes_max: usize) -> bool {
-        let (now, state) = (engine.node.view.now, engine.journal_state.replay_mut());
+        let (now, state) = (engine.node.view.now, engine.journal_state.replay.as_deref_mut());
         state.is_some_and(|state| state.continue_rewrite(&mut engine.lanes, now, at, bytes_max))
     }
 }
@@ -186,19 +186,19 @@ fn is_intact(log: &StoredLog, replay: &ReplayState, table: &Table, is_moved: boo
 impl Engine {
     /// Prepares to replay the journal of a data directory.
     pub fn begin_replay(&mut self) -> Replay {
-        self.journal_state.begin_replay();
+        self.journal_state.replay = Some(Box::default());
         Replay { is_damaged: false }
     }
 
     fn replay_state(&mut self) -> &mut ReplayState {
-        self.journal_state.replay_mut().expect(REPLAYS)
+        self.journal_state.replay.as_deref_mut().expect(REPLAYS)
     }
 
     /// Returns whether the journal records a cluster that this node belongs to.
     fn resume(&mut self, now: Now, journal: ReadJournal, log: Option<StoredLog>) -> bool {
         self.node.view.set_now(now);
         let ReadJournal { condition, findings: Findings { end, is_moved, .. }, .. } = journal;
-        let replay: &mut ReplayState = self.journal_state.replay_mut().expect(REPLAYS);
+        let replay: &mut ReplayState = self.journal_state.replay.as_deref_mut().expect(REPLAYS);
         replay.is_read = true;
         let node = self.node.view.me;
         let processes = [&replay.originals[..], &replay.processes].concat();
@@ -237,17 +237,15 @@ impl Engine {
         }
         let Some(mut table) = replay.table.take().filter(lists_own) else {
             let keys = replay.keys() as u64;
-            if let Some(former) = left.filter(|_| keys > 0) {
+            if let Some(former) = left {
                 let reason = "this node has left its cluster without handing over all its data";
                 self.journal_state.record_discarded(DiscardedData { former, next: former, keys, reason });
             }
-            self.journal_state.discard_replay();
+            self.journal_state.replay = None;
             // Keep the node ids of the processes that used this directory before, because a cluster may have admitted
             // one of them without that process learning of it.
-            self.node.start_without_cluster(
-                if condition == Condition::Copied { Vec::new() } else { processes },
-                standing,
-            );
+            let processes = if condition == Condition::Copied { Vec::new() } else { processes };
+            self.node.start_without_cluster(processes, standing);
             self.journal().write_identity(now, Level::FIRST);
             return false;
         };
@@ -283,8 +281,8 @@ impl Engine {
         }
         let is_copy = condition == Condition::Copied && !is_alone;
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
-        if is_copy && let Some(journal) = self.lanes.journal() {
-            journal.push(&Item::Copied);
+        if is_copy {
+            self.journal().push(&Item::Copied);
         }
         let table = Arc::new(table);
         let met = BTreeSet::new();
@@ -301,7 +299,7 @@ impl Engine {
             met,
         };
         self.node.start_recovery(stored, processes);
-        self.journal_state.set_level_at_start(level);
+        self.journal_state.level_at_start = Some(level);
         self.journal().write_identity(now, level);
         true
     }
@@ -316,12 +314,8 @@ impl Engine {
         if let Some((former, reason)) = loss.filter(|_| replay.keys() > 0) {
             let keys = replay.keys() as u64;
             tracing::warn!(%former, now = %table.incarnation, keys, "this node adopts the cluster's data, and its own writes may be lost: {reason}");
-            self.journal_state.record_discarded(DiscardedData {
-                former,
-                next: table.incarnation,
-                keys,
-                reason,
-            });
+            let next = table.incarnation;
+            self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
         }
         let now = self.node.view.now;
         for Replayed { id, mut replica, is_whole, is_reverted, known_loss, learner: (state, since) } in

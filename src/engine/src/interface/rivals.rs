@@ -14,7 +14,7 @@ impl Engine {
         // The engine keeps the lanes from this check until the end of the input, so no write can run in between.
         let has_records = self.lanes.has_busy()
             || !self.lanes.iter().all(Partition::is_blank)
-            || self.journal_state.replay().is_some_and(|replay| !replay.is_blank());
+            || self.journal_state.replay.as_ref().is_some_and(|replay| !replay.is_blank());
         let Some(seed) = self.node.tick_rivals(has_records) else { return };
         let Some(former) = self.node.established_table().filter(|_| !self.lanes.has_busy()).cloned() else {
             return;
@@ -22,7 +22,7 @@ impl Engine {
         tracing::warn!(%seed, "a seed belongs to another cluster: this node's cluster has never held data, and gives way");
         self.journal_departure(&former);
         match self.node.recovery.is_returning() {
-            true => self.journal_state.discard_replay(),
+            true => self.journal_state.replay = None,
             false => self.forget_cluster("the cluster is empty, and a seed belongs to another one"),
         }
         self.node.start_afresh();
@@ -32,10 +32,8 @@ impl Engine {
     /// that cluster.
     fn journal_departure(&mut self, former: &Table) {
         let (version, level) = (former.version.next(), former.level);
-        self.journal().write_table(
-            &Table { version, level, ..Table::new(former.incarnation, former.settings) },
-            version,
-        );
+        let last = Table { version, level, ..Table::new(former.incarnation, former.settings) };
+        self.journal().write_table(&last, version);
         if let Some(journal) = self.lanes.journal() {
             for partition in former.partition_ids() {
                 journal.push(&Item::Unlearned { partition });

@@ -44,16 +44,6 @@ impl PendingSeals {
         });
         self.pending.push(seal);
     }
-
-    /// Takes the seals whose wait has ended, in the order in which they were added.
-    fn take_ready(&mut self, now_us: u64) -> Vec<PendingSeal> {
-        self.pending.extract_if(.., |pending| pending.ready_us <= now_us).collect()
-    }
-
-    /// Drops all seals, because this node leaves the incarnation of the cluster in which they were ordered.
-    pub(super) fn clear(&mut self) {
-        self.pending.clear();
-    }
 }
 
 impl Engine {
@@ -94,10 +84,9 @@ impl Engine {
     ) {
         let mut busy: BTreeMap<LaneId, Vec<(PartitionId, Epoch)>> = BTreeMap::new();
         for sealed in partitions.extract_if(.., |(id, _)| self.lanes.is_busy(*id)) {
-            self.lanes
-                .lane_id(sealed.0)
-                .into_iter()
-                .for_each(|lane| busy.entry(lane).or_default().push(sealed));
+            if let Some(lane) = self.lanes.lane_id(sealed.0) {
+                busy.entry(lane).or_default().push(sealed);
+            }
         }
         for (lane, partitions) in busy {
             let order: Order = match recovery {
@@ -139,7 +128,8 @@ impl Engine {
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
         let (me, now) = (self.node.view.me, self.node.view.now);
-        for mut seal in self.seals.take_ready(now.mono_us) {
+        let ready = self.seals.pending.extract_if(.., |seal| seal.ready_us <= now.mono_us);
+        for mut seal in ready.collect::<Vec<PendingSeal>>() {
             let PendingSeal { controller, deposed, recovery, .. } = seal;
             let partitions: Vec<(PartitionId, Epoch)> =
                 seal.partitions.extract_if(.., |(id, _)| !self.lanes.is_busy(*id)).collect();

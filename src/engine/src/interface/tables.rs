@@ -3,13 +3,24 @@
 //! An incarnation is the identity of a cluster. It changes when survivors continue the cluster without a majority. A
 //! table is installed in each lane (group of partitions) before the node itself uses it.
 
-use super::Engine;
+use super::{Engine, PendingSeals};
+use crate::lane::{LaneId, LaneSet};
 use crate::message::TableStep;
 use ringdove_core::catalog::TableDelta;
-use ringdove_core::ids::{Epoch, NodeId};
+use ringdove_core::ids::{Epoch, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use std::sync::Arc;
+
+/// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous
+/// table. Once a deposed primary announces the new table, other nodes assume that none of its lanes still serves reads
+/// of the old epoch.
+pub(super) struct Installation {
+    before: Arc<Table>,
+    pub(super) table: Arc<Table>,
+    /// For each lane, the time at which it receives the table; `None` if it already has the table.
+    due_us: Vec<Option<u64>>,
+}
 
 impl Engine {
     /// Handles a complete partition table from another node.
@@ -98,23 +109,19 @@ impl Engine {
         // Operations are mapped to databases by the node's table, so no lane may install a swap of databases before the
         // node does.
         let may_lag = before.incarnation == table.incarnation && before.places == table.places;
-        let lag_us = match may_lag {
-            true => self.node.view.config.lane_lag_us_max,
-            false => 0,
-        };
+        let lag_us = if may_lag { self.node.view.config.lane_lag_us_max } else { 0 };
         let mut due_us = |_| match lag_us {
             0 => Some(now_us),
             _ => Some(now_us + self.node.process.random() % lag_us),
         };
         let due_us = (0..self.lanes.count()).map(&mut due_us).collect();
-        self.installer.begin(before, table, due_us);
+        self.installation = Some(Installation { before, table, due_us });
         self.tick_installing();
     }
 
     /// Installs the table in the lanes that are due. The node starts to use the table once all lanes have it.
     pub(super) fn tick_installing(&mut self) {
-        let now_us = self.node.view.now.mono_us;
-        self.install_until(now_us);
+        self.install_until(self.node.view.now.mono_us);
     }
 
     /// Installs the table in all lanes that still lack it.
@@ -123,17 +130,27 @@ impl Engine {
     }
 
     fn install_until(&mut self, until_us: u64) {
-        if !self.view().is_installing() {
-            return;
-        }
+        let Some(Installation { before, table, mut due_us }) = self.installation.take() else { return };
         self.update_lanes();
-        if let Some((table, since, due)) = self.installer.take_due(until_us) {
+        let mut due = LaneSet::default();
+        for (id, due_us) in (0..).map(LaneId).zip(&mut due_us) {
+            if due_us.take_if(|due_us| *due_us <= until_us).is_some() {
+                due = due.with(id);
+            }
+        }
+        if !due.is_empty() {
+            // The journal already has the catalog of this version.
+            let since =
+                if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
             self.node.router.routes.follow(&table);
             self.journal().write_table(&table, since);
             // A busy lane installs the node's table when it returns.
             due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));
         }
-        let Some((before, table)) = self.installer.take_complete() else { return };
+        if due_us.iter().any(Option::is_some) {
+            self.installation = Some(Installation { before, table, due_us });
+            return;
+        }
         if self.node.activate_table(&before, table.clone()) {
             self.live_members_changed();
         }
@@ -147,11 +164,8 @@ impl Engine {
         let keeps_replicas = self.node.leave_incarnation(table);
         let former = self.node.view.table.incarnation;
         if former.0 != 0 && !keeps_replicas {
-            self.record_data_loss(
-                former,
-                table.incarnation,
-                "other nodes have continued the cluster without this one",
-            );
+            let reason = "other nodes have continued the cluster without this one";
+            self.record_data_loss(former, table.incarnation, reason);
             let mut divergent = 0;
             // A takeover is a survivor continuing the cluster alone. If the local node has missed several takeovers,
             // the table names only the last survivor. That survivor's acknowledgements don't show which writes were
@@ -190,7 +204,8 @@ impl Engine {
         }
         // Messages of the previous incarnation are dropped with the links' queues.
         self.collect_all();
-        self.seals.clear();
+        // The seals were ordered in the previous incarnation.
+        self.seals = PendingSeals::default();
         self.node.enter_incarnation(table, keeps_replicas);
         if self.lanes.len() != table.partitions.len() {
             self.lanes.replace_partitions(table.settings.partitions);

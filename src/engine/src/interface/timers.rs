@@ -1,27 +1,82 @@
-//! The slow tick: periodic work that runs a few times per second.
+//! The tick, which runs the timers, and the slow tick, which does periodic work a few times per second.
 
 use super::Engine;
 use crate::lane::Survey;
-use crate::node::Output;
+use crate::node::{Node, Output};
 use ringdove_core::time::Now;
 
+/// The usual time between two ticks.
+const TICK_US: u64 = 20_000;
+/// The minimum time between two slow ticks.
+const SLOW_TICK_US: u64 = 100_000;
+/// The time between two ticks of a node that is alone and idle.
+const IDLE_TICK_US: u64 = 250_000;
+/// The offset between the cluster's time and the wall clock is journaled again once it has changed by this many
+/// milliseconds.
+const TIME_MS_MIN: u64 = 100;
+
+/// The times of the engine's ticks.
+#[derive(Default)]
+pub(super) struct TickSchedule {
+    last_tick_us: u64,
+    last_slow_us: u64,
+    /// Whether the node has no work that is due before the next slow tick.
+    is_idle: bool,
+}
+
 impl Engine {
-    pub(super) fn tick_slow(&mut self, now: Now) {
+    /// The time at which [`Engine::tick`] must be called next, at the latest.
+    pub fn next_wake_us(&self) -> u64 {
+        self.schedule.last_tick_us + if self.schedule.is_idle { IDLE_TICK_US } else { TICK_US }
+    }
+
+    /// Runs the timers that are due.
+    pub fn tick(&mut self, now: Now) {
+        self.schedule.last_tick_us = now.mono_us;
+        self.input(now, |engine| {
+            let node = &mut engine.node;
+            // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
+            node.view.mark_changed();
+            node.process.record_tick(now);
+            node.membership.tick(now);
+            node.drain_membership();
+            node.peers.expire_batches(now.mono_us);
+            engine.tick_installing();
+            engine.tick_seals();
+            engine.journal().write_notes();
+            engine.lanes().lanes_mut().for_each(|lane| lane.tick());
+            let node = &mut engine.node;
+            node.tick_parked();
+            node.catalog.tick(&node.view, &mut node.peers, &mut node.queues);
+            node.tick_surveys();
+            node.pubsub.sharing.tick(&mut node.view, &mut node.peers, &mut node.queues);
+            node.tick_clients();
+            if node.voting.is_leader() {
+                if node.controller.awaits_answers() {
+                    node.probe_peers(now);
+                }
+                node.controller.tick(now);
+            }
+            if now.mono_us >= engine.schedule.last_slow_us + SLOW_TICK_US {
+                engine.schedule.last_slow_us = now.mono_us;
+                engine.tick_slow(now);
+            }
+            engine.update_lanes();
+            engine.lanes.tick_expiry(&engine.node.view);
+        });
+    }
+
+    fn tick_slow(&mut self, now: Now) {
         let node = &mut self.node;
         node.view.update_majority(&node.peers);
         node.quorum.log_majority_change(&node.view, &node.peers);
         node.tick_quorum(now);
         node.tick_recovery(now);
         node.tick_joining(now);
+        let Node { joining, view, peers, controller, queues, voting, .. } = node;
         if !self.lanes.has_busy()
-            && let Some(reason) = node.joining.tick_provisional(
-                &node.view,
-                &node.peers,
-                &mut node.controller,
-                &mut node.queues,
-                node.voting.is_leader(),
-                now,
-            )
+            && let Some(reason) =
+                joining.tick_provisional(view, peers, controller, queues, voting.is_leader(), now)
         {
             self.forget_cluster(reason);
         }
@@ -50,35 +105,23 @@ impl Engine {
         }
         self.node.tick_level(now);
         if self.node.view.config.keeps_journal {
-            self.journal().tick(now);
+            self.journal().write_time(now, TIME_MS_MIN);
         }
-        let table = self.node.view.table.clone();
-        self.node.peers.retain(now.mono_us, |node| table.members.contains_key(&node));
-        self.node.directories.tick(
-            &self.node.view,
-            &mut self.node.peers,
-            now,
-            self.node.recovery.is_returning(),
-        );
+        let Node { view, peers, directories, recovery, .. } = &mut self.node;
+        peers.retain(now.mono_us, |node| view.table.members.contains_key(&node));
+        directories.tick(view, peers, now, recovery.is_returning());
     }
 
     /// Repeats this node's requests (to join, to leave, to report and to change voters) until the partition table shows
     /// their result.
     pub(super) fn tick_membership(&mut self, now: Now) {
-        let Engine { node, lanes, .. } = self;
-        node.repeat_requests(now);
-        node.departure.track_successors(
-            &node.view,
-            &node.peers,
-            &mut node.controller,
-            node.voting.is_leader(),
-            now,
-        );
-        if node.departure.try_finish(&node.view, &node.peers, &node.membership, &node.controller, lanes, now)
-        {
-            node.queues.emit(Output::Left);
+        self.node.repeat_requests(now);
+        let Node { departure, view, peers, membership, controller, voting, queues, .. } = &mut self.node;
+        departure.track_successors(view, peers, controller, voting.is_leader(), now);
+        if departure.try_finish(view, peers, membership, controller, &self.lanes, now) {
+            queues.emit(Output::Left);
         }
-        node.tick_voters(now);
+        self.node.tick_voters(now);
     }
 
     /// Collects the totals of all partitions, in one pass.
@@ -99,7 +142,7 @@ impl Engine {
         }
         let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
-        self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());
+        self.schedule.is_idle = !all.wants_tick && self.node.is_alone_and_idle();
         let stats = self.view().stats();
         self.node.update_load(&all, used, &stats);
     }

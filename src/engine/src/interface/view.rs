@@ -1,8 +1,8 @@
 //! Read-only queries of the engine's state, for drivers, status pages and the simulator.
 
 use super::database_limits::Databases;
-use super::installer::TableInstaller;
 use super::journal_state::JournalState;
+use super::tables::Installation;
 use crate::config::EngineConfig;
 use crate::context::ScriptInProgress;
 use crate::controller::ControllerStatus;
@@ -33,7 +33,7 @@ use std::sync::Arc;
 pub struct EngineView<'a> {
     pub(super) node: &'a Node,
     pub(super) lanes: &'a Lanes,
-    pub(super) installer: &'a TableInstaller,
+    pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
     pub(super) databases: &'a Databases,
 }
@@ -245,7 +245,7 @@ impl<'a> EngineView<'a> {
 
     /// Whether some lanes don't have the newest table yet.
     pub fn is_installing(&self) -> bool {
-        self.installer.table().is_some()
+        self.installation.is_some()
     }
 
     /// Whether this node's table has at least this version. Used by tests and status pages.
@@ -259,7 +259,7 @@ impl<'a> EngineView<'a> {
         if table.incarnation.0 != 0 && !catalog.awaits_seeding(table) {
             return UsersState::Known;
         }
-        let stored = self.journal_state.replay().and_then(|replay| replay.table.as_ref());
+        let stored = self.journal_state.replay.as_ref().and_then(|replay| replay.table.as_ref());
         let has_users = stored.is_some_and(|table| table.catalog.users().next().is_some());
         UsersState::Unknown {
             is_loading: self.is_loading(),
@@ -357,7 +357,7 @@ impl<'a> EngineView<'a> {
 
     /// The latest table that any lane uses.
     pub fn latest_table(&self) -> &'a Arc<Table> {
-        self.installer.table().unwrap_or(self.table())
+        self.installation.as_ref().map_or(self.table(), |installation| &installation.table)
     }
 
     /// The number of operations that have not run yet, for each reason.

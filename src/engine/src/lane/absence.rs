@@ -95,7 +95,8 @@ pub(crate) struct Absence {
     pub(crate) database_keys: [u64; DATABASES as usize],
     /// The primaries whose records were refused because the lane is busy, each with the partition.
     pub(crate) refused: BTreeSet<(NodeId, PartitionId)>,
-    inputs: VecDeque<LaneInput>,
+    /// The inputs that [`Absence::queue`] has kept, in the order of their arrival.
+    pub(crate) inputs: VecDeque<LaneInput>,
     message_bytes: usize,
 }
 
@@ -136,10 +137,5 @@ impl Absence {
             self.message_bytes += bytes.len();
         }
         self.inputs.push_back(input);
-    }
-
-    /// Takes the queued inputs, in the order of their arrival.
-    pub(crate) fn take_inputs(&mut self) -> VecDeque<LaneInput> {
-        std::mem::take(&mut self.inputs)
     }
 }

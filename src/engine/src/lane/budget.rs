@@ -47,14 +47,13 @@ impl Lanes {
 
     /// Tells a lane how much memory each named map with a limit uses in the other lanes.
     pub(crate) fn measure_maps(&mut self, id: LaneId, table: &Table) {
-        let mut maps: Vec<MapId> = Vec::new();
-        self.lane(id).inspect(|lane| maps.extend(lane.state.memory.arena.named_maps()));
-        maps.retain(|&map| table.map_defaults(map).bytes_max > 0);
+        let Some(lane) = self.lane(id) else { return };
+        let maps = lane.state.memory.arena.named_maps().filter(|&map| table.map_defaults(map).bytes_max > 0);
         let others = |map: MapId| {
             let lanes = self.available().without(id).filter_map(|other| self.lane(other));
             (map, lanes.map(|lane| lane.state.memory.arena.map_bytes_kept(map)).sum())
         };
-        let elsewhere: Vec<(MapId, u64)> = maps.into_iter().map(others).collect();
+        let elsewhere: Vec<(MapId, u64)> = maps.map(others).collect();
         if let Some(lane) = self.lane_mut(id) {
             lane.state.memory.arena.set_map_bytes_elsewhere(elsewhere);
         }

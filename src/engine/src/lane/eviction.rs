@@ -63,7 +63,7 @@ impl Lanes {
 }
 
 impl Lane {
-    fn next_turn(&mut self) -> usize {
+    pub(super) fn next_turn(&mut self) -> usize {
         self.cursor = (self.cursor + 1) % self.partitions.len().max(1);
         self.cursor
     }
@@ -119,15 +119,11 @@ impl Lane {
 
     /// Estimates the bytes that the eviction policy may free in the partitions that `which` selects.
     pub fn evictable_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
-        let replicas =
-            self.partitions.iter().filter(|partition| which(partition)).flat_map(|led| &led.replica);
-        replicas.map(|replica| replica.shard.evictable_bytes(self.state.view.config.eviction)).sum()
+        self.shards(which).map(|shard| shard.evictable_bytes(self.state.view.config.eviction)).sum()
     }
 
     /// Bytes of the entries in the partitions that `which` selects. Memory of range deletes counts as free.
     pub fn led_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
-        let led = self.partitions.iter().filter(|partition| which(partition));
-        let shards = led.filter_map(|partition| partition.replica.as_ref()).map(|replica| &replica.shard);
-        shards.map(|shard| shard.bytes() - shard.lazy_free_bytes(&self.state.memory.arena)).sum()
+        self.shards(which).map(|shard| shard.bytes() - shard.lazy_free_bytes(&self.state.memory.arena)).sum()
     }
 }

@@ -7,7 +7,7 @@
 use super::{Lane, LaneId};
 use crate::message::Records;
 use crate::partition::primary::Executed;
-use crate::waiting::{Parked, WaitReason};
+use crate::waiting::Parked;
 use bytes::Bytes;
 use ringdove_core::ids::{NodeId, PartitionId};
 
@@ -19,12 +19,6 @@ pub(crate) enum Work {
     Script(PartitionId),
     /// Applies records as a follower. `head` describes the records, which are in `bytes`.
     Records { from: NodeId, head: Records<'static>, bytes: Bytes },
-}
-
-impl Work {
-    pub(crate) fn operation(parked: Parked) -> Work {
-        Work::Operation { parked, executed: Executed::NotNow(WaitReason::Job), reply: Vec::new() }
-    }
 }
 
 /// A lane with one piece of long work. The driver takes it from [`Engine::take_job`](crate::interface::Engine::take_job),

@@ -41,6 +41,7 @@ use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::Table;
+use ringdove_store::Shard;
 use std::sync::Arc;
 
 /// Partitions and the state that they share.
@@ -91,6 +92,12 @@ impl Lane {
         &self.partitions
     }
 
+    /// The entries of the partitions that `which` selects.
+    pub(crate) fn shards(&self, which: impl Fn(&Partition) -> bool) -> impl Iterator<Item = &Shard> {
+        let selected = self.partitions.iter().filter(move |partition| which(partition));
+        selected.filter_map(|partition| Some(&partition.replica.as_ref()?.shard))
+    }
+
     /// A partition of this lane, and the shared state.
     #[inline(always)]
     pub(crate) fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
@@ -109,8 +116,7 @@ impl Lane {
     /// The keys of each database in the partitions that this node is the primary of.
     pub(crate) fn database_keys(&self) -> [u64; DATABASES as usize] {
         let mut keys = [0; DATABASES as usize];
-        let led = self.partitions.iter().filter(|partition| partition.is_primary());
-        for shard in led.filter_map(|partition| Some(&partition.replica.as_ref()?.shard)) {
+        for shard in self.shards(Partition::is_primary) {
             for map in shard.named_maps().chain([MapId(0)]) {
                 if let Some(number) = self.state.view.table.places.number_of(map) {
                     keys[usize::from(number)] += shard.len_of(map) as u64;

@@ -133,15 +133,14 @@ impl Lane {
     /// Returns the unused part of `budget`.
     fn tick_expiry(&mut self, budget: usize, timely_budget: usize) -> usize {
         const SLICES: usize = 40;
-        let count = self.partitions.len();
-        let slice = count.div_ceil(SLICES);
+        let slice = self.partitions.len().div_ceil(SLICES);
         let share = budget / slice.max(1);
         let mut left = budget;
         let maps_bounded = self.state.view.table.maps.iter().any(|map| map.defaults.bytes_max > 0);
         for turn in 0..slice {
-            self.cursor = (self.cursor + 1) % count.max(1);
+            let at = self.next_turn();
             let Lane { partitions, state, .. } = self;
-            let partition = &mut partitions[self.cursor];
+            let partition = &mut partitions[at];
             if let Some(replica) = &mut partition.replica {
                 let now_ms = replica.hlc.last().wall_ms().max(state.view.now.wall_ms);
                 replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
@@ -183,10 +182,8 @@ impl Lane {
                 break;
             }
             let partition = &mut partitions[*at % count];
-            let is_due = partition
-                .replica
-                .as_ref()
-                .is_some_and(|replica| u64::from(replica.shard.next_due_s()) <= soon_s);
+            let due_s = partition.replica.as_ref().map(|replica| replica.shard.next_due_s());
+            let is_due = due_s.is_some_and(|due_s| u64::from(due_s) <= soon_s);
             if !(is_due && partition.sweep_timely(state, &mut sweep)) {
                 sweep.segment = 0;
             }
@@ -246,14 +243,11 @@ impl Lane {
     pub fn is_idle(&self) -> bool {
         self.state.needs_tick.is_empty() && self.state.memory.is_tidy()
     }
-}
 
-impl Lane {
     /// Whether [`Lane::send_chunk`] has anything to do.
     #[inline]
     pub fn has_chunk_due(&self, now_us: u64) -> bool {
-        let pace = &self.state.snapshots;
-        pace.has_due(now_us, &self.state.view.config)
+        self.state.snapshots.has_due(now_us, &self.state.view.config)
     }
 
     /// Lets one waiting snapshot send a chunk, if the send window and the rate limit allow it. Returns the receiver

@@ -92,12 +92,9 @@ impl Lanes {
             let Some((Partition { replica: Some(replica), .. }, state)) = self.get_with_state(id) else {
                 continue;
             };
-            let candidate = replica.shard.eviction_candidate(
-                &state.memory.arena,
-                policy,
-                now_ms,
-                next_random(&mut entropy),
-            );
+            let arena = &state.memory.arena;
+            let candidate =
+                replica.shard.eviction_candidate(arena, policy, now_ms, next_random(&mut entropy));
             sample.extend(candidate.map(|candidate| (id, candidate)));
         }
         let coldest_first = |a: &(PartitionId, Candidate), b: &(PartitionId, Candidate)| b.1.cmp(&a.1);

@@ -22,22 +22,16 @@ const DOUBLINGS_MAX: u32 = 5;
 #[derive(Debug, Default)]
 pub(super) struct TablePacing {
     answer_due_us: u64,
-    large: Option<LargeMessage>,
+    /// `None` if there has been no large message on the current link and in the current incarnation.
+    pub(super) large: Option<LargeMessage>,
 }
 
 /// The last large message to a peer.
 #[derive(Debug)]
-struct LargeMessage {
+pub(super) struct LargeMessage {
     version: TableVersion,
     doublings: u32,
     next_due_us: u64,
-}
-
-impl TablePacing {
-    /// Forgets the messages of a link or an incarnation that has ended.
-    pub(super) fn clear(&mut self) {
-        self.large = None;
-    }
 }
 
 impl Peers {
