@@ -142,6 +142,10 @@ pub(super) fn run_observed(
 impl<'a> Notifier<'a, '_> {
     fn send_misses(&mut self) {
         let Notifier { spec, keys, args, .. } = *self;
+        if spec.flags.has(Flags::LENDS) && self.keyspace.has_undo_log() {
+            // In a transaction, the command that borrows the key reports its miss.
+            return;
+        }
         // Find out how many keys the command read. If it failed, it stopped at the first key of the wrong type.
         let is_wrong = |entry: Entry| !spec.group.kinds.contains(&entry.kind);
         let read_count = match self.reply {

@@ -8,14 +8,14 @@ use crate::peers::{AckFault, Arrival, Mark};
 use crate::waiting::{Gone, ReplyTo};
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::pubsub::Publication;
 use std::sync::Arc;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {
         let now = self.node.view.now;
-        let partition_of = |message: &Message<'_>| match message {
+        match message {
             Message::Attach { partition, .. }
             | Message::Attached { partition, .. }
             | Message::SnapshotChunk { partition, .. }
@@ -30,25 +30,7 @@ impl Engine {
             | Message::DigestMismatch { partition, .. }
             | Message::Resume { partition }
             | Message::Delta { partition, .. }
-            | Message::DeltaAck { partition, .. } => Some(*partition),
-            _ => None,
-        };
-        if let Some(id) = partition_of(&message) {
-            if self.queue_if_busy(from, id, &message) {
-                return;
-            }
-            if let (Message::SnapshotChunk { entries, .. }, bytes_max @ 1..) =
-                (&message, self.config().bytes_max)
-            {
-                self.lanes().free_memory_for_replica(id, entries.len(), bytes_max);
-            }
-            let Some((partition, lane)) = self.enter(id) else {
-                self.node.stats.refused.partition += 1;
-                return;
-            };
-            return partition.message(lane, from, message);
-        }
-        match message {
+            | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),
             Message::Ack(ack) => self.acked(from, ack),
             Message::Forward { id, patience_ms, op } => {
                 let arrival = self.node.peers.arrived(from, id);
@@ -180,24 +162,24 @@ impl Engine {
             }
             // Ignore `Sealed` if this node is no longer the leader.
             Message::Sealed(_) => {}
-            // `Engine::frame` handles batches and records. The other messages were passed to their partition above.
-            Message::Batch(_)
-            | Message::Records(_)
-            | Message::Attach { .. }
-            | Message::Attached { .. }
-            | Message::SnapshotChunk { .. }
-            | Message::SnapshotAck { .. }
-            | Message::SnapshotEnd { .. }
-            | Message::SnapshotDone { .. }
-            | Message::Base { .. }
-            | Message::Manifest { .. }
-            | Message::DigestManifest { .. }
-            | Message::MissingKeys { .. }
-            | Message::Digest { .. }
-            | Message::DigestMismatch { .. }
-            | Message::Resume { .. }
-            | Message::Delta { .. }
-            | Message::DeltaAck { .. } => {}
+            // `Engine::frame` handles batches and records.
+            Message::Batch(_) | Message::Records(_) => {}
+        }
+    }
+
+    /// Passes a message to the partition `id`, now or when its lane returns from a job.
+    fn partition_message(&mut self, from: NodeId, id: PartitionId, message: Message<'_>) {
+        if self.queue_if_busy(from, id, &message) {
+            return;
+        }
+        if let Message::SnapshotChunk { entries, .. } = &message
+            && let bytes_max @ 1.. = self.config().bytes_max
+        {
+            self.lanes().free_memory_for_replica(id, entries.len(), bytes_max);
+        }
+        match self.enter(id) {
+            Some((partition, lane)) => partition.message(lane, from, message),
+            None => self.node.stats.refused.partition += 1,
         }
     }
 

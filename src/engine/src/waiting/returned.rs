@@ -44,3 +44,37 @@ impl Returned {
         (repeated, overtaken)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::waiting::WaitReason;
+    use ringdove_commands::command::resolve;
+    use ringdove_commands::op::{Op, OwnedOp};
+    use ringdove_core::dedup::RequestTag;
+    use ringdove_core::ids::{ClientId, MapId, PartitionId};
+    use ringdove_core::outcome::RequestId;
+    use ringdove_core::resp::Proto;
+
+    /// The first of two tagged writes has come back without running. The link was lost while the second was in flight.
+    #[test]
+    fn a_script_that_has_not_run_is_not_repeated_after_a_later_one_that_may_have() {
+        for (first_may_have_run, repeated_count) in [(false, 1), (true, 2)] {
+            let mut returned = Returned::default();
+            for (request, may_have_run) in [(0, first_may_have_run), (1, true)] {
+                let args: &[&[u8]] = &[b"INCR", b"k"];
+                let tag = RequestTag { client: ClientId(1), request, acknowledged_below: 0, age_ms: 0 };
+                let op = Op::new(resolve(args).unwrap(), PartitionId(0), MapId(0), Proto::Resp3, args);
+                let mut op = OwnedOp::new(&Op { exactly_once: Some(tag), ..op }, &Default::default());
+                if may_have_run {
+                    op.set_may_have_run();
+                }
+                let reply_to = ReplyTo::Local(RequestId { sink: 1, number: request });
+                let parked = Parked { reply_to, op, deadline_us: 0, reason: WaitReason::Rerouting };
+                returned.operations.insert(Ticket(request), parked);
+            }
+            let (repeated, overtaken) = returned.divide(NodeId(1));
+            assert_eq!((repeated.len(), overtaken.len()), (repeated_count, 2 - repeated_count));
+        }
+    }
+}

@@ -136,3 +136,23 @@ impl NodeCore {
         self.with(|engine, now| engine.query_answered(now, node, &query, tally));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// A survey that was in progress when a caller asked may predate that caller's write.
+    #[tokio::test]
+    async fn callers_share_only_a_survey_that_began_after_they_asked() {
+        let (shared, count) = (Shared::<u32>::default(), Cell::new(0));
+        let survey = || async {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            count.set(count.get() + 1);
+            count.get()
+        };
+        let results =
+            tokio::join!(biased; shared.fresh(survey()), shared.fresh(survey()), shared.fresh(survey()));
+        assert_eq!(results, (1, 2, 2));
+    }
+}

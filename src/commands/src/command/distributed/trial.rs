@@ -7,7 +7,7 @@ use crate::command::error::CommandError;
 use crate::command::script::{Environment, ScriptRun};
 use crate::command::spec::{Flags, Route};
 use crate::op::Op;
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::notifications::Notice;
@@ -150,16 +150,7 @@ impl Request<'_> {
                 .records
                 .extend_from_slice(&before[..before.len() - records.len()]);
         }
-        // The commands on a lent key run at the executor, which reports their misses.
-        let lending = self.commands.iter().filter(|command| command.spec.flags.has(Flags::LENDS));
-        let lent: BTreeSet<(MapId, &[u8])> =
-            lending.flat_map(|command| command.keys.iter().copied()).collect();
-        let is_sent = |notice: &Notice| !matches!(notice, Notice::Event(it) if it.name == "keymiss" && lent.contains(&(it.map, &it.key[..])));
-        for notice in events
-            .into_iter()
-            .filter(is_sent)
-            .chain(run.take_publications().into_iter().map(Notice::Publication))
-        {
+        for notice in events.into_iter().chain(run.take_publications().into_iter().map(Notice::Publication)) {
             let partition: PartitionId = match &notice {
                 Notice::Event(event) => self.partition_of((event.map, &event.key)),
                 Notice::Publication(_) => here,
