@@ -397,7 +397,7 @@ impl Partition {
                 lane.stats.invariant_alarms += 1;
             }
             self.replica = Some(Replica::empty(assignment.epoch));
-            lane.journal_new_replica(self.id, &Item::Empty { partition: self.id });
+            lane.journal_end_of_replica(self.id, &Item::Empty { partition: self.id });
         }
     }
 
@@ -491,7 +491,7 @@ impl Partition {
     fn discard_replica(&mut self, lane: &mut LaneState) {
         if let Some(replica) = self.replica.take() {
             lane.free_lazily(replica.shard);
-            lane.journal_new_replica(self.id, &Item::Gone { partition: self.id });
+            lane.journal_end_of_replica(self.id, &Item::Gone { partition: self.id });
         }
     }
 

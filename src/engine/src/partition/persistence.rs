@@ -49,7 +49,7 @@ impl LaneState {
     }
 
     /// Writes an item that ends the partition's replica, which need not be rewritten any more.
-    pub(super) fn journal_new_replica(&mut self, partition: PartitionId, item: &Item<'_>) {
+    pub(super) fn journal_end_of_replica(&mut self, partition: PartitionId, item: &Item<'_>) {
         self.journal_item(item);
         self.compacting.take_if(|compacting| *compacting == partition);
     }
@@ -106,7 +106,7 @@ impl Partition {
         if !replica.is_saved {
             let (partition, is_replaced) = (self.id, keeps_old || replica.kept.is_some());
             let item = if is_replaced { Item::Replaced { partition } } else { Item::Gone { partition } };
-            lane.journal_new_replica(partition, &item);
+            lane.journal_end_of_replica(partition, &item);
             lane.unsaved.push_back(self.id);
         } else {
             replica.kept = None;

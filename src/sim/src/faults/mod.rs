@@ -396,9 +396,14 @@ fn may_lose(cluster: &Cluster, victims: &[NodeId]) -> bool {
     let stays = |node: NodeId| cluster.lives(node) && !victims.contains(&node);
     let owners = live.iter().filter(|node| cluster.engine(**node).member().weight > 0).count();
     let wanted = usize::from(table.settings.replicas).min(owners);
-    let copied = table.partitions.iter().all(|assignment| {
+    let copied = table.partition_ids().zip(&table.partitions).all(|(id, assignment)| {
+        // A replica is lost once its removal is proposed, because nothing can withdraw a proposal.
+        let remains = |other: NodeId| {
+            let removes = |change: &TableChange| matches!(*change, TableChange::RemoveLagging { partition, node, .. } if (partition, node) == (id, other));
+            stays(other) && !cluster.proposals().any(removes)
+        };
         let complete = assignment.isr.iter().filter(|&&other| cluster.lives(other)).count();
-        assignment.epoch.0 > 0 && complete >= wanted && assignment.isr.iter().any(|&other| stays(other))
+        assignment.epoch.0 > 0 && complete >= wanted && assignment.isr.iter().any(|&other| remains(other))
     });
     // In a two-node cluster, the survivor takes over only if it has the partition table that lists its replicas as
     // complete.
@@ -410,9 +415,7 @@ fn may_lose(cluster: &Cluster, victims: &[NodeId]) -> bool {
         });
     let writable = is_writable_without(cluster, victims) || !table.ever_three;
     let decides = has_majority_without(cluster, victims) || may_take_over;
-    // A replica is lost once its removal is proposed, because nothing can withdraw a proposal.
-    let loses_replica = cluster.proposals().any(|change| matches!(change, TableChange::RemoveLagging { .. }));
-    !victims.is_empty() && live.len() > victims.len() && copied && !loses_replica && writable && decides
+    !victims.is_empty() && live.len() > victims.len() && copied && writable && decides
 }
 
 /// Whether a majority of the voters remains.

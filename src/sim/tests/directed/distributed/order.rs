@@ -42,7 +42,7 @@ fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
         )
     };
     let pipeline =
-        format!("APPEND $b 1; GET $b; {}; GET $b; {}; GET $b; APPEND $b 4", script(2, 5_000), script(3, 1));
+        format!("APPEND $b 1; GET $b; {}; GET $b; {}; GET $b; APPEND $b 4", script(2, 40), script(3, 1));
     for (hops, variant) in (0..5).flat_map(|hops| (0..5).map(move |variant| (hops, variant))) {
         let mut stage = Stage::new(Mutation::default());
         let (primary, follower) = (stage.b.primary, stage.b.follower);
