@@ -560,6 +560,7 @@ enum State {
 }
 
 impl Pipeline {
+    #[inline(always)]
     fn may_begin(&self) -> bool {
         !self.closing
             && !self.is_barred()
@@ -593,6 +594,7 @@ impl Pipeline {
     }
 
     /// Must be called before the reply to a command from socket read number `read` is put into the output.
+    #[inline(always)]
     fn reply_of(&mut self, read: u64) {
         if read != self.output_read {
             // If the output is ready to be sent, keep it so. It must not wait for commands from a later socket read.

@@ -459,7 +459,7 @@ impl Index {
     }
 
     /// The first entry with this prefix, if there is one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn first_of(&self, prefix: u32) -> Option<EntryId> {
         let segment = self.segments.get(self.segment_of(prefix))?;
         segment.find(prefix, |_| true).map(|slot| segment.id(slot))

@@ -147,7 +147,7 @@ impl Segment {
     }
 
     /// The first position with this prefix whose entry `matches` accepts.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, prefix: u32, mut matches: impl FnMut(EntryId) -> bool) -> Option<usize> {
         const LINEAR_PROBES: usize = 24;
         if prefix > self.last {
