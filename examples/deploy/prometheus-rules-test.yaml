@@ -133,3 +133,14 @@ tests:
       - { series: 'ringdove_members{instance="a",status="down"}', values: "0x20" }
     alert_rule_test:
       - { eval_time: 18m, alertname: RingdoveNoNodeToSpare }
+  - name: an alert fires when a zone has been needed for a while
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_critical_zones{instance="a"}', values: "1x20" }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: RingdoveZoneNeeded }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingdoveZoneNeeded",alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - { labels: "{}", value: 1 }

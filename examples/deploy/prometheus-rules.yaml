@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have had too few replicas for 15 minutes"
           action: There may be too few nodes, or too little memory on them.
+      - alert: RingdoveZoneNeeded
+        expr: max(ringdove_critical_zones) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: The cluster would not survive the loss of one of its zones
+          action: "`ringdove status` names the zone and the reason. Add members in other zones."
       - alert: RingdoveMemoryFull
         expr: ringdove_memory_bytes / (ringdove_memory_writable_bytes > 0) > 0.85
         for: 5m

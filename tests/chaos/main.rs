@@ -6,6 +6,7 @@
 //! miss them even when ringdove works correctly.
 
 mod bank;
+mod links;
 mod queues;
 mod sentinel;
 
@@ -110,6 +111,8 @@ tests! {
     bridge: "bridge",
     #[ignore = "CI runs it"]
     loss: "loss",
+    #[ignore = "CI runs it"]
+    zone: "zone",
     #[ignore = "CI runs it"]
     slow: "slow",
     #[ignore = "CI runs it"]

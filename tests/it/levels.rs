@@ -62,6 +62,7 @@ impl Links for Later {
     fn link_up(&self, _: NodeId, _: &Hello, _: SocketAddr) {}
     fn link_down(&self, _: NodeId, _: DownReason) {}
     fn frames(&self, _: NodeId, _: Class, _: &mut Vec<Bytes>) {}
+    fn receiving(&self, _: NodeId, _: Class) {}
     fn datagram(&self, _: NodeId, _: Bytes) {}
     fn request(&self, _: NodeId, _: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         Box::pin(std::future::pending())

@@ -260,12 +260,19 @@ fn listed(partitions: &[u16]) -> String {
     partitions.iter().map(u16::to_string).collect::<Vec<String>>().join(", ")
 }
 
-/// Writes whether a node may be stopped, and warns of a second cluster.
+/// Writes whether a node may be stopped or a zone be lost, and warns of a second cluster.
 fn safety(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     match status.stop_obstacles.as_deref() {
         None => {}
         Some([]) => writeln!(text, "safe to stop a node: yes")?,
         Some(obstacles) => writeln!(text, "safe to stop a node: no, because {}", obstacles.join("; "))?,
+    }
+    for critical in &status.critical_zones {
+        writeln!(
+            text,
+            "at risk: the cluster would not survive the loss of zone {}: {}",
+            critical.zone, critical.reason
+        )?;
     }
     status.second_cluster.iter().try_for_each(|second| writeln!(text, "warning: {second}"))
 }

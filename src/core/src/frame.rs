@@ -9,17 +9,23 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// A class of messages between two nodes, with its own stream. Order is kept within a class only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// Replication, leases, forwarded commands and their replies.
+    /// Forwarded commands, their replies, and published messages. A node of level 4 or lower also gets its records and
+    /// heartbeats in this class.
     Hot,
-    /// Small messages that must not wait behind the others: partition tables, the Raft leader's orders to nodes, and
-    /// the nodes' reports.
+    /// Small messages that must not wait behind data: heartbeats, acknowledgements, partition tables, the Raft leader's
+    /// orders to nodes, and the nodes' reports.
     Control,
-    /// Snapshots and repairs, which can wait.
+    /// Snapshots and repairs.
     Bulk,
+    /// The records that primaries replicate.
+    Records,
 }
 
 /// The size in bytes of a frame's length prefix.
 pub const FRAME_PREFIX_BYTES: usize = 4;
+
+/// While frames keep arriving in parts, a driver reports that to its engine at this interval, for each stream.
+pub const RECEIVING_REPORT_US: u64 = 200_000;
 
 /// Frames up to this size are copied into one write; larger ones travel without a copy.
 const COALESCE_BYTES_MAX: usize = 4 << 10;
@@ -40,22 +46,22 @@ pub fn empty(buffer: &mut Vec<u8>) {
 
 impl Class {
     /// All classes, in the order of [`Class::index`].
-    pub const ALL: [Class; 3] = [Class::Hot, Class::Control, Class::Bulk];
+    pub const ALL: [Class; 4] = [Class::Hot, Class::Control, Class::Bulk, Class::Records];
 
     /// The largest frame of this class, in bytes, without the prefix: a value of 64 MiB with its
     /// key and headers fits, both as a write and in a snapshot.
     pub const fn frame_bytes_max(self) -> usize {
         match self {
-            Class::Hot | Class::Control | Class::Bulk => 80 << 20,
+            Class::Hot | Class::Control | Class::Bulk | Class::Records => 80 << 20,
         }
     }
 
-    /// The priority of streams on the link: higher is sent first.
+    /// The priority of streams on the link: higher is sent first. Streams of equal priority take turns, packet by packet,
+    /// so no kind of data can starve another.
     pub const fn priority(self) -> i32 {
         match self {
-            Class::Control => 2,
-            Class::Hot => 1,
-            Class::Bulk => 0,
+            Class::Control => 1,
+            Class::Hot | Class::Bulk | Class::Records => 0,
         }
     }
 
@@ -65,6 +71,7 @@ impl Class {
             Class::Hot => 1,
             Class::Control => 2,
             Class::Bulk => 3,
+            Class::Records => 4,
         }
     }
 
@@ -74,6 +81,7 @@ impl Class {
             1 => Some(Class::Hot),
             2 => Some(Class::Control),
             3 => Some(Class::Bulk),
+            4 => Some(Class::Records),
             _ => None,
         }
     }

@@ -81,11 +81,14 @@ impl Level {
     pub const WAIT_REASONS: Level = Level(5);
     /// From this level on, the questions for a node's key counts and for a sync of its journal are ordinary queries.
     pub const SURVEYS: Level = Level(5);
-    /// From this level on, the participants of a distributed transaction agree on its time and on the latest flush, any of
+    /// From this level on, the participants of a distributed transaction agree on its time and on the recent flushes, any of
     /// them can execute its commands, and a transaction that only reads writes no locks.
     pub const TRANSACTION_TERMS: Level = Level(5);
     /// From this level on, a watched key's version names the map in which it was read.
     pub const WATCHED_MAPS: Level = Level(5);
+    /// Between nodes that support this level, records have a stream of their own, heartbeats use the control stream, and
+    /// a node reports that it is in the middle of receiving data.
+    pub const SHARED_LINKS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -47,6 +47,11 @@ impl<Id: Copy + PartialEq> Voters<Id> {
         }
     }
 
+    /// The same sets, beginning with the newest.
+    pub fn reversed(&self) -> Voters<Id> {
+        Voters::joint(self.sets.iter().rev().cloned())
+    }
+
     /// The voters of all sets, without duplicates.
     pub fn all(&self) -> Vec<Id> {
         let mut all = Vec::new();

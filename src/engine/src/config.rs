@@ -35,7 +35,8 @@ pub struct EngineConfig {
     pub together_bytes_max: usize,
     /// Records are sent again to a follower that answers but makes no progress for this long.
     pub resend_us: u64,
-    /// A follower that lacks records for this long is reported to the controller.
+    /// A follower that lacks records is reported to the controller once it has neither acknowledged nor been receiving any
+    /// for this long.
     pub lag_us_max: u64,
     /// A primary reports a follower as lagging once the link between them has been down for this long. This only
     /// applies while the primary has a link to the controller.
@@ -138,8 +139,7 @@ impl Default for EngineConfig {
 pub struct PeerConfig {
     /// The number of unacknowledged batches to one peer at which further records start to wait.
     pub batches_in_flight: usize,
-    /// Waiting records are sent without waiting for an ack once they reach this many bytes, up to
-    /// `batches_in_flight_max` batches.
+    /// Waiting records are sent without waiting for an ack once they reach this many bytes.
     pub batch_bytes: usize,
     /// Maximum number of unacknowledged batches to one peer.
     pub batches_in_flight_max: usize,
@@ -151,7 +151,7 @@ pub struct PeerConfig {
     pub lease_us: u64,
     /// Subtracted from a lease, as clocks run at slightly different rates.
     pub lease_margin_us: u64,
-    /// A peer gets a batch at least this often.
+    /// A peer gets a heartbeat at least this often.
     pub heartbeat_us: u64,
     /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
     /// earlier build.
@@ -163,7 +163,7 @@ impl Default for PeerConfig {
         PeerConfig {
             batches_in_flight: 2,
             batch_bytes: 64 << 10,
-            batches_in_flight_max: 32,
+            batches_in_flight_max: 1_024,
             batch_bytes_max: BATCH_BYTES_MAX,
             batch_timeout_us: 1_000_000,
             lease_us: 1_500_000,

@@ -424,6 +424,10 @@ pub enum Message<'a> {
     Topics(#[serde(borrow)] TopicsUpdate<'a>),
     /// The sender's copy of the receiver's channels and patterns has reached this version.
     TopicsNoted(TopicsVersion),
+    /// The sender is in the middle of receiving records. Their acknowledgement is late only because the link is slow.
+    ReceivingRecords,
+    /// Like [`Message::ReceivingRecords`], for snapshots and deltas.
+    ReceivingBulk,
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -456,6 +460,7 @@ impl Message<'_> {
             Message::DigestManifest { .. } => Level::DIGEST_MANIFESTS,
             Message::Rival(_) => Level::RIVALS,
             Message::TopicsPull { .. } | Message::Topics(_) | Message::TopicsNoted(_) => Level::TOPICS,
+            Message::ReceivingRecords | Message::ReceivingBulk => Level::SHARED_LINKS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

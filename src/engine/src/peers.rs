@@ -1,58 +1,48 @@
 //! This node's state for each peer: the link, the batches in flight, and the read leases.
 //!
-//! Batching: urgent messages (answers, forwarded operations) leave with the next flush. Records leave at once while
-//! fewer than [`PeerConfig::batches_in_flight`] batches are unacknowledged; otherwise they wait for an ack, or until
-//! there are [`PeerConfig::batch_bytes`] of them.
+//! | stream | carries | leaves |
+//! |---|---|---|
+//! | control | heartbeats, acknowledgements of heartbeats, records and chunks, tables, orders and reports | with the next flush |
+//! | hot | *urgent* messages, such as forwarded operations and their replies | with the next flush |
+//! | records | batches of records | as `batches.rs` decides |
+//! | bulk | snapshots | as the lanes' `SnapshotPace` decides |
+//!
+//! **Invariant:** leases and the majority depend on no queue of data, and every stream with data makes progress. An answered
+//! heartbeat therefore says nothing about the other streams. A *probe*, which is a batch without records, shows how far
+//! the hot stream or the stream of records has been delivered. A probe is acknowledged on the hot stream.
+//!
+//! A peer below [`Level::SHARED_LINKS`] gets records, heartbeats and acknowledgements on the hot stream.
 //!
 //! Urgent messages are never resent, so the bytes in flight must not exceed what a link can buffer. See
 //! [`Peer::has_capacity`].
 
 mod backlog;
+mod batches;
 pub mod builds;
 mod leases;
 mod outgoing;
 mod tables;
 mod views;
 
+pub use batches::Mark;
+pub use leases::Received;
 pub use outgoing::ToPeer;
 pub use views::{PeerView, PeerViews, Returns};
 
 use crate::config::PeerConfig;
 use crate::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Message, forward_reply};
 use crate::peers::backlog::Backlog;
+use crate::peers::batches::Batches;
 use crate::peers::builds::Builds;
 use bytes::Bytes;
 use ringdove_core::database::DATABASES;
 use ringdove_core::frame::{Class, empty};
-use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::BATCH_BYTES_MAX;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Bound;
-
-/// What an ack of one `Records` message confirms about the follower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
-    /// The partition.
-    pub partition: PartitionId,
-    /// The primary's epoch, confirmed by the ack.
-    pub epoch: Epoch,
-    /// The follower has all records up to this sequence number.
-    pub sequence: Sequence,
-    /// The follower's snapshot attempt when the records were sent (see `Follower::attempt`).
-    pub attempt: u64,
-    /// The round of epoch confirmations that the ack answers (see `Primary::fence_round`); 0 for none.
-    pub fence: u64,
-}
-
-#[derive(Debug)]
-struct InFlight {
-    number: u64,
-    sent_us: u64,
-    bytes: usize,
-    marks: Vec<Mark>,
-}
 
 /// One other node.
 #[derive(Debug, Default)]
@@ -96,12 +86,17 @@ pub struct Peer {
     /// Bytes of replies to the peer that are waiting for a commit or a lease.
     held_back: usize,
     control: Vec<u8>,
-    records: Vec<u8>,
-    marks: Vec<Mark>,
-    in_flight: VecDeque<InFlight>,
+    batches: Batches,
+    /// Whether both nodes support [`Level::SHARED_LINKS`].
+    has_all_streams: bool,
+    /// When the peer last reported that it is in the middle of receiving records.
+    receiving_records_us: u64,
+    /// The same for snapshots and deltas.
+    receiving_bulk_us: u64,
     next_number: u64,
+    /// When the last heartbeat was sent; 0 makes the next one due at once.
     batch_sent_us: u64,
-    /// The send time of the latest batch that the peer has acknowledged.
+    /// The send time of the latest heartbeat or batch that the peer has acknowledged.
     answered_us: u64,
     /// When the local node last evicted entries because the peer's memory was nearly full.
     evicted_for_us: u64,
@@ -160,9 +155,8 @@ impl Arrivals {
 /// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
 /// this, which leaves room for the message that crosses the limit, and for records.
 const URGENT_BYTES_MAX: usize = 64 << 20;
-/// With this many bytes of records in flight to a peer, `batches_in_flight` may no longer be exceeded.
-const RECORD_BYTES_MAX: usize = 64 << 20;
-
+/// With more urgent bytes in flight than this, each heartbeat is accompanied by a probe.
+const UNPROBED_BYTES_MAX: usize = 4 << 10;
 /// How to treat an operation that another node sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
@@ -261,9 +255,10 @@ impl Peers {
 
     /// Handles a new link to `node`. Everything queued or in flight on the old link is forgotten.
     pub fn link_up(&mut self, node: NodeId, now_us: u64) {
+        let has_all_streams: bool = self.level(node) >= Level::SHARED_LINKS;
         let peer = self.peers.entry(node).or_default();
         peer.clear();
-        peer.linked = true;
+        (peer.linked, peer.has_all_streams) = (true, has_all_streams);
         (peer.stated, peer.foreign_since_us) = (None, None);
         peer.linked_us = now_us;
         peer.heard_us = now_us;
@@ -358,6 +353,18 @@ impl Peers {
         }
     }
 
+    /// Handles the report of `node` that it is in the middle of receiving a frame of this class.
+    pub fn note_receiving(&mut self, node: NodeId, class: Class, now_us: u64) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            *(if class == Class::Records {
+                &mut peer.receiving_records_us
+            } else {
+                &mut peer.receiving_bulk_us
+            }) = now_us;
+            self.note(node);
+        }
+    }
+
     /// Queues a message for the next flush. If the link is down, the message is dropped, and the sender has to
     /// retry.
     pub fn send(&mut self, node: NodeId, message: &Message<'_>) {
@@ -413,10 +420,9 @@ impl Peers {
             }
         }
         to.full.clear();
-        // Messages that must follow records are sent as urgent if no records are waiting.
-        let is_behind = !to.marks.is_empty() || !peer.records.is_empty();
-        move_bytes(&mut to.records, if is_behind { &mut peer.records } else { &mut peer.urgent });
-        peer.marks.append(&mut to.marks);
+        peer.prompt().append(&mut to.prompt);
+        move_bytes(&mut to.records, &mut peer.batches.records);
+        peer.batches.marks.append(&mut to.marks);
         true
     }
 
@@ -463,9 +469,21 @@ impl Peers {
         }
     }
 
-    /// Whether records, acknowledgements or replies are queued for the next frame to `node`.
+    /// Whether any message is queued for `node`.
     pub fn has_output_for(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| !peer.urgent.is_empty() || !peer.records.is_empty())
+        self.peers.get(&node).is_some_and(Peer::has_queued)
+    }
+
+    /// Queues a message so that it shares a frame with the queued records, and one with the queued acknowledgements.
+    pub fn send_along(&mut self, node: NodeId, message: &Message<'_>) {
+        let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.linked) else { return };
+        let has_records: bool = !peer.batches.records.is_empty();
+        if has_records {
+            message::append(message, &mut peer.batches.records);
+        }
+        if !has_records || !peer.prompt().is_empty() {
+            message::append(message, peer.prompt());
+        }
     }
 
     /// Whether there are messages to flush or frames to poll. Heartbeats are not included, because the tick sends them.
@@ -489,51 +507,47 @@ impl Peers {
                     load,
                 })
             };
-            if !peer.control.is_empty() {
-                let mut frame = Vec::with_capacity(8 + peer.control.len());
-                message::begin(self.incarnation, &mut frame);
-                frame.append(&mut peer.control);
-                self.outgoing.push_back((node, Class::Control, frame.into()));
-            }
-            let in_flight = peer.in_flight.len();
-            let records_go = !peer.records.is_empty()
-                && (in_flight < self.config.batches_in_flight
-                    || (peer.records.len() >= self.config.batch_bytes
-                        && in_flight < self.config.batches_in_flight_max
-                        && peer.in_flight.iter().map(|batch| batch.bytes).sum::<usize>() < RECORD_BYTES_MAX));
-            let heartbeat = now_us >= peer.batch_sent_us + self.config.heartbeat_us
-                || (peer.backlog.bytes() > URGENT_BYTES_MAX / 2 && peer.backlog.is_unasked());
-            if !records_go && !heartbeat && peer.urgent.is_empty() {
-                continue;
-            }
-            let mut frame =
-                Vec::with_capacity(64 + peer.urgent.len() + if records_go { peer.records.len() } else { 0 });
-            message::begin(self.incarnation, &mut frame);
-            if records_go {
-                peer.next_number += 1;
-                message::append(&head(peer.next_number, None), &mut frame);
-                peer.take_batch(self.config.batch_bytes_max, now_us, &mut frame);
-            }
-            if heartbeat {
-                message::append(&head(0, Some(Box::new(self.load))), &mut frame);
+            let is_heartbeat_due: bool = now_us >= peer.batch_sent_us + self.config.heartbeat_us;
+            if is_heartbeat_due {
+                message::append(&head(0, Some(Box::new(self.load))), peer.prompt());
                 if self.is_changing_voters && self.builds.level(node) >= Message::VotersChanging.since() {
-                    message::append(&Message::VotersChanging, &mut frame);
+                    message::append(&Message::VotersChanging, peer.prompt());
                 }
-                peer.batch_sent_us = now_us;
-                peer.heartbeat_sent_us = now_us;
+                (peer.batch_sent_us, peer.heartbeat_sent_us) = (now_us, now_us);
             }
-            if records_go || heartbeat {
-                peer.backlog.asked(now_us);
+            if !peer.control.is_empty() {
+                self.outgoing.push_back((
+                    node,
+                    Class::Control,
+                    take_frame(self.incarnation, &mut peer.control),
+                ));
             }
-            if frame.len() > BATCH_BYTES_MAX && !peer.urgent.is_empty() {
-                self.outgoing.push_back((node, Class::Hot, frame.into()));
+            let mut is_probe_due: bool = is_heartbeat_due && peer.batches.is_unanswered();
+            while let are_records_due = peer.batches.is_due(&self.config, now_us, peer.rtt_us)
+                && (std::mem::take(&mut is_probe_due) || are_records_due)
+            {
+                let bytes_max: usize = if are_records_due { self.config.batch_bytes_max } else { 0 };
+                let mut frame = Vec::with_capacity(64 + peer.batches.records.len().min(bytes_max));
+                peer.next_number += 1;
+                message::begin(self.incarnation, &mut frame);
+                message::append(&head(peer.next_number, None), &mut frame);
+                peer.batches.send(peer.next_number, bytes_max, now_us, &mut frame);
+                let class: Class = if peer.has_all_streams { Class::Records } else { Class::Hot };
+                self.outgoing.push_back((node, class, frame.into()));
+            }
+            let is_probed: bool = peer.backlog.is_probe_wanted
+                || (peer.backlog.bytes() > UNPROBED_BYTES_MAX && is_heartbeat_due)
+                || (peer.backlog.bytes() > URGENT_BYTES_MAX / 2 && peer.backlog.is_unasked());
+            if is_probed {
+                peer.next_number += 1;
+                message::append(&head(peer.next_number, None), &mut peer.urgent);
+            }
+            if !peer.urgent.is_empty() {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
-                continue;
             }
-            peer.backlog.sent(peer.urgent.len());
-            frame.append(&mut peer.urgent);
-            empty(&mut peer.urgent);
-            self.outgoing.push_back((node, Class::Hot, frame.into()));
+            if is_probed {
+                peer.backlog.asked(peer.next_number, now_us);
+            }
         }
     }
 
@@ -550,26 +564,20 @@ impl Peers {
     pub fn acked(&mut self, node: NodeId, now_us: u64, ack: &Ack) -> Result<Vec<Mark>, AckFault> {
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return Err(AckFault::UnexpectedAnswer) };
-        let marks = if ack.number == 0 {
-            if ack.echo_us > peer.heartbeat_sent_us {
-                return Err(AckFault::Impossible);
-            }
-            Vec::new()
-        } else if let Some(index) = peer.in_flight.iter().position(|batch| batch.number == ack.number) {
-            if peer.in_flight[index].sent_us != ack.echo_us {
-                return Err(AckFault::Impossible);
-            }
-            let Some(batch) = peer.in_flight.remove(index) else { return Err(AckFault::UnexpectedAnswer) };
-            let rtt_us = now_us.saturating_sub(batch.sent_us).max(1);
-            peer.rtt_us = if peer.rtt_us == 0 { rtt_us } else { (peer.rtt_us * 7 + rtt_us) / 8 };
-            batch.marks
-        } else if ack.number > peer.next_number {
+        if ack.number > peer.next_number || (ack.number == 0 && ack.echo_us > peer.heartbeat_sent_us) {
             return Err(AckFault::Impossible);
-        } else {
-            return Err(AckFault::UnexpectedAnswer);
-        };
+        }
+        let mut marks: Vec<Mark> = Vec::new();
+        if ack.number == 0 {
+            peer.batches.heartbeat_answered(ack.echo_us);
+        } else if !peer.backlog.answered(ack) {
+            marks = peer.batches.answered(ack)?;
+        }
+        if !marks.is_empty() {
+            let rtt_us: u64 = now_us.saturating_sub(ack.echo_us).max(1);
+            peer.rtt_us = if peer.rtt_us == 0 { rtt_us } else { (peer.rtt_us * 7 + rtt_us) / 8 };
+        }
         peer.table_version = peer.table_version.max(ack.table_version);
-        peer.backlog.answered(ack.echo_us);
         if ack.echo_us < self.trusted_from_us {
             return Ok(marks);
         }
@@ -584,14 +592,18 @@ impl Peers {
     /// Abandons batches that have timed out although a later batch was answered. Their partitions resend the records
     /// themselves. If no later batch was answered, the link may just be slow, and the ack may still arrive.
     pub fn expire_batches(&mut self, now_us: u64) {
-        for peer in self.peers.values_mut() {
-            while let Some(oldest) = peer.in_flight.front()
-                && now_us >= oldest.sent_us + self.config.batch_timeout_us
-                && peer.answered_us > oldest.sent_us
-            {
-                peer.in_flight.pop_front();
-            }
+        if let Some(before_us) = now_us.checked_sub(self.config.batch_timeout_us) {
+            self.peers.values_mut().for_each(|peer| peer.batches.expire(before_us));
         }
+    }
+
+    /// Whether all operations have arrived that `node` has forwarded under tables before `version`, and `node` has
+    /// received all replies that were sent before `since_us`. If that is not known yet, probes the hot stream.
+    pub fn is_drained(&mut self, node: NodeId, since_us: u64, version: TableVersion) -> bool {
+        let Some(peer) = self.peers.get_mut(&node) else { return false };
+        let (probed_us, known_version) = peer.backlog.answer;
+        peer.backlog.is_probe_wanted = probed_us < since_us || known_version < version;
+        !peer.backlog.is_probe_wanted
     }
 
     /// The send time of the latest batch that `node` has answered, with or without a lease. The node was alive and
@@ -628,7 +640,7 @@ impl Peers {
     pub fn may_evict_for(&mut self, node: NodeId, now_us: u64) -> bool {
         self.note(node);
         let peer = self.peers.entry(node).or_default();
-        let is_load_current = peer.evicted_for_us == 0 || peer.answered_us > peer.evicted_for_us;
+        let is_load_current = peer.evicted_for_us == 0 || peer.batches.delivered_us > peer.evicted_for_us;
         if is_load_current {
             peer.evicted_for_us = now_us;
         }
@@ -651,6 +663,15 @@ impl Peers {
     }
 }
 
+/// Moves encoded messages into a new frame.
+fn take_frame(incarnation: Incarnation, messages: &mut Vec<u8>) -> Bytes {
+    let mut frame: Vec<u8> = Vec::with_capacity(8 + messages.len());
+    message::begin(incarnation, &mut frame);
+    frame.extend_from_slice(messages);
+    empty(messages);
+    frame.into()
+}
+
 /// Moves all bytes, without a copy if `to` is empty.
 fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
     if to.is_empty() {
@@ -664,38 +685,22 @@ fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
 impl Peer {
     /// Copies the fields of this peer that the partitions need for replication and reads.
     fn peer_view(&self) -> PeerView {
-        let &Peer { linked, returns, table_version, answered_us, lease_until_us, granted_until_us, .. } =
-            self;
-        PeerView { linked, returns, table_version, answered_us, lease_until_us, granted_until_us }
+        PeerView {
+            linked: self.linked,
+            returns: self.returns,
+            table_version: self.table_version,
+            delivered_us: self.batches.delivered_us,
+            receiving_records_us: self.receiving_records_us,
+            receiving_bulk_us: self.receiving_bulk_us,
+            lease_until_us: self.lease_until_us,
+            granted_until_us: self.granted_until_us,
+        }
     }
 
-    /// Moves waiting messages into a frame as the batch `next_number`: all of them, or the first ones up to
-    /// `bytes_max`.
-    fn take_batch(&mut self, bytes_max: usize, sent_us: u64, frame: &mut Vec<u8>) {
-        let before = frame.len();
-        let marks = if self.records.len() <= bytes_max {
-            frame.append(&mut self.records);
-            empty(&mut self.records);
-            std::mem::take(&mut self.marks)
-        } else {
-            let mut rest = self.records.as_slice();
-            let (mut marked, mut length) = (0, 0);
-            while !rest.is_empty() && length < bytes_max {
-                // Only `Records` messages have an entry in `marks`, so count those.
-                let message = message::next(&mut rest);
-                debug_assert!(message.is_ok(), "what was encoded here can be decoded");
-                if message.is_err() {
-                    // Send everything, rather than failing on the same bytes forever.
-                    rest = &[];
-                }
-                marked += usize::from(matches!(message, Ok(Message::Records(_))));
-                length = self.records.len() - rest.len();
-            }
-            frame.extend(self.records.drain(..length));
-            self.marks.drain(..marked.min(self.marks.len())).collect()
-        };
-        let (number, bytes) = (self.next_number, frame.len() - before);
-        self.in_flight.push_back(InFlight { number, sent_us, bytes, marks });
+    /// The queue for heartbeats and acknowledgements.
+    #[inline]
+    fn prompt(&mut self) -> &mut Vec<u8> {
+        if self.has_all_streams { &mut self.control } else { &mut self.urgent }
     }
 
     fn runs_for(&mut self, now_us: u64, uptime_s: u64) {
@@ -703,14 +708,10 @@ impl Peer {
         self.began_by_us = Some(self.began_by_us.map_or(by_us, |known_us| known_us.min(by_us)));
     }
 
-    /// Moves all urgent messages into a frame of their own.
+    /// Moves all urgent messages into a frame.
     fn urgent_frame(&mut self, incarnation: Incarnation) -> Bytes {
-        let mut frame = Vec::with_capacity(8 + self.urgent.len());
-        message::begin(incarnation, &mut frame);
         self.backlog.sent(self.urgent.len());
-        // This also frees the buffer, because such a large one is rarely needed.
-        frame.append(&mut std::mem::take(&mut self.urgent));
-        frame.into()
+        take_frame(incarnation, &mut self.urgent)
     }
 
     /// Whether the bytes in flight are below the limit, so that more operations may be forwarded to this peer, and
@@ -722,11 +723,14 @@ impl Peer {
 
     /// Bytes that wait to be sent or may not have arrived.
     pub fn queued_bytes(&self) -> usize {
-        self.urgent.len() + self.records.len() + self.control.len() + self.backlog.bytes()
+        self.urgent.len() + self.batches.records.len() + self.control.len() + self.backlog.bytes()
     }
 
     fn has_queued(&self) -> bool {
-        !self.urgent.is_empty() || !self.records.is_empty() || !self.control.is_empty()
+        !self.urgent.is_empty()
+            || !self.batches.records.is_empty()
+            || !self.control.is_empty()
+            || self.backlog.is_probe_wanted
     }
 
     fn clear(&mut self) {
@@ -734,9 +738,7 @@ impl Peer {
         self.backlog = Backlog::default();
         self.control.clear();
         self.tables.large = None;
-        self.records.clear();
-        self.marks.clear();
-        self.in_flight.clear();
+        self.batches.clear();
     }
 }
 
@@ -744,6 +746,7 @@ impl Peer {
 mod tests {
     use super::*;
     use crate::context::Outbox;
+    use ringdove_core::ids::Sequence;
 
     #[test]
     fn batches_fit_into_frames() {
@@ -764,8 +767,11 @@ mod tests {
                 commit,
                 records: &value,
             };
-            outbox.encode_records(&records);
-            outbox.send_records(node, Mark { partition, epoch, sequence, attempt: 0, fence: 0 });
+            outbox.send_records(
+                node,
+                &records,
+                Mark { partition, epoch, sequence, attempt: 0, fence: 0, round: 0 },
+            );
         }
         outbox.collect(|node, to| peers.take_output(node, to));
         let mut sent = Vec::new();
@@ -775,8 +781,9 @@ mod tests {
                 assert!(frame.len() <= class.frame_bytes_max());
                 sent.push(frame.len());
             }
+            // The first flush sends two batches.
             let (number, table_version, refused) = (flush + 1, TableVersion(0), Vec::new());
-            let ack = Ack { number, echo_us: flush, granted: true, table_version, refused };
+            let ack = Ack { number, echo_us: flush / 2, granted: true, table_version, refused };
             assert_eq!(peers.acked(node, flush, &ack).map(|marks| marks.len()), Ok(1));
         }
         assert_eq!(sent.iter().filter(|&&bytes| bytes > value.len()).count(), 3);

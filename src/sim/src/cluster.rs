@@ -141,6 +141,8 @@ pub struct Cluster {
     pub proves_deaths: bool,
     /// The highest protocol level (set of protocol features) supported by processes that start from now on.
     pub level_max: Level,
+    /// One letter for the zone of each machine, repeated for further machines. Empty if machines have no zones.
+    pub zones: &'static str,
     /// The disks of machines.
     pub disks: BTreeMap<u16, Disk>,
     /// The sync interval of processes that start from now on, or `None` if they have no data directory.
@@ -222,6 +224,7 @@ impl Cluster {
             log_config: LogConfig::default(),
             proves_deaths: false,
             level_max: config.peers.level_max,
+            zones: "",
             disks: BTreeMap::new(),
             sync_us: None,
             always_syncs: false,
@@ -278,6 +281,19 @@ impl Cluster {
         &self.settings
     }
 
+    fn zone_of(&self, machine: u16) -> Option<char> {
+        self.zones.chars().cycle().nth(machine.into())
+    }
+
+    /// The live nodes that share a zone with `node`, including `node`.
+    pub fn zone_around(&self, node: NodeId) -> Vec<NodeId> {
+        let zone = |node: NodeId| self.nodes[&node].engine.view().member().zone.clone();
+        self.live()
+            .into_iter()
+            .filter(|&other| other == node || zone(other).is_some_and(|it| Some(it) == zone(node)))
+            .collect()
+    }
+
     /// Starts a node with the usual weight on a machine of its own.
     pub fn start(&mut self) -> NodeId {
         self.start_on(NodeSpec { machine: self.nodes.len() as u16, weight: 100, clock: Clock::TRUE })
@@ -304,7 +320,7 @@ impl Cluster {
             quic,
             resp: quic,
             admin: quic,
-            zone: None,
+            zone: self.zone_of(node_spec.machine).map(String::from),
             weight: node_spec.weight,
             status: MemberStatus::Up,
         };
@@ -687,40 +703,15 @@ impl Cluster {
         if frame.len() > class.frame_bytes_max() {
             return;
         }
-        for at_us in self.network.arrivals(&mut self.random, self.now_us, from, to, class) {
+        let (sent_us, reports) = self.network.transmit(self.now_us, (from, to), class, frame.len());
+        reports.into_iter().for_each(|at_us| self.at(at_us, Event::Receiving(from, to, class)));
+        for at_us in self.network.arrivals(&mut self.random, sent_us, from, to, class) {
             self.at(at_us, Event::Frame(from, to, frame.clone()));
         }
     }
 
-    /// The node that receives an event. The event is delayed while that node is paused.
-    fn receiver(event: &Event) -> Option<NodeId> {
-        match event {
-            Event::Frame(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
-            Event::Tick(node) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
-            Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
-            Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
-            Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
-        }
-    }
-
     fn note(&mut self, event: &Event) {
-        let (kind, a, b, body) = match event {
-            Event::Frame(from, to, frame) => (1, from.0, to.0, xxhash_rust::xxh3::xxh3_64(frame)),
-            Event::Datagram(from, to, bytes) => (2, from.0, to.0, xxhash_rust::xxh3::xxh3_64(bytes)),
-            Event::LinkUp(node, peer) => (3, node.0, peer.0, 0),
-            Event::LinkDown(node, peer) => (4, node.0, peer.0, 0),
-            Event::Tick(node) => (5, node.0, 0, 0),
-            Event::Commit(incarnation, term, entry) => (6, incarnation.0, *term, entry.len() as u64),
-            Event::Applied(node, table) => (7, node.0, table.incarnation.0, table.version.0),
-            Event::Lead(_, node, term, leader) => (8, node.0, *term, leader.map_or(0, |leader| leader.0)),
-            Event::Settle(incarnation, term) => (12, incarnation.0, *term, 0),
-            Event::LogWritten(node, _, writes) => (13, node.0, *writes, 0),
-            Event::ScriptTurn(node) => (14, node.0, 0, 0),
-            Event::JobDone(node, number) => (15, node.0, *number, 0),
-            Event::Pulse => (9, 0, 0, 0),
-            Event::Wake(token) => (10, *token, 0, 0),
-            Event::Synced(node, end) => (11, node.0, *end as u64, 0),
-        };
+        let (kind, a, b, body) = event.summary();
         self.events_count += 1;
         for word in [self.now_us, kind, a, b, body] {
             self.trace = (self.trace ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(23);
@@ -728,7 +719,7 @@ impl Cluster {
     }
 
     fn handle_event(&mut self, event: Event) -> Step {
-        let receiver = Cluster::receiver(&event);
+        let receiver = event.receiver();
         if let Some(node) = receiver {
             let Some(sim) = self.nodes.get(&node).filter(|sim| sim.up && !sim.left) else {
                 return Step::Other;
@@ -748,6 +739,11 @@ impl Cluster {
                     self.input(to, |engine, now| engine.frame(now, from, &frame));
                 } else {
                     self.network.unordered_frames += u64::from(self.network.linked(from, to));
+                }
+            }
+            Event::Receiving(from, to, class) => {
+                if self.network.reaches(from, to) {
+                    self.input(to, |engine, _| engine.receiving(from, class));
                 }
             }
             Event::Datagram(from, to, bytes) => {
@@ -802,7 +798,7 @@ impl Cluster {
                     self.input(node, |engine, now| engine.leadership(now, leadership));
                 }
             }
-            Event::Settle(incarnation, term) => self.settle_voters(incarnation, term),
+            Event::Settle(incarnation, term) => self.settle_voters(incarnation, term, false),
             Event::LogWritten(node, voter, writes) => {
                 self.input(node, |engine, _| engine.journal().log_written(voter, writes))
             }

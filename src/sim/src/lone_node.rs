@@ -5,7 +5,6 @@
 use bytes::Bytes;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::frame::Class;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Publication, Registry};
@@ -94,6 +93,7 @@ impl Node {
         [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].map(|(node, peer)| {
             let mut node = Node::start(node, table.clone());
             if let Some(engine) = &mut node.engine {
+                engine.greeted(now(), peer, Level::NEWEST, table.incarnation, 0);
                 engine.link_up(now(), peer, member(peer).quic, table.incarnation);
             }
             node.flush();
@@ -131,7 +131,7 @@ impl Node {
         engine.flush(now());
         while let Some(output) = engine.poll() {
             match output {
-                Output::Send(_, Class::Hot, frame) => self.frames.push(frame),
+                Output::Send(_, _, frame) => self.frames.push(frame),
                 Output::Complete(op_id, reply) => self.replies.push((OpId(op_id.number), reply)),
                 _ => {}
             }

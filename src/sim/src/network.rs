@@ -1,7 +1,7 @@
 //! The network between simulated nodes: which nodes reach each other, delays, and losses.
 
 use crate::random::Random;
-use ringdove_core::frame::Class;
+use ringdove_core::frame::{Class, RECEIVING_REPORT_US};
 use ringdove_core::ids::NodeId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,8 @@ pub struct NetworkConfig {
     pub duplicate_per_million: u32,
     /// If true, frames of the same traffic class may overtake each other, and duplicates may arrive seconds late.
     pub reorder: bool,
+    /// The bandwidth of each link in each direction; 0 is no limit.
+    pub bytes_per_s: u64,
 }
 
 impl Default for NetworkConfig {
@@ -29,6 +31,7 @@ impl Default for NetworkConfig {
             loss_per_million: 0,
             duplicate_per_million: 0,
             reorder: false,
+            bytes_per_s: 0,
         }
     }
 }
@@ -58,6 +61,17 @@ pub struct Network {
     links: BTreeMap<Pair, u64>,
     /// When the latest frame of an ordered stream arrives.
     arrivals: BTreeMap<(NodeId, NodeId, usize), u64>,
+    /// The streams from one node to another, by [`Class::index`], while the bandwidth is limited.
+    streams: BTreeMap<(NodeId, NodeId), [Stream; Class::ALL.len()]>,
+}
+
+/// One stream of a link with limited bandwidth.
+#[derive(Clone, Copy, Debug, Default)]
+struct Stream {
+    /// When the last byte that is queued so far leaves.
+    busy_until_us: u64,
+    /// When the receiver may next be told of a frame that has arrived in part.
+    report_due_us: u64,
 }
 
 impl Network {
@@ -99,6 +113,7 @@ impl Network {
 
     /// Removes a link. Returns false if there was no link.
     pub fn unlink(&mut self, a: NodeId, b: NodeId) -> bool {
+        self.streams.retain(|&(from, to), _| pair(from, to) != pair(a, b));
         self.links.remove(&pair(a, b)).is_some()
     }
 
@@ -139,6 +154,36 @@ impl Network {
     pub fn delay_between_us(&self, random: &mut Random, a: NodeId, b: NodeId) -> u64 {
         let slow_us = |node| self.slow_us.get(&node).copied().unwrap_or(0);
         self.delay_us(random) + if self.slow_us.is_empty() { 0 } else { slow_us(a) + slow_us(b) }
+    }
+
+    /// Queues a frame of `bytes` on its stream. Returns when its last byte leaves, and the earlier times at which the
+    /// receiver's driver would report a part of it.
+    ///
+    /// Control frames wait only for each other. The other streams share the bandwidth, which is approximated: a frame
+    /// keeps the share that its stream has when the frame begins.
+    pub fn transmit(
+        &mut self,
+        now_us: u64,
+        (from, to): (NodeId, NodeId),
+        class: Class,
+        bytes: usize,
+    ) -> (u64, Vec<u64>) {
+        let Some(alone_us) = (bytes as u64 * 1_000_000).checked_div(self.config.bytes_per_s) else {
+            return (now_us, Vec::new());
+        };
+        let streams = self.streams.entry((from, to)).or_default();
+        let begins_us: u64 = streams[class.index()].busy_until_us.max(now_us);
+        let competes = |other: &&Class| {
+            other.priority() == class.priority() && streams[other.index()].busy_until_us > begins_us
+        };
+        let ends_us: u64 = begins_us + alone_us * (1 + Class::ALL.iter().filter(competes).count() as u64);
+        let stream: &mut Stream = &mut streams[class.index()];
+        let first_us: u64 = stream.report_due_us.max(begins_us).max(now_us + RECEIVING_REPORT_US);
+        let reports: Vec<u64> = (first_us..ends_us).step_by(RECEIVING_REPORT_US as usize).collect();
+        stream.busy_until_us = ends_us;
+        stream.report_due_us =
+            reports.last().map_or(stream.report_due_us, |last_us| last_us + RECEIVING_REPORT_US);
+        (ends_us, reports)
     }
 
     /// The arrival times of a frame sent now: none if the frame is lost, and two if it is duplicated.

@@ -371,7 +371,10 @@ impl Cluster {
         let (me, Some(incarnation)) = (own.voter, own.group()) else { return };
         let Some(log) = self.logs.get(&incarnation).filter(|log| log.leader == Some(node)) else { return };
         if log.is_joint {
-            return self.settle_voters(incarnation, log.term);
+            // As in the real driver, an order for the old voters undoes the change.
+            let is_undone =
+                voters.len() == log.outgoing.len() && voters.iter().all(|voter| log.outgoing.contains(voter));
+            return self.settle_voters(incarnation, log.term, is_undone);
         }
         // Joint consensus: a majority of the old voters and a majority of the new ones must agree, and new voters
         // have to catch up first.
@@ -400,21 +403,21 @@ impl Cluster {
         self.serve_logs();
     }
 
-    /// The leader of `term` ends a joint configuration.
-    pub(crate) fn settle_voters(&mut self, incarnation: Incarnation, term: u64) {
+    /// The leader of `term` ends a joint configuration with the new voters, or with the old ones if the change `is_undone`.
+    pub(crate) fn settle_voters(&mut self, incarnation: Incarnation, term: u64, is_undone: bool) {
         let Some(log) = self.logs.get(&incarnation).filter(|log| log.is_joint && log.term == term) else {
             return;
         };
         let Some(leader) = log.leader.filter(|&leader| self.has_majority(incarnation, leader)) else {
             return;
         };
-        let stays =
-            self.voter_state(leader).is_some_and(|voter_state| log.incoming.contains(&voter_state.voter));
+        let settled: Vec<VoterId> = if is_undone { &log.outgoing } else { &log.incoming }.clone();
+        let stays = self.voter_state(leader).is_some_and(|voter_state| settled.contains(&voter_state.voter));
         let Some(log) = self.logs.get_mut(&incarnation).filter(|_| !self.log_config.stays_joint) else {
             return;
         };
         let voters = log.config.all();
-        log.configure(vec![log.incoming.clone()]);
+        log.configure(vec![settled]);
         self.replicate(incarnation, &voters);
         if !stays && let Some(log) = self.logs.get_mut(&incarnation) {
             log.leader = None;

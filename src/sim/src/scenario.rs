@@ -1,6 +1,8 @@
 //! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
-use crate::checks::{Checks, Violation, locked_partitions, lost, unfinished_transaction, unsettled};
+use crate::checks::{
+    Checks, Violation, crowded_zone, locked_partitions, lost, unfinished_transaction, unsettled,
+};
 use crate::cluster::{Cluster, Step};
 use crate::counts::counts;
 use crate::faults::{FaultCounts, Faults};
@@ -242,11 +244,12 @@ impl Run {
         if has_outages && pace.per_million(500_000) {
             terms.engine.rebuild_after_us = 12 * SECOND_US;
         }
+        terms.draw_topology(&mut Random::new(scenario.seed ^ 0x20_4E));
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         cluster.earlier_builds = is_mixed.then_some(builds);
-        cluster.shares_lanes = shares_lanes;
+        (cluster.shares_lanes, cluster.zones) = (shares_lanes, terms.zones);
         cluster.sync_us = has_disks.then_some(SECOND_US);
         (cluster.proves_deaths, cluster.always_syncs) = (has_outages, always_syncs);
         let begin_us = cluster.now().mono_us + FORMING_US;
@@ -286,6 +289,7 @@ impl Run {
         self.cluster.long_job_us = 0;
         let network = &mut self.cluster.network.config;
         *network = NetworkConfig {
+            delay_us_min: network.delay_us_min.min(HEALED_DELAY_US_MAX),
             delay_us_max: network.delay_us_max.min(HEALED_DELAY_US_MAX),
             loss_per_million: 0,
             duplicate_per_million: 0,
@@ -449,7 +453,10 @@ impl Run {
             // A lock can last as long as another partition of its transaction is offline, and it keeps scripts from running.
             let locked = locked_partitions(&self.cluster).filter(|_| !dead.is_empty());
             self.workload.give_up(dead.iter().copied().chain(locked).collect());
-            let Some(reason) = unsettled(&self.cluster, &dead).or_else(|| self.workload.unfinished()) else {
+            let Some(reason) = unsettled(&self.cluster, &dead)
+                .or_else(|| crowded_zone(&self.cluster, &dead))
+                .or_else(|| self.workload.unfinished())
+            else {
                 return Ok(());
             };
             // Allow extra time if a power cut and the loss of a directory both occurred. Partitions may then wait for

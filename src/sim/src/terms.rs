@@ -111,6 +111,8 @@ pub struct Terms {
     pub network: NetworkConfig,
     /// The behaviour of the Raft log until the faults stop.
     pub log: LogConfig,
+    /// The machines' [zones](crate::cluster::Cluster::zones).
+    pub zones: &'static str,
     /// The machines' clocks.
     pub clocks: Clocks,
     /// The engines' configuration.
@@ -136,6 +138,7 @@ impl Terms {
             loss_per_million: [0, 0, 1_000, 10_000, 50_000][random.below(5) as usize],
             duplicate_per_million: [0, 0, 1_000, 20_000][random.below(4) as usize],
             reorder: random.per_million(500_000),
+            bytes_per_s: 0,
         };
         let log = LogConfig {
             slow_us_max: [0, 0, 300_000, 1_500_000][random.below(4) as usize],
@@ -187,7 +190,17 @@ impl Terms {
             splits: fault_mode == FaultMode::Pair,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));
-        Terms { fault_mode, nodes, witnesses, settings, network, log, clocks, engine, workload }
+        Terms { fault_mode, nodes, witnesses, settings, network, log, zones: "", clocks, engine, workload }
+    }
+
+    /// Spreads some clusters over zones, and gives some of them narrow or long links.
+    pub fn draw_topology(&mut self, random: &mut Random) {
+        self.zones = ["", "", "", "abc", "abc", "aabbcc", "aaabc", "ab"][random.below(8) as usize];
+        self.network.bytes_per_s = [0, 0, 0, 100_000, 1_000_000][random.below(5) as usize];
+        if random.per_million(80_000) {
+            let delay_us: u64 = random.between(10_000, 150_000);
+            (self.network.delay_us_min, self.network.delay_us_max) = (delay_us - delay_us / 10, delay_us);
+        }
     }
 
     /// Draws the parameters of a process on `machine`.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The flow-control window of a single stream. It is large enough for a fast network, but only a quarter of the
-/// connection's window, so that bulk data can't starve the other streams.
+/// connection's window, so that the three streams of data together can't starve the control stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// The requested size of the socket buffers, because the default size loses packets even on loopback. The kernel may

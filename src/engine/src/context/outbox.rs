@@ -7,7 +7,6 @@ use crate::peers::{Mark, ToPeer};
 use crate::waiting::{Parked, StepId};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_core::frame::empty;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::limits::BATCH_BYTES_MAX;
 use ringdove_core::notifications::Notice;
@@ -24,8 +23,6 @@ pub struct Outbox {
     pub incarnation: Incarnation,
     /// The messages for each peer, sorted by node id.
     to_peers: Vec<(NodeId, ToPeer)>,
-    /// Records, encoded once for all receivers.
-    scratch: Vec<u8>,
     /// Replies for local clients.
     pub completions: VecDeque<(RequestId, ReplyBytes)>,
     for_node: ForNode,
@@ -77,9 +74,14 @@ impl Outbox {
         slot(&mut self.to_peers, node)
     }
 
-    /// Queues a message for the next flush. If the link is down, the message is dropped, and the sender has to
+    /// Queues a small message that waits behind no data. If the link is down, the message is dropped, and the sender has to
     /// retry.
     pub fn send(&mut self, node: NodeId, message: &Message<'_>) {
+        message::append(message, &mut self.to(node).prompt);
+    }
+
+    /// Like [`Outbox::send`], for a message that keeps its order with the replies to `node`.
+    pub fn send_urgent(&mut self, node: NodeId, message: &Message<'_>) {
         let to = self.to(node);
         message::append(message, &mut to.urgent);
         if to.urgent.len() >= BATCH_BYTES_MAX {
@@ -89,7 +91,7 @@ impl Outbox {
 
     /// Answers an operation that `node` forwarded to this node.
     pub fn reply(&mut self, node: NodeId, id: u64, outcome: ForwardOutcome, reply: &[u8]) {
-        self.send(node, &forward_reply(id, outcome, reply));
+        self.send_urgent(node, &forward_reply(id, outcome, reply));
     }
 
     /// Notes that a reply of `bytes` to `node` is held back until a commit or a lease allows it.
@@ -122,17 +124,10 @@ impl Outbox {
         message::append(message, &mut self.to(node).records);
     }
 
-    /// Encodes records once, to be sent to each follower with [`Outbox::send_records`].
-    pub fn encode_records(&mut self, records: &Records<'_>) {
-        self.scratch.clear();
-        message::append(&Message::Records(*records), &mut self.scratch);
-    }
-
-    /// Sends the records last encoded; `mark` describes the records that their ack confirms.
-    pub fn send_records(&mut self, node: NodeId, mark: Mark) {
-        self.has_output = true;
-        let to = slot(&mut self.to_peers, node);
-        to.records.extend_from_slice(&self.scratch);
+    /// Sends records. `mark` describes what their ack confirms.
+    pub fn send_records(&mut self, node: NodeId, records: &Records<'_>, mark: Mark) {
+        let to: &mut ToPeer = self.to(node);
+        message::append(&Message::Records(*records), &mut to.records);
         to.marks.push(mark);
     }
 
@@ -210,7 +205,6 @@ impl Outbox {
     /// whether that peer is still known.
     pub fn collect(&mut self, mut take: impl FnMut(NodeId, &mut ToPeer) -> bool) -> ForNode {
         self.has_output = false;
-        empty(&mut self.scratch);
         self.to_peers.retain_mut(|(node, to)| take(*node, to));
         std::mem::take(&mut self.for_node)
     }

@@ -14,6 +14,9 @@ pub(super) struct Goal {
     candidates: Vec<Candidate>,
     replicas: u8,
     sets: Vec<Vec<NodeId>>,
+    /// The replaced owners that had a zone to themselves while their replacements do not, each with its position
+    /// among the owners.
+    displaced: BTreeMap<(PartitionId, NodeId), usize>,
 }
 
 impl Goal {
@@ -35,8 +38,18 @@ impl Goal {
             table.partitions.iter().map(|assignment| holders(assignment, returned)).collect();
         self.sets = desired(&candidates, table.partitions.len(), replicas.into(), &previous);
         self.replicas = replicas;
+        self.displaced.clear();
         self.candidates = candidates;
         true
+    }
+
+    /// Makes `node` an owner of a partition again if its replacement shares a zone with another owner.
+    pub(super) fn restore(&mut self, partition: PartitionId, node: NodeId) {
+        if let Some(position) = self.displaced.remove(&(partition, node))
+            && !self.of(partition).contains(&node)
+        {
+            self.sets[partition.index()][position] = node;
+        }
     }
 
     /// The desired owners of a partition, the primary first. Empty while no member can hold partitions.
@@ -66,22 +79,25 @@ impl Goal {
                     other.node != node && set.contains(&other.node) && other.zone == candidate.zone
                 })
         };
+        // A failed attempt to leave a shared zone falls back to the replica that is already there.
         let best = self
             .candidates
             .iter()
             .filter(|candidate| {
                 candidate.node != node
                     && !set.contains(&candidate.node)
-                    && !assignment.isr.contains(&candidate.node)
+                    && (!assignment.isr.contains(&candidate.node) || zone_taken(candidate))
                     && !barred(candidate.node)
             })
-            .min_by_key(|candidate| (zone_taken(candidate), wanted(candidate)))
-            .map(|candidate| candidate.node);
+            .min_by_key(|candidate| {
+                (zone_taken(candidate), !assignment.isr.contains(&candidate.node), wanted(candidate))
+            });
         let Some(best) = best else { return false };
-        let slot =
-            self.sets.get_mut(partition.index()).and_then(|set| set.iter_mut().find(|owner| **owner == node));
-        if let Some(slot) = slot {
-            *slot = best;
+        let was_apart: bool = self.candidates.iter().any(|it| it.node == node && !zone_taken(it));
+        let (best, is_crowded) = (best.node, was_apart && zone_taken(best));
+        if let Some(position) = set.iter().position(|&owner| owner == node) {
+            self.sets[partition.index()][position] = best;
+            self.displaced.extend(is_crowded.then_some(((partition, node), position)));
         }
         true
     }

@@ -303,10 +303,12 @@ impl LeaderState {
     /// 10. Change the catalog.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
-        self.pauses.expire(now);
+        self.pauses.expire(now, &mut self.goal);
         self.update_member_statuses(now, config.me, observed, &mut draft);
         let may_run = |node: NodeId| !observed.returned.contains_key(&node) || observed.has_link(node);
-        self.requests.joins.retain(|&node, _| may_run(node));
+        self.requests.joins.retain(|&node, member| {
+            may_run(node) && !observed.may_replace_one_of_two(now, &draft.table, member)
+        });
         self.requests.change_members(&observed.stores, &mut draft);
         if self.goal.update(&draft.table, &observed.returned) {
             self.pauses.correct_goal(&mut self.goal, &draft);

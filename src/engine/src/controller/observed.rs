@@ -3,7 +3,7 @@
 
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_core::table::Table;
+use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,8 @@ const LINK_OVERRIDES_GOSSIP_US: u64 = 2_000_000;
 /// A member is declared down after this time if there is no link to it and gossip has reported nothing about it.
 const UNHEARD_DOWN_US: u64 = 15_000_000;
 
+/// The link to a process that has ended times out within this time.
+const LINK_ENDS_WITHIN_US: u64 = 4_000_000;
 /// A new process announces its data directory within this time, if it has one.
 const DIRECTORY_ANNOUNCED_WITHIN_US: u64 = 2_000_000;
 
@@ -199,6 +201,17 @@ impl Observed {
     /// Whether this node's own link to a member is live.
     pub(super) fn has_link(&self, node: NodeId) -> bool {
         self.links_us.contains_key(&node)
+    }
+
+    /// Whether a node that asks to join may have taken the address of a member whose link has not timed out yet. Admitting
+    /// it now would count both processes, and a cluster of two would need a majority from then on.
+    pub(super) fn may_replace_one_of_two(&self, now: Now, table: &Table, joining: &Member) -> bool {
+        !table.ever_three
+            && table.live_members().any(|member| member.quic == joining.quic && member.node != joining.node)
+            && self
+                .links_us
+                .get(&joining.node)
+                .is_some_and(|&since_us| now.mono_us < since_us + LINK_ENDS_WITHIN_US)
     }
 
     /// Whether there is any sign of a member's failure, even if too little to declare it down.

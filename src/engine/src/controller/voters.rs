@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 /// - Current voters that are live or expected are kept, in the order of `current` (list the leader first). A lost
 ///   voter is replaced if another member is available.
 /// - Members with a data directory replace voters without one.
+/// - No zone has two voters more than another zone that has a member to spare. Live voters are replaced for that one at a
+///   time, and only while all voters answer. So no zone has a majority of the voters if the members allow another choice.
 /// - Deaths never shrink the set below three, and deaths of voters with a directory never shrink it at all.
 ///   Graceful leaves may shrink it.
 /// - A set is never chosen unless a majority of it answers, because an absent voter may be the one that is needed.
@@ -46,22 +48,33 @@ pub fn voters(
     let spare = table.stores.of.keys().filter(|node| able(**node) && !chosen.contains(node)).count();
     chosen.truncate(target.saturating_sub(spare).max(with_store).min(target));
 
-    let mut zones: BTreeSet<&str> =
-        chosen.iter().filter_map(|node| zone_of(table.members.get(node)?)).collect();
-    while chosen.len() < target {
-        // Prefer members with a directory, then zones without a voter, then witnesses (members of weight 0), which
-        // exist only to vote.
-        let next = table
-            .members
-            .values()
-            .filter(|member| able(member.node) && !chosen.contains(&member.node))
-            .min_by_key(|member| {
-                let crowded = zone_of(member).is_some_and(|zone| zones.contains(zone));
-                (!table.has_store(member.node), crowded, member.weight > 0, member.node)
-            });
-        let Some(member) = next else { break };
-        zones.extend(zone_of(member));
-        chosen.push(member.node);
+    // Prefer members with a directory, then the zone with the fewest voters, then witnesses (members of weight 0), which
+    // exist only to vote.
+    let best_other = |chosen: &[NodeId]| {
+        let others =
+            table.members.values().filter(|member| able(member.node) && !chosen.contains(&member.node));
+        let rank = |it: &&Member| {
+            (!table.has_store(it.node), voters_beside(table, chosen, it.node), it.weight > 0, it.node)
+        };
+        others.min_by_key(rank).map(|member| member.node)
+    };
+    while chosen.len() < target
+        && let Some(node) = best_other(&chosen)
+    {
+        chosen.push(node);
+    }
+    let is_unchanged: bool =
+        chosen.len() == current.len() && current.iter().all(|&node| able(node) && chosen.contains(&node));
+    if is_unchanged && let Some(other) = best_other(&chosen) {
+        // The leader, which comes first, keeps its vote.
+        let may_yield = |at: &usize| {
+            chosen[*at] != current[0]
+                && table.has_store(chosen[*at]) <= table.has_store(other)
+                && voters_beside(table, &chosen, chosen[*at]) > voters_beside(table, &chosen, other)
+        };
+        let crowded =
+            (0..chosen.len()).filter(may_yield).max_by_key(|&at| voters_beside(table, &chosen, chosen[at]));
+        crowded.into_iter().for_each(|at| chosen[at] = other);
     }
 
     // No live member can replace the remaining voters. Keep them although they are down: removing
@@ -105,6 +118,10 @@ fn quorum_size(members: usize) -> usize {
     }
 }
 
-fn zone_of(member: &Member) -> Option<&str> {
-    member.zone.as_deref()
+/// The number of other voters in the zone of `node`. A member without a zone is a zone of its own.
+fn voters_beside(table: &Table, voters: &[NodeId], node: NodeId) -> usize {
+    let zone_of = |node: NodeId| table.members.get(&node)?.zone.as_deref();
+    let shares_zone =
+        |&&voter: &&NodeId| voter != node && zone_of(voter).is_some_and(|zone| Some(zone) == zone_of(node));
+    voters.iter().filter(shares_zone).count()
 }

@@ -2,10 +2,12 @@
 //! handled one at a time. Each batch of records gets one acknowledgement.
 
 use super::Engine;
-use crate::message::{self, AppendError, Message};
+use crate::message::{self, Message};
+use crate::peers::Received;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
-use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::time::Now;
 
 /// The maximum number of messages that are decoded before the first of them is handled.
@@ -16,6 +18,16 @@ impl Engine {
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         self.input(now, |engine| engine.take_frame(now, from, frame));
+    }
+
+    /// Handles the arrival of a part of a frame. Drivers call this at most every
+    /// [`RECEIVING_REPORT_US`](ringdove_core::frame::RECEIVING_REPORT_US) for each stream.
+    pub fn receiving(&mut self, from: NodeId, class: Class) {
+        match class {
+            Class::Records => self.node.peers.send_control(from, &Message::ReceivingRecords),
+            Class::Bulk => self.node.peers.send_control(from, &Message::ReceivingBulk),
+            Class::Hot | Class::Control => {}
+        }
     }
 
     fn take_frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
@@ -30,7 +42,7 @@ impl Engine {
         // node's. Only the messages in which the sender describes itself are handled then.
         let is_refused = incarnation.0 != 0 && self.node.directories.refuses(from);
         let foreign = incarnation != self.node.view.table.incarnation;
-        let mut batch: Option<(message::Batch, Vec<(PartitionId, AppendError)>)> = None;
+        let mut batch: Option<Received> = None;
         let mut ahead = ArrayVec::new();
         while !rest.is_empty() {
             let broken = decode_ahead(&mut rest, &mut ahead);
@@ -52,8 +64,8 @@ impl Engine {
                 break;
             }
         }
-        if let Some((head, refused)) = batch {
-            self.node.peers.grant(from, now.mono_us, &head, refused);
+        if let Some(batch) = batch {
+            self.node.peers.grant(from, now.mono_us, batch);
         }
     }
 
@@ -65,7 +77,7 @@ impl Engine {
         frame: &Bytes,
         foreign: Option<Incarnation>,
         message: Message<'_>,
-        batch: &mut Option<(message::Batch, Vec<(PartitionId, AppendError)>)>,
+        batch: &mut Option<Received>,
     ) {
         if !message.is_possible() {
             self.node.stats.refused.sequence += 1;
@@ -99,8 +111,8 @@ impl Engine {
         }
         match message {
             Message::Batch(head) => {
-                if let Some((head, refused)) = batch.take() {
-                    self.node.peers.grant(from, self.node.view.now.mono_us, &head, refused);
+                if let Some(earlier) = batch.take() {
+                    self.node.peers.grant(from, self.node.view.now.mono_us, earlier);
                 }
                 if self.node.is_implausible_version(head.table_version) {
                     self.node.stats.refused.sequence += 1;
@@ -119,16 +131,19 @@ impl Engine {
                     // If the sender's voters are still changing, the next message of this frame says so.
                     self.node.peers.set_changing_voters(from, false);
                 }
-                self.node.correct_leader(from, head.term, head.leader);
+                if head.number == 0 {
+                    // A batch of records may be much older than the heartbeats that have overtaken it.
+                    self.node.correct_leader(from, head.term, head.leader);
+                }
                 self.node.learn_leader(head.term, head.leader);
-                *batch = Some((head, Vec::new()));
+                *batch = Some(Received { head, has_records: false, refused: Vec::new() });
             }
             Message::Records(records) => {
+                batch.iter_mut().for_each(|batch| batch.has_records = true);
                 let Err(refusal) = self.take_records(from, frame, &records) else { return };
-                // A busy lane refuses many messages of one partition, but an ack has one entry per partition at most.
-                let is_busy = self.lanes.is_busy(records.partition);
-                if let Some((_, refused)) = batch
-                    && !(is_busy && refused.iter().any(|(partition, _)| *partition == records.partition))
+                // Many messages of one partition may be refused, but an ack has one entry per partition at most.
+                if let Some(Received { refused, .. }) = batch
+                    && refused.iter().all(|(partition, _)| *partition != records.partition)
                 {
                     refused.push((records.partition, refusal));
                 }

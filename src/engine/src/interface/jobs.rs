@@ -218,7 +218,7 @@ impl Engine {
             }
             LaneInput::Refused(from, mark, refusal) => {
                 if let Some((partition, state)) = lane.enter(mark.partition) {
-                    partition.refused(state, from, mark.attempt, refusal);
+                    partition.refused(state, from, mark, refusal);
                 }
             }
             LaneInput::LinkUp(peer) => lane.each(|partition, state| partition.relinked(state, peer)),
@@ -304,7 +304,7 @@ impl Engine {
         for &(primary, partition) in &absence.refused {
             let peers = &mut self.node.peers;
             if peers.level(primary) >= Level::JOBS {
-                peers.send(primary, &Message::Resume { partition });
+                peers.send_control(primary, &Message::Resume { partition });
             }
             let round_trip_us: u64 = peers.get(primary).map_or(0, |peer| peer.rtt_us);
             rest_us = rest_us.max(REST_US + 2 * round_trip_us.min(ROUND_TRIP_US_MAX));

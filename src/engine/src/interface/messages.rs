@@ -8,6 +8,7 @@ use crate::peers::{AckFault, Arrival, Mark};
 use crate::waiting::{Gone, ReplyTo};
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
+use ringdove_core::frame::Class;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::pubsub::Publication;
 use std::sync::Arc;
@@ -126,6 +127,8 @@ impl Engine {
             Message::Rival(notice) => {
                 self.node.rivals.record_notice(&self.node.view.table, now.mono_us, from, notice)
             }
+            Message::ReceivingRecords => self.node.peers.note_receiving(from, Class::Records, now.mono_us),
+            Message::ReceivingBulk => self.node.peers.note_receiving(from, Class::Bulk, now.mono_us),
             Message::VotersChanging => self.node.peers.set_changing_voters(from, true),
             Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
@@ -213,9 +216,12 @@ impl Engine {
         for (id, refusal) in ack.refused {
             // A mark describes one `Records` message of the batch. The partition's first mark is enough: if it belongs
             // to the current attempt to build the follower's replica, so do all later marks.
-            let mark = marks.iter().find(|mark| mark.partition == id);
+            // The refusal may concern any of the messages, so it is outdated only if the last one is.
+            let mut own = marks.iter().filter(|mark| mark.partition == id);
+            let mark =
+                own.next().map(|first| Mark { round: own.next_back().unwrap_or(first).round, ..*first });
             match (self.lanes.lane_id(id), mark) {
-                (Some(lane), Some(&mark)) => self.tell_lane(lane, LaneInput::Refused(from, mark, refusal)),
+                (Some(lane), Some(mark)) => self.tell_lane(lane, LaneInput::Refused(from, mark, refusal)),
                 (Some(_), None) => self.node.stats.refused.unasked += 1,
                 (None, _) => self.node.stats.refused.partition += 1,
             }

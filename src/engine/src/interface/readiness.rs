@@ -4,6 +4,7 @@ use super::EngineView;
 use crate::node::Node;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::table::{Assignment, MemberStatus};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// After this node has entered a cluster, the leader's heartbeats include its replicas within this time.
 const PLANNED_WITHIN_US: u64 = 2_000_000;
@@ -26,6 +27,45 @@ impl EngineView<'_> {
             partitions => Some(format!("{partitions} partitions have fewer than 2 replicas in sync")),
         };
         replicas.into_iter().chain(self.lack_of_voters()).collect()
+    }
+
+    /// The zones whose loss would stop the cluster or some of its partitions, each with the reason.
+    pub fn critical_zones(&self) -> BTreeMap<String, String> {
+        let zones: BTreeSet<&str> =
+            self.table().live_members().filter_map(|member| member.zone.as_deref()).collect();
+        zones.into_iter().filter_map(|zone| Some((zone.to_owned(), self.reliance_on(zone)?))).collect()
+    }
+
+    /// Explains why the cluster needs the members of `zone`, if it does.
+    fn reliance_on(&self, zone: &str) -> Option<String> {
+        let (table, quorum) = (self.table(), self.voters());
+        let is_inside =
+            |node: NodeId| table.members.get(&node).is_some_and(|it| it.zone.as_deref() == Some(zone));
+        let remains = |node: NodeId| table.is_live(node) && !is_inside(node);
+        if table.requires_majority() {
+            let members: usize = table.live_members().count();
+            let inside: usize = table.live_members().filter(|member| is_inside(member.node)).count();
+            if 2 * inside >= members {
+                return Some(format!(
+                    "it has {inside} of the {members} members that are up, and the others are no majority"
+                ));
+            }
+            let voters: Vec<NodeId> = quorum.all();
+            if !voters.is_empty() && !quorum.have_majority(remains) {
+                let (left, all) = (voters.iter().filter(|&&node| remains(node)).count(), voters.len());
+                return Some(format!("only {left} of the {all} voters would remain"));
+            }
+            let (owners, needed) =
+                (table.owners().filter(|it| remains(it.node)).count(), table.replicas_needed());
+            if owners < needed {
+                return Some(format!("writes need {needed} members with data, and {owners} would remain"));
+            }
+        }
+        let is_confined = |held: &Assignment| {
+            held.isr.iter().any(|&node| is_inside(node)) && !held.isr.iter().any(|&node| remains(node))
+        };
+        let confined: usize = table.partitions.iter().filter(|held| is_confined(held)).count();
+        (confined > 0).then(|| format!("it has the only in-sync replicas of {confined} of the partitions"))
     }
 
     /// Whether a member answers, and is not about to leave.

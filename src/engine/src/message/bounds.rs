@@ -76,6 +76,8 @@ impl Message<'_> {
             | Message::Forward { .. }
             | Message::Cancel { .. }
             | Message::VotersChanging
+            | Message::ReceivingRecords
+            | Message::ReceivingBulk
             | Message::Rival(_)
             | Message::Subscribe(_)
             | Message::RedirectBroken(_)

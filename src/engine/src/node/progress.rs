@@ -192,7 +192,7 @@ impl Marks {
         for (&node, (reported, sent_us)) in &mut self.reported {
             if *reported != progress && (peers.has_output_for(node) || now_us >= *sent_us + REPORT_EVERY_US) {
                 (*reported, *sent_us) = (progress, now_us);
-                peers.send(node, &Message::Store(DirectoryMessage::Reached(progress)));
+                peers.send_along(node, &Message::Store(DirectoryMessage::Reached(progress)));
             }
         }
     }

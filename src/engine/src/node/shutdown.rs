@@ -65,11 +65,7 @@ impl Shutdown {
             return left + others.len();
         }
         let (since_us, version) = *self.handed_over.get_or_insert((now_us, table.version));
-        others.retain(|&node| {
-            let has_table = peers.get(node).is_some_and(|peer| peer.table_version >= version);
-            !has_table || peers.answered_us(node) < since_us
-        });
-        others.iter().for_each(|&node| peers.send_heartbeat_now(node));
+        others.retain(|&node| !peers.is_drained(node, since_us, version));
         others.len()
     }
 

@@ -246,8 +246,9 @@ impl Node {
         {
             return;
         }
-        // Put the leader first, so that it is not the voter that gets dropped.
-        let mut current = self.voting.raft_voters().all();
+        // Put the leader first, so that it is not the voter that gets dropped. The voters that a change in progress
+        // adds precede those that it removes, or the next order would undo that change.
+        let mut current = self.voting.raft_voters().reversed().all();
         current.sort_by_key(|&node| node != me);
         if current.len() == 1
             && !self.shutdown.is_requested()

@@ -4,7 +4,6 @@
 //! replica keeps these groups in its `Tail` until they are committed, because they may have to be sent again.
 
 use crate::message::Records;
-use crate::peers::Mark as AckMark;
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, PartitionId, Sequence};
 use ringdove_store::record::RecordLog;
@@ -129,12 +128,6 @@ impl Group {
         let Group { first, count, goes_on, records } = self;
         Records { partition, epoch, first: *first, count: *count, goes_on: *goes_on, commit, records }
     }
-
-    /// Describes what an ack of this group confirms: its last record, and the follower's snapshot attempt
-    /// (`Follower::attempt`) at the time of sending.
-    pub(super) fn mark(&self, partition: PartitionId, epoch: Epoch, attempt: u64) -> AckMark {
-        AckMark { partition, epoch, sequence: self.last(), attempt, fence: 0 }
-    }
 }
 
 impl Tail {
@@ -167,8 +160,13 @@ impl Tail {
     }
 
     /// The groups from sequence `first` on; `None` if that record is no longer held, or does not start a group.
+    #[inline]
     pub fn from(&self, first: Sequence) -> Option<impl Iterator<Item = &Group>> {
-        let index = self.groups.partition_point(|group| group.first < first);
+        // Most flushes have added one group.
+        let index: usize = match self.groups.back() {
+            Some(last) if last.first == first => self.groups.len() - 1,
+            _ => self.groups.partition_point(|group| group.first < first),
+        };
         self.groups.get(index).is_some_and(|group| group.first == first).then(|| self.groups.range(index..))
     }
 

@@ -60,6 +60,15 @@ pub struct DeltaSender {
     progress_us: u64,
 }
 
+impl DeltaSender {
+    /// When the receiver may last have made progress. Its reports may be about snapshots, so they count only for as long as
+    /// the unacknowledged parts would take on a link of 1 Mbit/s.
+    fn active_us(&self, lane: &LaneState) -> u64 {
+        let longest_us: u64 = 8 * self.unacked.values().sum::<usize>() as u64;
+        lane.peers.receiving_bulk_us(self.to).clamp(self.progress_us, self.progress_us + longest_us)
+    }
+}
+
 /// If a delta has made no progress for this long, a repeated order from the controller restarts it.
 const REPEAT_US: u64 = 1_000_000;
 
@@ -124,7 +133,7 @@ impl Partition {
         let continues = self.delta_sender.as_ref().is_some_and(|sender| {
             let awaits_turn: bool = !sender.ended && sender.unacked.is_empty();
             (sender.epoch, sender.to) == (epoch, to)
-                && (awaits_turn || now_us < sender.progress_us + REPEAT_US)
+                && (awaits_turn || now_us < sender.active_us(lane) + REPEAT_US)
         });
         if continues {
             return self.pump_delta(lane, to);
@@ -218,7 +227,7 @@ impl Partition {
         let Some(sender) = self.delta_sender.as_ref().filter(|sender| !sender.unacked.is_empty()) else {
             return;
         };
-        match lane.view.now.mono_us < sender.progress_us + lane.view.config.snapshot_timeout_us {
+        match lane.view.now.mono_us < sender.active_us(lane) + lane.view.config.snapshot_timeout_us {
             true => lane.mark_for_tick(self.id),
             false => self.drop_delta_sender(lane),
         }

@@ -1,13 +1,32 @@
-//! The bytes in flight over one link, as far as its sender can tell.
+//! The bytes in flight on the hot stream of one link, as far as its sender can tell.
 
-/// Counts the bytes that were sent over a link and may not have arrived. A link delivers bytes in order, so the
-/// acknowledgement of a batch confirms everything that was sent before the batch.
+use crate::message::Ack;
+use ringdove_core::ids::TableVersion;
+use std::collections::VecDeque;
+
+/// The maximum number of unanswered probes that are remembered.
+const PROBES_MAX: usize = 64;
+
+/// Counts the bytes that were sent and may not have arrived. A stream delivers bytes in order, so the acknowledgement of a
+/// probe confirms everything that was sent before the probe.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     sent: u64,
     arrived: u64,
-    /// The send time of the batch whose acknowledgement is awaited, and the total bytes that had been sent by then.
-    asked: Option<(u64, u64)>,
+    /// The unanswered probes, oldest first.
+    probes: VecDeque<Probe>,
+    /// Whether the next flush has to send a probe.
+    pub is_probe_wanted: bool,
+    /// The send time of the latest probe that was answered, and the version of the peer's table in that answer.
+    pub answer: (u64, TableVersion),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    number: u64,
+    sent_us: u64,
+    /// The total bytes that had been sent before the probe.
+    sent: u64,
 }
 
 impl Backlog {
@@ -21,44 +40,24 @@ impl Backlog {
         self.sent += bytes as u64;
     }
 
-    /// Whether no batch is in flight whose answer would confirm further bytes.
+    /// Whether no probe is in flight whose answer would confirm further bytes.
     pub(super) fn is_unasked(&self) -> bool {
-        self.asked.is_none()
+        self.probes.is_empty()
     }
 
-    /// Records that a batch was sent. Its acknowledgement will confirm all bytes sent so far.
-    pub(super) fn asked(&mut self, now_us: u64) {
-        if self.asked.is_none() {
-            self.asked = Some((now_us, self.sent));
-        }
+    /// Records that a probe was sent. Its acknowledgement will confirm all bytes sent so far.
+    pub(super) fn asked(&mut self, number: u64, sent_us: u64) {
+        self.probes.truncate(PROBES_MAX - 1);
+        self.probes.push_back(Probe { number, sent_us, sent: self.sent });
+        self.is_probe_wanted = false;
     }
 
-    /// Records the acknowledgement of the batch that was sent at `sent_us`.
-    pub(super) fn answered(&mut self, sent_us: u64) {
-        if let Some((_, sent)) = self.asked.take_if(|(asked_us, _)| *asked_us <= sent_us) {
-            self.arrived = sent;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_tells_what_has_arrived() {
-        let mut backlog = Backlog::default();
-        backlog.sent(100);
-        backlog.asked(10);
-        backlog.sent(20);
-        backlog.asked(11);
-        backlog.answered(9);
-        assert_eq!(backlog.bytes(), 120, "an earlier one");
-        backlog.answered(10);
-        assert!(backlog.bytes() == 20 && backlog.is_unasked());
-        backlog.asked(12);
-        // The answer was lost; the answer to a later batch confirms the same bytes.
-        backlog.answered(15);
-        assert_eq!(backlog.bytes(), 0);
+    /// Handles an acknowledgement. Returns false if it answers none of the probes.
+    pub(super) fn answered(&mut self, ack: &Ack) -> bool {
+        let is_answered = |probe: &Probe| (probe.number, probe.sent_us) == (ack.number, ack.echo_us);
+        let Some(index) = self.probes.iter().position(is_answered) else { return false };
+        (self.arrived, self.answer) = (self.probes[index].sent, (ack.echo_us, ack.table_version));
+        self.probes.drain(..=index);
+        true
     }
 }

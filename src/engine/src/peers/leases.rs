@@ -7,6 +7,17 @@ use super::{Peer, Peers};
 use crate::message::{self, Ack, AppendError, Batch, Message};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
+/// A batch that has arrived, and is yet to be acknowledged.
+#[derive(Debug)]
+pub struct Received {
+    /// The beginning of the batch.
+    pub head: Batch,
+    /// False for a heartbeat or a probe.
+    pub has_records: bool,
+    /// The records that were refused.
+    pub refused: Vec<(PartitionId, AppendError)>,
+}
+
 impl Peer {
     /// Whether the peer is denied leases because the local node has promised a later epoch of the partition.
     pub fn is_sealed(&self, partition: PartitionId) -> bool {
@@ -17,18 +28,15 @@ impl Peer {
 impl Peers {
     /// Acknowledges a batch from `node`, normally with a read lease. No lease is granted if `node` may still consider
     /// itself the primary of an epoch that has ended, or whose records the local node has promised to refuse.
-    pub fn grant(
-        &mut self,
-        node: NodeId,
-        now_us: u64,
-        batch: &Batch,
-        refused: Vec<(PartitionId, AppendError)>,
-    ) {
+    pub fn grant(&mut self, node: NodeId, now_us: u64, received: Received) {
+        let Received { head: batch, has_records, refused } = received;
         let table_version = self.table_version;
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.table_version = peer.table_version.max(batch.table_version);
-        peer.leads = batch.leader == Some(node);
+        if batch.number == 0 {
+            peer.leads = batch.leader == Some(node);
+        }
         if let Some(load) = &batch.load {
             peer.load = **load;
             peer.runs_for(now_us, load.uptime_s);
@@ -39,7 +47,8 @@ impl Peers {
         }
         let ack = Ack { number: batch.number, echo_us: batch.sent_us, granted, table_version, refused };
         if peer.linked {
-            message::append(&Message::Ack(ack), &mut peer.urgent);
+            let is_probe: bool = batch.number != 0 && !has_records;
+            message::append(&Message::Ack(ack), if is_probe { &mut peer.urgent } else { peer.prompt() });
         }
     }
 
@@ -117,12 +126,12 @@ mod tests {
         peers.seal(peer, PartitionId(0), Epoch(7));
         let (table_version, sent_us) = (TableVersion(3), 1);
         let batch = Batch { number: 0, sent_us, table_version, term: 0, leader: None, load: None };
-        peers.grant(peer, 2, &batch, Vec::new());
+        peers.grant(peer, 2, Received { head: batch.clone(), has_records: false, refused: Vec::new() });
         assert_eq!(peers.granted_until_us(peer), 0, "sealed");
         peers.new_incarnation(Incarnation(2));
         peers.epochs_end(TableVersion(3));
         peers.unseal(|_| Epoch(3));
-        peers.grant(peer, 3, &batch, Vec::new());
+        peers.grant(peer, 3, Received { head: batch.clone(), has_records: false, refused: Vec::new() });
         assert!(peers.granted_until_us(peer) > 3);
     }
 }

@@ -7,7 +7,9 @@ use ringdove_core::frame::empty;
 /// Outgoing messages to one peer.
 #[derive(Debug, Default)]
 pub struct ToPeer {
-    /// Encoded messages that are sent with the next flush.
+    /// Encoded messages that travel with the acknowledgements.
+    pub prompt: Vec<u8>,
+    /// Encoded messages for the hot stream.
     pub urgent: Vec<u8>,
     /// Earlier contents of `urgent`, each of which fills a frame.
     pub full: Vec<Vec<u8>>,
@@ -27,6 +29,7 @@ pub struct ToPeer {
 impl ToPeer {
     /// Drops all queued messages.
     pub fn clear(&mut self) {
+        empty(&mut self.prompt);
         empty(&mut self.urgent);
         self.full.clear();
         empty(&mut self.records);

@@ -28,8 +28,12 @@ pub struct PeerView {
     pub returns: Returns,
     /// The newest version of the partition table that the peer is known to have.
     pub table_version: TableVersion,
-    /// The send time of the latest batch that the peer has acknowledged.
-    pub answered_us: u64,
+    /// All records that were queued for the peer before this time have been answered, or are lost.
+    pub delivered_us: u64,
+    /// When the peer last reported that it is in the middle of receiving records.
+    pub receiving_records_us: u64,
+    /// The same for snapshots and deltas.
+    pub receiving_bulk_us: u64,
     /// When the read lease that the peer granted to the local node expires.
     pub lease_until_us: u64,
     /// Until when the peer may believe that it holds a read lease from the local node.
@@ -90,9 +94,9 @@ impl PeerViews {
         self.get(node).is_some_and(|peer| peer.linked)
     }
 
-    /// Send time of the latest batch that `node` has answered.
-    pub fn answered_us(&self, node: NodeId) -> u64 {
-        self.get(node).map_or(0, |peer| peer.answered_us)
+    /// When `node` last reported that it is in the middle of receiving a snapshot or a delta.
+    pub fn receiving_bulk_us(&self, node: NodeId) -> u64 {
+        self.get(node).map_or(0, |peer| peer.receiving_bulk_us)
     }
 
     /// Until when the local node holds a read lease from `node`.

@@ -137,6 +137,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         stop_obstacles: Some(Vec::from_iter(
             (short > 0).then(|| format!("{short} partitions have fewer than 2 replicas in sync")),
         )),
+        critical_zones: Vec::new(),
         second_cluster: None,
         counters: [("commands".to_owned(), 1_234_567 + tick * 9_000)].into(),
     }

@@ -241,6 +241,11 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         "Partitions with only one usable copy.",
         status.single_copy_partitions.len() as f64,
     );
+    single(
+        "ringdove_critical_zones",
+        "Zones whose loss would stop the cluster or some of its partitions.",
+        status.critical_zones.len() as f64,
+    );
     describe_load(status, metrics);
     describe_locks(status, metrics);
 }

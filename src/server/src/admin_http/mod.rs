@@ -12,9 +12,10 @@ mod fake;
 
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
-    AsideView, ClusterStatus, CopyingStatus, CrossSlotScriptView, DataDirectoryView, DatabaseView, Health,
-    HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus, PartitionView,
-    PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing, ThreadView, WaitingView,
+    AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
+    DatabaseView, Health, HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus,
+    PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing, ThreadView,
+    WaitingView,
 };
 
 use axum::Router;

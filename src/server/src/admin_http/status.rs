@@ -93,11 +93,23 @@ pub struct ClusterStatus {
     /// node may be stopped. Absent from the answers of releases before 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_obstacles: Option<Vec<String>>,
+    /// The zones whose loss would stop the cluster or some of its partitions.
+    #[serde(default)]
+    pub critical_zones: Vec<CriticalZoneView>,
     /// Describes a second cluster that the seeds of some node connect to this one, and what to do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_cluster: Option<String>,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
+}
+
+/// A zone that the cluster cannot lose.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CriticalZoneView {
+    /// The name of the zone.
+    pub zone: String,
+    /// Why the cluster needs the zone.
+    pub reason: String,
 }
 
 /// A script that was undone because it reached beyond the keys that it may use.

@@ -7,8 +7,9 @@ use super::certificates::Certificates;
 use super::resp::RespServer;
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
-    AdminRequest, ClusterStatus, CopyingStatus, CrossSlotScriptView, DatabaseView, MemberView, Metrics,
-    MigrationStatus, PartitionView, PartitionsStatus, Readiness, SettingsStatus, Standing, describe,
+    AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
+    MemberView, Metrics, MigrationStatus, PartitionView, PartitionsStatus, Readiness, SettingsStatus,
+    Standing, describe,
 };
 use crate::process;
 use crate::quic::Mesh;
@@ -307,6 +308,11 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
             .collect(),
         copies_wanted: copies_wanted as u8,
         stop_obstacles: Some(engine.stop_obstacles()),
+        critical_zones: engine
+            .critical_zones()
+            .into_iter()
+            .map(|(zone, reason)| CriticalZoneView { zone, reason })
+            .collect(),
         second_cluster: engine.rival().map(|rival| rival.to_string()),
         counters: counters(engine),
     }

@@ -60,6 +60,10 @@ impl Links for NodeLinks {
         });
     }
 
+    fn receiving(&self, peer: NodeId, class: Class) {
+        self.core.with(|engine, _| engine.receiving(peer, class));
+    }
+
     fn datagram(&self, peer: NodeId, bytes: Bytes) {
         self.core.with(|engine, now| engine.datagram(now, peer, &bytes));
     }

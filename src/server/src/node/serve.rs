@@ -475,6 +475,11 @@ impl Links for LateLinks {
             links.frames(peer, class, frames);
         }
     }
+    fn receiving(&self, peer: NodeId, class: Class) {
+        if let Some(links) = self.0.get() {
+            links.receiving(peer, class);
+        }
+    }
     fn datagram(&self, peer: NodeId, bytes: Bytes) {
         if let Some(links) = self.0.get() {
             links.datagram(peer, bytes);

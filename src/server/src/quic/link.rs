@@ -7,7 +7,8 @@ use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, WriteError};
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
 use ringdove_client::quic::hello::Hello;
-use ringdove_core::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, encode_frames};
+use ringdove_core::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, RECEIVING_REPORT_US, encode_frames};
+use ringdove_core::ids::Level;
 use std::array;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -38,7 +39,7 @@ pub(super) struct Link {
     pub(super) rank: (bool, u64),
     /// When anything was last received, on the boot-time clock.
     pub(super) received_us: Cell<u64>,
-    outboxes: [Outbox; 3],
+    outboxes: [Outbox; Class::ALL.len()],
     retiring: Cell<bool>,
     finishing: Cell<bool>,
     /// The number of stream-writing tasks that have not finished yet.
@@ -121,10 +122,10 @@ pub(super) fn start(shared: &Rc<Shared>, link: &Rc<Link>) {
     spawn_local(read_datagrams(shared.clone(), link.clone()));
     spawn_local(serve_requests(shared.clone(), link.clone()));
     for class in Class::ALL {
-        let (shared, link) = (shared.clone(), link.clone());
+        let link = link.clone();
         spawn_local(async move {
             // Writing fails only if the connection is lost, which the task below handles.
-            let _lost = write_frames(&shared, &link, class).await;
+            let _lost = write_frames(&link, class).await;
             link.writers.set(link.writers.get() - 1);
             link.writer_finished.notify_one();
         });
@@ -185,7 +186,7 @@ fn count_bytes(shared: &Shared, link: &Link) -> bool {
 }
 
 /// Writes the queued frames of one traffic class to that class's stream. All waiting frames are written at once.
-async fn write_frames(shared: &Shared, link: &Link, class: Class) -> Result<(), WriteError> {
+async fn write_frames(link: &Link, class: Class) -> Result<(), WriteError> {
     let outbox = &link.outboxes[class.index()];
     let mut stream: Option<SendStream> = None;
     let (mut frames, mut chunks) = (Vec::new(), Vec::new());
@@ -200,7 +201,9 @@ async fn write_frames(shared: &Shared, link: &Link, class: Class) -> Result<(), 
         }
         if stream.is_none() {
             let mut opened = link.connection.open_uni().await?;
-            let _already_closed = opened.set_priority(class.priority());
+            // The heartbeats to an earlier build are in the hot class, which therefore has to precede snapshots.
+            let yields: bool = class == Class::Bulk && Level(link.hello.protocol_max) < Level::SHARED_LINKS;
+            let _already_closed = opened.set_priority(class.priority() - i32::from(yields));
             opened.write_all(&[class.tag()]).await?;
             stream = Some(opened);
         }
@@ -213,12 +216,6 @@ async fn write_frames(shared: &Shared, link: &Link, class: Class) -> Result<(), 
             rest = &mut rest[written.chunks..];
         }
         chunks.clear();
-        if class == Class::Bulk
-            && outbox.bytes.get() == 0
-            && let Some(handler) = shared.handler()
-        {
-            handler.bulk_drained(link.hello.node);
-        }
     }
     if let Some(mut stream) = stream {
         let _already_closed = stream.finish();
@@ -249,7 +246,7 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
     let class = Class::from_tag(tag[0]).ok_or_else(|| format!("unknown stream {}", tag[0]))?;
     let mut decoder = FrameDecoder::new(class.frame_bytes_max());
     let mut chunks: [Bytes; CHUNKS_PER_READ] = array::from_fn(|_| Bytes::new());
-    let (mut frames, mut turn) = (Vec::new(), Turn::default());
+    let (mut frames, mut turn, mut report_due_us) = (Vec::new(), Turn::default(), 0);
     while let Ok(Some(read)) = stream.read_chunks(&mut chunks).await {
         let mut broken = Ok(());
         for chunk in &mut chunks[..read] {
@@ -259,6 +256,13 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
             }
         }
         link.received_us.set(shared.now_us());
+        if !decoder.is_at_boundary()
+            && link.received_us.get() >= report_due_us
+            && let Some(handler) = shared.handler().filter(|_| link.is_up.get())
+        {
+            report_due_us = link.received_us.get() + RECEIVING_REPORT_US;
+            handler.receiving(peer, class);
+        }
         while !frames.is_empty()
             && link.is_up.get()
             && let Some(handler) = shared.handler()

@@ -58,7 +58,7 @@ pub struct MeshConfig {
     pub redial_delay: (Duration, Duration),
     /// Maximum bytes queued for one peer before further frames are refused, by [`Class::index`]. While a queue is below
     /// its limit, it accepts even a frame that takes it over the limit.
-    pub queue_bytes_max: [usize; 3],
+    pub queue_bytes_max: [usize; Class::ALL.len()],
     /// The longest request or answer, in bytes.
     pub request_bytes_max: usize,
     /// The maximum number of concurrent handshakes with unknown peers and clients, which is also the number that may
@@ -71,8 +71,7 @@ pub struct MeshConfig {
 
 impl MeshConfig {
     /// The defaults: a dead peer is noticed after 2.5 s of silence, and dialled again after 100 ms to 3 s. For one
-    /// peer, 256 MiB may be queued in the hot class (replication and forwarded commands), 256 MiB in the control class,
-    /// and 64 MiB in the bulk class (snapshots).
+    /// peer, 64 MiB may be queued in the bulk class (snapshots), and 256 MiB in each other class.
     pub fn new(listen: SocketAddr, trust: Trust, node: NodeId, clock: Clock) -> MeshConfig {
         MeshConfig {
             listen,
@@ -87,7 +86,7 @@ impl MeshConfig {
             keep_alive: Duration::from_millis(500),
             dial_timeout: Duration::from_secs(3),
             redial_delay: (Duration::from_millis(100), Duration::from_secs(3)),
-            queue_bytes_max: [256 << 20, 256 << 20, 64 << 20],
+            queue_bytes_max: [256 << 20, 256 << 20, 64 << 20, 256 << 20],
             request_bytes_max: 16 << 20,
             handshakes_max: 256,
             clients_max: 10_000,
@@ -109,6 +108,8 @@ pub trait Links {
     /// kept for long. Frames left in `frames` are dropped.
     fn frames(&self, peer: NodeId, class: Class, frames: &mut Vec<Bytes>);
 
+    /// Called when a part of a frame has arrived, but not more often than every `RECEIVING_REPORT_US` for a stream.
+    fn receiving(&self, peer: NodeId, class: Class);
     /// Called for each datagram from `peer`.
     fn datagram(&self, peer: NodeId, bytes: Bytes);
 
@@ -133,9 +134,6 @@ pub trait Links {
     fn is_busy(&self) -> Option<&'static str> {
         None
     }
-
-    /// Called when all bulk frames queued for `peer` have been handed to QUIC, so that more can be queued.
-    fn bulk_drained(&self, _peer: NodeId) {}
 
     /// Called when redialling `peer` finds another node at its address, which means that the process of `peer` is gone.
     fn replaced(&self, _peer: NodeId, _addr: SocketAddr) {}

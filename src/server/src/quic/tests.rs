@@ -63,6 +63,7 @@ impl Links for Recorder {
         self.note(Event::Frames(peer, class, std::mem::take(frames)));
     }
 
+    fn receiving(&self, _: NodeId, _: Class) {}
     fn datagram(&self, peer: NodeId, bytes: Bytes) {
         self.note(Event::Datagram(peer, bytes));
     }
@@ -257,7 +258,7 @@ fn a_value_of_64_mib_fits_in_a_frame_and_control_passes_it() {
 #[test]
 fn a_full_queue_and_a_long_frame_are_refused() {
     run(async {
-        let a = TestNode::with(A, |config| config.queue_bytes_max = [100; 3]);
+        let a = TestNode::with(A, |config| config.queue_bytes_max = [100; 4]);
         let b = TestNode::start(B);
         a.mesh.dial(b.addr).await.unwrap();
         let frame = Bytes::from_static(&[0; 60]);

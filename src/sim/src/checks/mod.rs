@@ -22,10 +22,12 @@ mod replicas;
 pub(crate) mod settled;
 mod stand_ins;
 mod transactions;
+mod zones;
 
 pub use monitor::Monitor;
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
+pub use zones::crowded_zone;
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};

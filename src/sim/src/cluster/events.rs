@@ -1,6 +1,7 @@
 //! The events of a simulation, and their order in the queue.
 
 use bytes::Bytes;
+use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::table::{Table, TableEntry};
 use std::cmp::Ordering;
@@ -10,6 +11,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) enum Event {
     Frame(NodeId, NodeId, Bytes),
+    /// A part of a frame has arrived.
+    Receiving(NodeId, NodeId, Class),
     Datagram(NodeId, NodeId, Bytes),
     LinkUp(NodeId, NodeId),
     LinkDown(NodeId, NodeId),
@@ -28,6 +31,41 @@ pub(crate) enum Event {
     Synced(NodeId, usize),
     Pulse,
     Wake(u64),
+}
+
+impl Event {
+    /// The node that receives the event. The event is delayed while that node is paused.
+    pub(super) fn receiver(&self) -> Option<NodeId> {
+        match self {
+            Event::Frame(_, to, _) | Event::Receiving(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
+            Event::Tick(node) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
+            Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
+            Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
+            Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
+        }
+    }
+
+    /// The kind of the event and three numbers that identify it, for the hash of a run.
+    pub(super) fn summary(&self) -> (u64, u64, u64, u64) {
+        match self {
+            Event::Frame(from, to, frame) => (1, from.0, to.0, xxhash_rust::xxh3::xxh3_64(frame)),
+            Event::Datagram(from, to, bytes) => (2, from.0, to.0, xxhash_rust::xxh3::xxh3_64(bytes)),
+            Event::Receiving(from, to, class) => (16, from.0, to.0, class.index() as u64),
+            Event::LinkUp(node, peer) => (3, node.0, peer.0, 0),
+            Event::LinkDown(node, peer) => (4, node.0, peer.0, 0),
+            Event::Tick(node) => (5, node.0, 0, 0),
+            Event::Commit(incarnation, term, entry) => (6, incarnation.0, *term, entry.len() as u64),
+            Event::Applied(node, table) => (7, node.0, table.incarnation.0, table.version.0),
+            Event::Lead(_, node, term, leader) => (8, node.0, *term, leader.map_or(0, |leader| leader.0)),
+            Event::Settle(incarnation, term) => (12, incarnation.0, *term, 0),
+            Event::LogWritten(node, _, writes) => (13, node.0, *writes, 0),
+            Event::ScriptTurn(node) => (14, node.0, 0, 0),
+            Event::JobDone(node, number) => (15, node.0, *number, 0),
+            Event::Pulse => (9, 0, 0, 0),
+            Event::Wake(token) => (10, *token, 0, 0),
+            Event::Synced(node, end) => (11, node.0, *end as u64, 0),
+        }
+    }
 }
 
 /// An event and its time. The order is reversed so that `BinaryHeap` pops the earliest event first. Events with the

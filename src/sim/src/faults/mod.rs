@@ -276,6 +276,11 @@ impl Faults {
         if cluster.settings().replicas > 2 && cluster.random.per_million(400_000) {
             victims.extend(cluster.random.pick(live).filter(|second| !victims.contains(second)));
         }
+        // A whole zone dies if the cluster can survive that.
+        let zone: Vec<NodeId> = victims.first().map(|&node| cluster.zone_around(node)).unwrap_or_default();
+        if zone.len() > 1 && may_lose(cluster, &zone) {
+            victims = zone;
+        }
         if may_lose(cluster, &victims) {
             self.kill(cluster, victims);
         }
@@ -352,6 +357,13 @@ impl Faults {
             6 => {
                 let us = cluster.random.between(20_000, 400_000);
                 cluster.network.slow_down(node, us);
+            }
+            // A zone is cut off.
+            _ if let zone = cluster.zone_around(node)
+                && (2..live.len().div_ceil(2)).contains(&zone.len()) =>
+            {
+                let rest: Vec<NodeId> = others.into_iter().filter(|other| !zone.contains(other)).collect();
+                sever(cluster, &zone, &rest);
             }
             // A minority is cut off.
             _ => {

@@ -53,8 +53,11 @@ impl Stage {
     fn journaled_by(&mut self, commands: &str) -> usize {
         let total = |cluster: &Cluster| cluster.disks.values().map(|disk| disk.end()).sum::<usize>();
         let before = total(&self.cluster);
+        // Compaction would write whole values meanwhile.
+        self.cluster.disks.values_mut().for_each(|disk| disk.is_behind = true);
         self.ask(commands);
         self.cluster.run(20_000);
+        self.cluster.disks.values_mut().for_each(|disk| disk.is_behind = false);
         total(&self.cluster) - before
     }
 

@@ -4,6 +4,7 @@
 use crate::disks::{audit, cluster, cluster_with, empty_cluster, node_spec, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, whole};
 
@@ -132,4 +133,16 @@ fn a_directory_copied_while_the_node_was_alone_replaces_nothing() {
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, others[0], 1);
     }
+}
+
+/// Regression: the new process was admitted while the link to the old one still stood. The cluster had then had three
+/// members, and its survivor no longer continued alone.
+#[test]
+fn a_pair_stays_a_pair_when_a_node_restarts_at_once() {
+    let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, nodes) = ringdove_sim::testing::formed(1, settings, 2);
+    cluster.crash(nodes[1]);
+    cluster.start_on(crate::disks::node_spec(1));
+    assert!(cluster.run_until(20 * SECOND_US, whole));
+    assert!(!cluster.agreed().expect("a table").ever_three);
 }

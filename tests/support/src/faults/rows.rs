@@ -14,7 +14,7 @@ use crate::wait::wait;
 use rand::RngExt;
 use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 use ringdove_core::resp::Reply;
-use ringdove_server::admin_http::PartitionsStatus;
+use ringdove_server::admin_http::{ClusterStatus, PartitionsStatus};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -86,6 +86,17 @@ pub static ROWS: &[Row] = &[
         title: "loss 5/10/20 %, delay, doubling",
         network: Need::Relays,
         fault: loss,
+        ..PLAIN
+    },
+    Row {
+        name: "zone",
+        title: "three zones, 10 ms apart with 1 % loss: one cut off",
+        network: Need::Relays,
+        nodes: 6,
+        places: 6,
+        prepare: assign_zones,
+        fault: cut_zone,
+        goals: cut_goals,
         ..PLAIN
     },
     Row { name: "slow", title: "one node at 5 % CPU", fault: slow, ..PLAIN },
@@ -266,16 +277,19 @@ fn flicker_goals(report: &mut Report) {
 fn cut(stage: &mut Stage) -> Done {
     let first = stage.report.run as usize % 5;
     let minority = [first, (first + 1) % 5];
-    cut_off(stage, &minority, stage.either(Duration::from_secs(8), Duration::from_secs(20)))
+    cut_off(stage, &minority, |stage| {
+        stage.pause_for(stage.either(Duration::from_secs(8), Duration::from_secs(20)));
+        Ok(())
+    })
 }
 
-fn cut_off(stage: &mut Stage, minority: &[usize], time: Duration) -> Done {
+fn cut_off(stage: &mut Stage, minority: &[usize], meanwhile: impl FnOnce(&mut Stage) -> Done) -> Done {
     let is_inside = |place: usize| minority.contains(&place);
     stage.trouble(&format!("nodes {:?} cut off", places(minority)), minority)?;
     stage.nodes.network.cut(|from, to| is_inside(from) != is_inside(to))?;
     let cut_us = stage.recorder.now_us();
     let readers = Readers::start(stage, minority);
-    stage.pause_for(time);
+    meanwhile(stage)?;
     let join_us = stage.recorder.now_us();
     stage.nodes.network.cut(|_, _| false)?;
     stage.calm("joined again");
@@ -338,6 +352,38 @@ impl Readers {
         let answered = reads.filter(|read| read.get(1).is_some_and(|&return_us| return_us < end_us));
         answered.map(|read| read[0]).max().unwrap_or(0)
     }
+}
+
+/// The nodes start zone by zone, so the first voters are not spread over the zones.
+fn assign_zones(stage: &mut Stage) {
+    for (place, zone) in ["a", "a", "b", "b", "c", "c"].into_iter().enumerate() {
+        stage.nodes.add_flags(place, &["--zone", zone]);
+    }
+}
+
+/// Cuts off the zone of the Raft leader. The other zones must then serve every partition.
+fn cut_zone(stage: &mut Stage) -> Done {
+    stage.nodes.network.relay(|rules| (rules.delay, rules.loss) = (Duration::from_millis(5), 0.01));
+    let first: usize = stage.nodes.leader()? / 2 * 2;
+    let survivor: usize = (first + 2) % 6;
+    let check = |what: &str, holds: fn(&ClusterStatus) -> bool, stage: &Stage| {
+        let status = || {
+            stage
+                .nodes
+                .status(survivor)
+                .and_then(|it| if holds(&it) { Ok(()) } else { Err(format!("{it:?}")) })
+        };
+        wait(what, Duration::from_secs(60), status).map(drop)
+    };
+    check("no critical zone", |status| status.critical_zones.is_empty(), stage)?;
+    cut_off(stage, &[first, first + 1], |stage| {
+        stage.pause_for(stage.either(Duration::from_secs(4), Duration::from_secs(20)));
+        check(
+            "all partitions served",
+            |status| status.has_majority && status.unavailable_partitions == 0,
+            stage,
+        )
+    })
 }
 
 fn cut_goals(report: &mut Report) {

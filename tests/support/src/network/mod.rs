@@ -11,7 +11,7 @@ use std::process::Command;
 pub const RESP_PORT: u16 = 6379;
 pub const QUIC_PORT: u16 = 7379;
 pub const ADMIN_PORT: u16 = 9379;
-/// The port of a node's relay, if it has one.
+/// The port of the first node's relay, if the nodes have relays.
 const RELAY_PORT: u16 = 7380;
 
 /// The secret of nodes that aren't on loopback. No other host can reach them.
@@ -29,49 +29,52 @@ pub enum Need {
 }
 
 /// The network of one cluster.
-pub enum Network {
-    /// Loopback addresses, optionally with relays between the nodes.
-    Loopback { subnet: [u8; 3], relays: Option<Relays> },
-    /// A namespace for each node.
-    Namespaces(Namespaces),
+pub struct Network {
+    /// A namespace for each node. Without them, the nodes use addresses of the loopback interface.
+    namespaces: Option<Namespaces>,
+    /// The first bytes of those loopback addresses.
+    subnet: [u8; 3],
+    relays: Option<Relays>,
 }
 
 impl Network {
     /// A network for up to `count` nodes.
     pub fn make(need: Need, count: usize) -> Network {
-        if need != Need::Relays {
-            match Namespaces::make(count) {
-                Ok(made) => return Network::Namespaces(made),
-                Err(reason) => eprintln!("no network namespaces ({reason}); on loopback then"),
-            }
-        }
+        let namespaces = Namespaces::make(count)
+            .inspect_err(|reason| eprintln!("no network namespaces ({reason}); on loopback then"))
+            .ok();
         // Choose a random subnet, so that concurrent runs do not share addresses.
         let [_, a, b, _] = rand::random::<[u8; 4]>();
-        let mut network = Network::Loopback { subnet: [127, a | 1, b], relays: None };
-        if need != Need::Any {
-            let at = |port| (0..count).map(|place| network.socket(place, port)).collect::<Vec<_>>();
-            let started = Relays::start(at(RELAY_PORT), at(QUIC_PORT));
-            if let Network::Loopback { relays, .. } = &mut network {
-                *relays = Some(started);
-            }
+        let mut network = Network { namespaces, subnet: [127, a | 1, b], relays: None };
+        if need == Need::Relays || (need == Need::Cuts && network.namespaces.is_none()) {
+            let fronts = (0..count).map(|place| network.relay_of(place)).collect();
+            let nodes = (0..count).map(|place| network.socket(place, QUIC_PORT)).collect();
+            network.relays = Some(Relays::start(fronts, nodes));
         }
         network
     }
 
     /// The kind of network, for reports.
     pub fn kind(&self) -> &'static str {
-        match self {
-            Network::Loopback { relays: None, .. } => "loopback",
-            Network::Loopback { relays: Some(_), .. } => "loopback with relays",
-            Network::Namespaces(_) => "namespaces",
+        match (&self.namespaces, &self.relays) {
+            (None, None) => "loopback",
+            (None, Some(_)) => "loopback with relays",
+            (Some(_), None) => "namespaces",
+            (Some(_), Some(_)) => "namespaces with relays",
         }
     }
 
     fn address(&self, place: usize) -> IpAddr {
-        match self {
-            Network::Loopback { subnet: [a, b, c], .. } => Ipv4Addr::new(*a, *b, *c, place as u8 + 1).into(),
-            Network::Namespaces(namespaces) => namespaces.address(place),
-        }
+        let [a, b, c] = self.subnet;
+        let loopback: IpAddr = Ipv4Addr::new(a, b, c, place as u8 + 1).into();
+        self.namespaces.as_ref().map_or(loopback, |namespaces| namespaces.address(place))
+    }
+
+    /// The address of a node's relay. With namespaces, the relays listen on the bridge.
+    fn relay_of(&self, place: usize) -> SocketAddr {
+        let address: IpAddr =
+            self.namespaces.as_ref().map_or(self.address(place), Namespaces::bridge_address);
+        SocketAddr::new(address, RELAY_PORT + place as u16)
     }
 
     /// The address at which a node listens for one of the protocols.
@@ -84,7 +87,7 @@ impl Network {
     /// # Errors
     /// If the hosts file cannot be written, or if the network does not use namespaces.
     pub fn resolve(&self, node: usize, name: &str, to: &[usize]) -> Result<(), String> {
-        let Network::Namespaces(namespaces) = self else { return Err("no names on loopback".to_owned()) };
+        let Some(namespaces) = &self.namespaces else { return Err("no names on loopback".to_owned()) };
         let names: Vec<_> = to.iter().map(|&place| (name, namespaces.address(place))).collect();
         namespaces.set_names(node, &names)
     }
@@ -95,7 +98,7 @@ impl Network {
         for (listener, port) in [("--resp", RESP_PORT), ("--quic", QUIC_PORT), ("--admin", ADMIN_PORT)] {
             flags.extend([listener.to_owned(), self.socket(place, port).to_string()]);
         }
-        if let Network::Loopback { relays: Some(_), .. } = self {
+        if self.relays.is_some() {
             flags.extend(["--advertise".to_owned(), self.seed(place)]);
         }
         flags
@@ -103,14 +106,13 @@ impl Network {
 
     /// The address at which other nodes and QUIC clients reach a node.
     pub fn seed(&self, place: usize) -> String {
-        let relayed = matches!(self, Network::Loopback { relays: Some(_), .. });
-        self.socket(place, if relayed { RELAY_PORT } else { QUIC_PORT }).to_string()
+        if self.relays.is_some() { self.relay_of(place) } else { self.socket(place, QUIC_PORT) }.to_string()
     }
 
     /// Gives a command the cluster secret, and makes it run in the host's namespace if there is one.
     pub fn enter(&self, place: usize, command: &mut Command) {
         command.env("RINGDOVE_SECRET", SECRET);
-        if let Network::Namespaces(namespaces) = self {
+        if let Some(namespaces) = &self.namespaces {
             namespaces.enter(place, command);
         }
     }
@@ -124,15 +126,12 @@ impl Network {
     /// # Panics
     /// If the network was made without relays.
     pub fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) -> Result<(), String> {
-        match self {
-            Network::Namespaces(namespaces) => namespaces.set_cuts(is_cut),
-            Network::Loopback { relays, .. } => {
-                let all = || (0..256).map(|pair| (pair / 16, pair % 16));
-                let cuts = all().filter(|&(from, to)| from != to && is_cut(from, to)).collect();
-                relays.as_ref().expect("asked for").set(|rules| rules.cuts = cuts);
-                Ok(())
-            }
+        if let (Some(namespaces), None) = (&self.namespaces, &self.relays) {
+            return namespaces.set_cuts(is_cut);
         }
+        let all = (0..256).map(|pair| (pair / 16, pair % 16));
+        self.relay(|rules| rules.cuts = all.filter(|&(from, to)| from != to && is_cut(from, to)).collect());
+        Ok(())
     }
 
     /// Changes how the relays treat packets.
@@ -140,7 +139,6 @@ impl Network {
     /// # Panics
     /// If the network was made without relays.
     pub fn relay(&self, change: impl FnOnce(&mut Rules)) {
-        let Network::Loopback { relays: Some(relays), .. } = self else { panic!("a network without relays") };
-        relays.set(change);
+        self.relays.as_ref().expect("a network with relays").set(change);
     }
 }

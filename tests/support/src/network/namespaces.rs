@@ -125,6 +125,12 @@ impl Namespaces {
         Ipv4Addr::new(a, b, c, place as u8 + 1).into()
     }
 
+    /// The address of the bridge, at which the nodes reach the test program.
+    pub fn bridge_address(&self) -> IpAddr {
+        let [a, b, c] = self.subnet;
+        Ipv4Addr::new(a, b, c, 254).into()
+    }
+
     /// Makes a command run in its node's namespace.
     pub fn enter(&self, place: usize, command: &mut Command) {
         let mut wrapped = Command::new("ip");

@@ -1,4 +1,4 @@
-//! A UDP relay in front of each node, which can drop, delay and duplicate packets.
+//! A UDP relay in front of each node, which can drop, delay and duplicate packets, and limit the bandwidth.
 //!
 //! Nodes know each other only by the addresses of their relays. A node sends from the address that it listens
 //! on, so a relay can identify the sender and treat each direction of each link differently. Packets of
@@ -8,7 +8,7 @@ use rand::RngExt;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -18,6 +18,9 @@ const PACKET_BYTES_MAX: usize = 65_536;
 /// Large enough for bursts, so that packets are lost only by the rules.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
+/// A link of limited bandwidth drops the packets that would wait for longer than this.
+const QUEUE_MAX: Duration = Duration::from_millis(100);
+
 /// What happens to packets between nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
@@ -25,22 +28,37 @@ pub struct Rules {
     pub loss: f64,
     /// Share of packets sent twice, 0 to 1.
     pub doubled: f64,
-    /// The maximum random delay of a packet. The delays also reorder packets.
+    /// The delay of every packet.
+    pub delay: Duration,
+    /// The maximum further random delay of a packet. The delays also reorder packets.
     pub delay_max: Duration,
+    /// The bandwidth of each link in each direction; 0 is no limit.
+    pub bytes_per_s: u32,
+    /// When each link has sent the packets that wait for its bandwidth.
+    busy_until: HashMap<(usize, usize), Instant>,
     /// The `(from, to)` pairs of nodes whose packets are all dropped.
     pub cuts: HashSet<(usize, usize)>,
 }
 
 impl Rules {
     /// Returns one delay for each delivery of a packet: none if it is dropped, and two if it is duplicated.
-    fn copies(&self, pair: Option<(usize, usize)>) -> Vec<Duration> {
+    fn copies(&mut self, pair: Option<(usize, usize)>, bytes: usize) -> Vec<Duration> {
         let Some(pair) = pair else { return vec![Duration::ZERO] };
         let mut rng = rand::rng();
         if self.cuts.contains(&pair) || rng.random_bool(self.loss) {
             return Vec::new();
         }
+        let now: Instant = Instant::now();
+        let busy_until: &mut Instant = self.busy_until.entry(pair).or_insert(now);
+        let queued: Duration = busy_until.saturating_duration_since(now);
+        if queued > QUEUE_MAX {
+            return Vec::new();
+        }
+        *busy_until = now
+            + queued
+            + Duration::from_secs(bytes as u64).checked_div(self.bytes_per_s).unwrap_or_default();
         let count = if rng.random_bool(self.doubled) { 2 } else { 1 };
-        (0..count).map(|_| self.delay_max.mul_f64(rng.random())).collect()
+        (0..count).map(|_| queued + self.delay + self.delay_max.mul_f64(rng.random())).collect()
     }
 }
 
@@ -129,7 +147,9 @@ impl Relay {
             let Ok((length, source)) = self.front.recv_from(&mut packet).await else { continue };
             let from = self.ips.iter().position(|&ip| ip == source.ip());
             let back = backs.entry(source).or_insert_with(|| {
-                let back = Arc::new(bind(SocketAddr::new([127, 0, 0, 1].into(), 0)));
+                let own: IpAddr = self.front.local_addr().expect("a bound socket").ip();
+                let ip: IpAddr = if own.is_loopback() { [127, 0, 0, 1].into() } else { own };
+                let back = Arc::new(bind(SocketAddr::new(ip, 0)));
                 let (front, rules) = (self.front.clone(), self.rules.clone());
                 let pair = from.map(|from| (self.to, from));
                 spawn_local(answer(back.clone(), front, source, pair, rules));
@@ -163,7 +183,7 @@ async fn pass(
     pair: Option<(usize, usize)>,
     rules: &Mutex<Rules>,
 ) {
-    let copies = rules.lock().unwrap_or_else(PoisonError::into_inner).copies(pair);
+    let copies = rules.lock().unwrap_or_else(PoisonError::into_inner).copies(pair, packet.len());
     for delay in copies {
         if delay.is_zero() {
             // Treat a failed send as packet loss.

@@ -23,16 +23,13 @@ impl Partition {
         follower.confirmed = follower.confirmed.max(fence);
         follower.is_busy = false;
         if follower.is_of(attempt) || cx.lane.view.config.mutation.is(Mutant::CountStaleAcks) {
-            if sequence > follower.acked {
-                follower.acked = sequence;
-                follower.sent = follower.sent.max(sequence);
-            }
+            follower.acked = follower.acked.max(sequence);
             follower.progress_us = cx.lane.view.now.mono_us;
             follower.lagging_since_us = None;
-            let in_flight = follower.sent > follower.acked;
-            if !in_flight && cx.replica.tail.last().is_some_and(|last| sequence < last) {
-                // All in-flight records are acknowledged and the follower still lags: send the next range.
-                primary.resend(&mut cx, index);
+            // The answer to a probe may show that the follower has more than it was sent.
+            if sequence > follower.sent || follower.window_bytes.is_some() {
+                follower.sent = follower.sent.max(sequence);
+                follower.send_tail(&mut cx);
             }
         }
         self.advance_commit(lane);
@@ -45,16 +42,17 @@ impl Partition {
         primary.followers.iter().any(|follower| follower.node == node && follower.is_in_sync())
     }
 
-    /// Handles the refusal by `node` of records that were sent under `attempt`.
-    pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, attempt: u64, refusal: AppendError) {
+    /// Handles the refusal by `node` of the records that `mark` describes.
+    pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, mark: Mark, refusal: AppendError) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(index) = primary.follower_index(node) else { return };
-        let is_current = primary.followers[index].is_of(attempt);
+        let is_current = primary.followers[index].is_of(mark.attempt);
         primary.followers[index].is_busy = matches!(refusal, AppendError::Busy { .. });
         match refusal {
             AppendError::Busy { is_applying } => {
                 // A follower that is busy with other work counts as lagging, and is replaced if that lasts too long.
                 let follower = &mut primary.followers[index];
+                follower.window_bytes = Some(cx.lane.view.config.group_bytes_max);
                 if is_applying {
                     cx.lane.count_delay(follower.progress_us);
                     follower.lagging_since_us = None;
@@ -62,6 +60,7 @@ impl Partition {
                 follower.progress_us = cx.lane.view.now.mono_us;
             }
             AppendError::Gap(_) | AppendError::Unknown if !is_current => {}
+            AppendError::Gap(_) if mark.round != primary.followers[index].round => {}
             AppendError::Gap(expected) => {
                 primary.fill_gap(&mut cx, index, expected);
                 self.advance_commit(lane);
@@ -82,7 +81,6 @@ impl Partition {
                 if !follower.is_bound() {
                     return primary.restart_snapshot(&mut cx, index);
                 }
-                follower.sent = follower.acked;
                 follower.progress_us = cx.lane.view.now.mono_us;
                 let version = cx.lane.view.table.version;
                 follower.lacks_table = (version > follower.sent_again_for).then_some(version);
@@ -139,8 +137,8 @@ impl Partition {
         let follower = &mut primary.followers[index];
         follower.lagging_since_us = None;
         if follower.is_bound() {
-            follower.sent = follower.acked;
-            primary.resend(&mut cx, index);
+            let acked: Sequence = follower.acked;
+            primary.resend(&mut cx, index, acked);
         } else {
             primary.restart_snapshot(&mut cx, index);
         }
@@ -195,8 +193,7 @@ impl Primary {
         }
         let has = Sequence(expected.0 - 1);
         follower.acked = follower.acked.max(has);
-        follower.sent = has;
-        self.resend(cx, index);
+        self.resend(cx, index, has);
     }
 
     /// Runs the timers of one follower.
@@ -219,8 +216,7 @@ impl Primary {
             return;
         }
         if follower.is_attached() && follower.acked < cx.replica.last {
-            let since_us = follower.lagging_since(now_us, cx.lane.runs_since_us);
-            if now_us >= since_us + cx.lane.view.config.lag_us_max {
+            if follower.lags(cx.lane) {
                 follower.lagging_since_us = Some(now_us);
                 cx.lane.outbox.report(lagging);
             }
@@ -229,9 +225,8 @@ impl Primary {
                     follower.probed_us = now_us;
                     self.probe(cx, index);
                 } else {
-                    follower.progress_us = now_us;
-                    follower.sent = follower.acked;
-                    self.resend(cx, index);
+                    let acked: Sequence = follower.acked;
+                    self.resend(cx, index, acked);
                 }
             }
         } else if follower.is_attached() && follower.commit_sent < cx.replica.commit && self.log.count() == 0

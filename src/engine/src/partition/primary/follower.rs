@@ -20,6 +20,11 @@ pub struct Follower {
     pub acked: Sequence,
     /// Every record up to this sequence has been sent to the follower.
     pub sent: Sequence,
+    /// How often records were sent again. All records that were in flight behind a gap are refused, and only a refusal of
+    /// the current round makes the primary send them again.
+    pub(super) round: u32,
+    /// The bytes of records that may be sent next, if the follower has been busy and has not caught up since.
+    pub(super) window_bytes: Option<usize>,
     /// When the follower last made progress, or when records were last resent to it.
     pub progress_us: u64,
     /// Since when the follower has lagged without progress. It is reported to the controller if this lasts too long.
@@ -121,13 +126,26 @@ impl Follower {
         if let Stage::Copying(sending) = &mut self.stage { Some(sending) } else { None }
     }
 
-    /// Whether records sent to the follower may have been lost: it has made no progress for `resend_us`, although it
-    /// has answered later batches. A slow link preserves order, so records that are merely still in flight are not
-    /// resent.
+    /// Whether the follower's unacknowledged records may still be on their way. A link keeps records in order, so that
+    /// holds until the follower has answered a later batch.
+    fn has_records_in_flight(&self, lane: &LaneState) -> bool {
+        lane.peers.get(self.node).is_none_or(|peer| peer.delivered_us <= self.progress_us)
+    }
+
+    /// Whether records sent to the follower may have been lost, and it has made no progress for `resend_us`.
     pub(super) fn may_have_lost(&self, lane: &LaneState) -> bool {
-        lane.view.now.mono_us
-            >= self.progress_us.max(self.probed_us).max(lane.runs_since_us) + lane.view.config.resend_us
-            && lane.peers.answered_us(self.node) >= self.progress_us
+        let since_us: u64 = self.progress_us.max(self.probed_us).max(lane.runs_since_us);
+        lane.view.now.mono_us >= since_us + lane.view.config.resend_us && !self.has_records_in_flight(lane)
+    }
+
+    /// Whether the follower, which lacks records, has lagged for too long. A follower that is receiving records over a slow
+    /// link has until the operations that wait for it time out.
+    pub(super) fn lags(&mut self, lane: &LaneState) -> bool {
+        let (now_us, config) = (lane.view.now.mono_us, &lane.view.config);
+        let since_us: u64 = self.lagging_since(now_us, lane.runs_since_us);
+        let peer = lane.peers.get(self.node).filter(|_| self.has_records_in_flight(lane));
+        let receiving_until_us: u64 = peer.map_or(0, |peer| peer.receiving_records_us + config.lag_us_max);
+        now_us >= (since_us + config.lag_us_max).max(receiving_until_us.min(since_us + config.op_timeout_us))
     }
 
     /// Whether the follower now has the table that it lacked when it refused records. If it still lacks the table,

@@ -1,6 +1,12 @@
 //! Sends a primary's records, probes (`Records` messages without records), digests and snapshots to the other replicas.
+//!
+//! **Invariant:** after each flush, every attached follower has been sent every record of the tail. A follower therefore
+//! cannot fall behind for good, however fast clients write. `tail_bytes_max` bounds what is sent at once.
+//!
+//! The exception is a follower whose lane was busy, because it drops what it cannot apply. It gets one *window* of records
+//! per round trip. The window doubles with each round trip, and ends once it has reached the end of the tail.
 
-use super::{Context, Primary};
+use super::{Context, Follower, Primary};
 use crate::context::LaneState;
 use crate::message::Message;
 use crate::partition::log::{Group, GroupLimits, take_groups};
@@ -28,9 +34,9 @@ impl Primary {
     }
 
     /// Moves the unsent records to `replica.tail`, which keeps them until they are committed. Sends them to each
-    /// attached follower that has been sent all earlier records.
-    pub(super) fn send_log(&mut self, cx: &mut Context<'_>) {
-        let Context { lane, replica, id, epoch, .. } = cx;
+    /// attached follower.
+    pub(in crate::partition) fn send_log(&mut self, cx: &mut Context<'_>) {
+        let Context { lane, replica, .. } = cx;
         let config = &lane.view.config;
         let limits = GroupLimits {
             count: GROUP_RECORDS_MAX,
@@ -38,46 +44,22 @@ impl Primary {
             together_bytes: config.together_bytes_max,
             spans: lane.view.table.level >= Level::SPANNING_RECORDS,
         };
-        let mut first = self.sent_last(replica).next();
-        for group in take_groups(&mut self.log, first, limits) {
-            let last = group.last();
-            lane.outbox.encode_records(&group.message(*id, *epoch, replica.commit));
-            for follower in self.followers.iter_mut().filter(|follower| follower.is_attached()) {
-                if follower.sent.next() == first {
-                    if follower.acked == follower.sent {
-                        // Nothing was in flight: the resend timer starts now.
-                        follower.progress_us = lane.view.now.mono_us;
-                    }
-                    follower.sent = last;
-                    follower.commit_sent = replica.commit;
-                    lane.outbox.send_records(follower.node, group.mark(*id, *epoch, follower.attempt));
-                }
-            }
-            first = last.next();
-            replica.tail.push(group);
+        let first: Sequence = self.sent_last(replica).next();
+        take_groups(&mut self.log, first, limits).into_iter().for_each(|group| replica.tail.push(group));
+        for follower in self.followers.iter_mut().filter(|follower| follower.is_attached()) {
+            follower.send_tail(cx);
         }
-        debug_assert_eq!(first, replica.last.next());
     }
 
-    /// Sends a follower the records that it lacks, if `replica.tail` still has them. Otherwise calls `probe`.
-    pub(in crate::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize) {
-        let sendable = self.sent_last(cx.replica);
-        let follower = &mut self.followers[index];
-        let next = follower.sent.next();
-        if next > sendable || cx.replica.tail.from(next).is_none() {
-            return self.probe(cx, index);
-        }
-        let Context { lane, replica, id, epoch, .. } = cx;
-        let mut bytes = 0;
-        for group in replica.tail.from(next).into_iter().flatten() {
-            lane.outbox.encode_records(&group.message(*id, *epoch, replica.commit));
-            lane.outbox.send_records(follower.node, group.mark(*id, *epoch, follower.attempt));
-            follower.sent = group.last();
-            lane.stats.resent += u64::from(group.count);
-            bytes += group.records.len();
-            if bytes > lane.view.config.group_bytes_max {
-                break;
-            }
+    /// Sends a follower all records that follow `after`, if `replica.tail` has any. Otherwise calls `probe`.
+    pub(in crate::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize, after: Sequence) {
+        let follower: &mut Follower = &mut self.followers[index];
+        (follower.sent, follower.progress_us) = (after, cx.lane.view.now.mono_us);
+        follower.round = follower.round.wrapping_add(1);
+        follower.send_tail(cx);
+        cx.lane.stats.resent += follower.sent.0 - after.0;
+        if follower.sent == after {
+            self.probe(cx, index);
         }
     }
 
@@ -88,16 +70,48 @@ impl Primary {
         let (follower, fence) = (&self.followers[index], self.fence_round);
         let last = self.sent_last(replica);
         let empty = Group { first: last.next(), count: 0, goes_on: false, records: Bytes::new() };
-        lane.outbox.encode_records(&empty.message(partition, epoch, replica.commit));
         // Before the learner has attached, its ack confirms only the epoch.
         let attempt = if follower.is_attached() { follower.attempt } else { 0 };
-        let mark = Mark { partition, epoch, sequence: last, attempt, fence };
-        lane.outbox.send_records(follower.node, mark);
+        let mark = Mark { partition, epoch, sequence: last, attempt, fence, round: follower.round };
+        lane.outbox.send_records(follower.node, &empty.message(partition, epoch, replica.commit), mark);
+    }
+}
+
+impl Follower {
+    /// Sends the records of the tail that follow those sent so far. Sends nothing if the tail lacks the first of them.
+    #[inline]
+    pub(super) fn send_tail(&mut self, cx: &mut Context<'_>) {
+        let &mut Context { ref mut lane, ref replica, id: partition, epoch, .. } = cx;
+        let may_send: bool = self.window_bytes.is_none() || self.acked >= self.sent;
+        let Some(groups) = replica.tail.from(self.sent.next()).filter(|_| may_send) else { return };
+        if self.acked == self.sent {
+            // Nothing was in flight: the resend timer starts now.
+            self.progress_us = lane.view.now.mono_us;
+        }
+        self.commit_sent = replica.commit;
+        let (window_bytes, mut bytes): (usize, usize) = (self.window_bytes.take().unwrap_or(usize::MAX), 0);
+        for group in groups {
+            if bytes >= window_bytes {
+                self.window_bytes = Some(2 * bytes);
+                return;
+            }
+            bytes += group.records.len();
+            self.sent = group.last();
+            let mark = Mark {
+                partition,
+                epoch,
+                sequence: self.sent,
+                attempt: self.attempt,
+                fence: 0,
+                round: self.round,
+            };
+            lane.outbox.send_records(self.node, &group.message(partition, epoch, replica.commit), mark);
+        }
     }
 }
 
 impl Partition {
-    /// Anti-entropy: sends the digest to the in-sync followers that were sent all records.
+    /// Anti-entropy: sends the digest to the in-sync followers.
     pub fn send_digest(&self, lane: &mut LaneState) {
         let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return };
         if primary.unsent() > 0 || primary.has_paused_script() {
@@ -106,7 +120,7 @@ impl Partition {
         // Send the digest after the records, so that followers compare it at the same sequence even in a busy
         // partition.
         let digest = replica.shard.digest();
-        for follower in primary.followers.iter().filter(|it| it.is_in_sync() && it.sent == replica.last) {
+        for follower in primary.followers.iter().filter(|it| it.is_in_sync()) {
             let message =
                 Message::Digest { partition: self.id, epoch: self.epoch, sequence: replica.last, digest };
             lane.outbox.send_behind_records(follower.node, &message);

@@ -27,6 +27,8 @@ pub struct SnapshotSender {
     source: Source,
     next_chunk: u32,
     unacked: BTreeMap<u32, usize>,
+    /// The last record that the learner needs before it can apply the chunks sent so far.
+    as_of: Sequence,
     last_progress_us: u64,
     end_sent_us: Option<u64>,
     /// True once `SnapshotEnd` has been sent in this attempt. A `SnapshotDone` that arrives before that is invalid.
@@ -120,7 +122,7 @@ impl Primary {
     /// Runs the timers of one learner's snapshot.
     pub(in crate::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
         let now_us = cx.lane.view.now.mono_us;
-        let Follower { node, since, ref mut stage, .. } = self.followers[index];
+        let Follower { node, since, acked, ref mut stage, .. } = self.followers[index];
         match stage {
             Stage::InSync => {}
             Stage::Attaching(sending) => {
@@ -131,7 +133,12 @@ impl Primary {
                 }
             }
             Stage::Copying(sending) => {
-                let stalled_us = sending.last_progress_us + cx.lane.view.config.snapshot_timeout_us;
+                // On a slow link, a chunk may be on its way for long, or wait for the records that it reflects.
+                if acked < sending.as_of {
+                    sending.last_progress_us = now_us;
+                }
+                let progress_us: u64 = sending.last_progress_us.max(cx.lane.peers.receiving_bulk_us(node));
+                let stalled_us: u64 = progress_us + cx.lane.view.config.snapshot_timeout_us;
                 if !sending.unacked.is_empty() && now_us >= stalled_us {
                     tracing::warn!(partition = %cx.id, learner = %node, "snapshot to a learner stalled; sending it again");
                     return self.restart_snapshot(cx, index);
@@ -156,12 +163,12 @@ impl Primary {
         if self.has_paused_script() && !cx.lane.view.config.mutation.is(Mutant::SnapshotDuringScript) {
             return;
         }
-        let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
+        let has_old_leases: bool = self.has_old_leases(cx.lane);
         // No replica may complete while a learner is reattaching. A learner that has missed partition tables can
         // therefore assume that no replica was rebuilt meanwhile.
         let awaits_learner = self.followers.iter().any(Follower::is_reattaching);
         let absent_since_us = self.absent_since_us;
-        let Follower { node, attempt, sent, .. } = self.followers[index];
+        let Follower { node, attempt, .. } = self.followers[index];
         let Some(sending) = self.followers[index].copying() else { return };
         let &mut Context { ref mut lane, ref mut replica, id: partition, .. } = cx;
         sending.is_deferred = !sending.is_urgent
@@ -182,6 +189,7 @@ impl Primary {
             sending.last_progress_us = lane.view.now.mono_us;
             lane.snapshot_sent(node, bytes, sent);
             let (as_of, crc) = (replica.last, crc32fast::hash(&entries));
+            sending.as_of = as_of;
             if !manifest.is_empty() {
                 let message =
                     Manifest { fingerprint, entries: &manifest }.message(partition, attempt, number, as_of);
@@ -192,27 +200,19 @@ impl Primary {
             let chunk = Message::SnapshotChunk { partition, attempt, number, as_of, crc, entries, dedup };
             lane.outbox.send_bulk(node, sent, &chunk);
         }
-        // The digests are compared at one sequence, so all executed effects must be sent before `SnapshotEnd`.
-        if sending.source.is_at_end()
-            && sending.unacked.is_empty()
-            && sending.end_sent_us.is_none()
-            && unsent == 0
-            && !has_old_leases
-            && !awaits_learner
-            && sent == replica.last
-        {
-            sending.end_sent_us = Some(lane.view.now.mono_us);
-            sending.has_sent_end = true;
-            let end = Message::SnapshotEnd {
-                partition,
-                attempt,
-                sequence: replica.last,
-                count: replica.shard.len() as u64,
-                digest: replica.shard.digest(),
-                clock: replica.hlc.last(),
-            };
-            lane.outbox.send_behind_records(node, &end);
+        let is_applied: bool = sending.source.is_at_end() && sending.unacked.is_empty();
+        if !is_applied || sending.end_sent_us.is_some() || has_old_leases || awaits_learner {
+            return;
         }
+        (sending.end_sent_us, sending.has_sent_end) = (Some(lane.view.now.mono_us), true);
+        let Replica { last: sequence, ref shard, ref hlc, .. } = **replica;
+        let (count, digest, clock) = (shard.len() as u64, shard.digest(), hlc.last());
+        // The digests are compared at one sequence, so all executed effects must be sent before `SnapshotEnd`.
+        if self.unsent() > 0 {
+            self.send_log(cx);
+        }
+        let end = Message::SnapshotEnd { partition, attempt, sequence, count, digest, clock };
+        cx.lane.outbox.send_behind_records(node, &end);
     }
 }
 
@@ -308,7 +308,7 @@ impl Partition {
             return;
         }
         if is_behind {
-            primary.resend(&mut cx, index);
+            primary.resend(&mut cx, index, sent);
         }
         primary.pump(&mut cx, index);
         cx.lane.mark_for_tick(cx.id);

@@ -127,7 +127,7 @@ impl Blocked {
     fn ask(&mut self, lane: &mut LaneState, position: Position, presence: Presence) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
         if let ReplyTo::Node(node, id) = blocked.reply_to {
-            lane.outbox.send(node, &Message::Wake { id });
+            lane.outbox.send_urgent(node, &Message::Wake { id });
         }
         blocked.presence = presence;
         if let Presence::Asked { until_us, .. } | Presence::Silent { until_us } = presence {

@@ -1,0 +1,37 @@
+//! Once faults have stopped, the voters and the replicas are spread over the zones as far as the members allow.
+
+use crate::cluster::Cluster;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::table::{MemberStatus, Table};
+use std::collections::BTreeMap;
+
+/// The number of `nodes` in each zone.
+fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<&str, usize> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for zone in nodes.filter_map(|node| table.members.get(&node)?.zone.as_deref()) {
+        *counts.entry(zone).or_default() += 1;
+    }
+    counts
+}
+
+/// Describes a zone that has a majority of the voters, or two replicas of a partition, although the members allow another
+/// choice. Partitions in `excused` may be offline.
+pub fn crowded_zone(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
+    let log = cluster.latest_log()?;
+    let (table, minority): (&Table, usize) = (&log.table, log.voters.len() / 2);
+    let up = table.members.values().filter(|member| member.status == MemberStatus::Up);
+    let members: BTreeMap<&str, usize> = count_by_zone(table, up.map(|member| member.node));
+    let voters: BTreeMap<&str, usize> = count_by_zone(table, log.voters.iter().copied());
+    let has_choice: bool =
+        members.values().map(|&count| count.min(minority)).sum::<usize>() >= log.voters.len();
+    if has_choice && voters.values().any(|&count| count > minority) {
+        return Some(format!("the voters by zone are {voters:?}, and the members {members:?}"));
+    }
+    let zones: usize = count_by_zone(table, table.owners().map(|member| member.node)).len();
+    let mut served = table.partition_ids().zip(&table.partitions).filter(|(id, _)| !excused.contains(id));
+    let (id, held) = served.find(|(_, held)| {
+        zones >= held.isr.len()
+            && count_by_zone(table, held.isr.iter().copied()).values().any(|&count| count > 1)
+    })?;
+    Some(format!("two replicas of {id} share one of {zones} zones: {held:?}"))
+}
