@@ -89,6 +89,9 @@ impl Level {
     /// Between nodes that support this level, records have a stream of their own, heartbeats use the control stream, and
     /// a node reports that it is in the middle of receiving data.
     pub const SHARED_LINKS: Level = Level(5);
+    /// From this level on, the members of a large cluster rely on the Raft leader's attestations instead of sending
+    /// heartbeats to all members, and a link without messages carries no packets.
+    pub const RESTING_LINKS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

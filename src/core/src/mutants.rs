@@ -205,6 +205,11 @@ pub enum Mutant {
     RepeatOvertaken,
     /// A transaction that only reads does not check that its partitions have kept its locks.
     TrustReadLocks,
+    /// A Raft leader attests a majority that it does not have. This mutant and the next are for
+    /// `src/sim/tests/directed/large_clusters.rs`.
+    AttestWithoutMajority,
+    /// A node confirms a subscription without waiting for the members that have their lease from the Raft leader.
+    ShareLeaseUnrecorded,
 }
 
 impl Mutant {

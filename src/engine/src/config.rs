@@ -151,8 +151,10 @@ pub struct PeerConfig {
     pub lease_us: u64,
     /// Subtracted from a lease, as clocks run at slightly different rates.
     pub lease_margin_us: u64,
-    /// A peer gets a heartbeat at least this often.
+    /// A peer on which this node depends gets a heartbeat this often.
     pub heartbeat_us: u64,
+    /// In a cluster of up to this many live members, every member sends heartbeats to every other.
+    pub small_cluster_max: usize,
     /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
     /// earlier build.
     pub level_max: Level,
@@ -169,6 +171,7 @@ impl Default for PeerConfig {
             lease_us: 1_500_000,
             lease_margin_us: 50_000,
             heartbeat_us: 300_000,
+            small_cluster_max: 5,
             level_max: Level::NEWEST,
         }
     }

@@ -189,8 +189,8 @@ impl Engine {
     /// Read-only access to the state of the node.
     #[inline(always)]
     pub fn view(&self) -> EngineView<'_> {
-        let Engine { node, lanes, installation, journal_state, databases, .. } = self;
-        EngineView { node, lanes, installation, journal_state, databases }
+        let Engine { node, lanes, installation, journal_state, .. } = self;
+        EngineView { node, lanes, installation, journal_state }
     }
 
     /// Access to the journal.
@@ -203,6 +203,7 @@ impl Engine {
     /// Access to the settings of the node and its cluster.
     pub fn admin(&mut self, now: Now) -> Admin<'_> {
         self.node.view.set_now(now);
+        self.schedule.stir(now);
         Admin { engine: self }
     }
 
@@ -285,9 +286,16 @@ impl Engine {
 
     // ---- Inputs ----
 
-    /// Handles an input: sets the time, calls `handle`, and does the follow-up work.
+    /// Handles an input that may start timers.
     #[inline(always)]
     fn input<R>(&mut self, now: Now, handle: impl FnOnce(&mut Engine) -> R) -> R {
+        self.schedule.stir(now);
+        self.routine_input(now, handle)
+    }
+
+    /// Handles an input: sets the time, calls `handle`, and does the follow-up work.
+    #[inline(always)]
+    fn routine_input<R>(&mut self, now: Now, handle: impl FnOnce(&mut Engine) -> R) -> R {
         self.node.view.set_now(now);
         let result: R = handle(self);
         self.settle();
@@ -348,6 +356,7 @@ impl Engine {
                 return Submitted::Done;
             }
             deadline_us += wait_us;
+            self.schedule.stir(now);
         }
         let attempt = match self.reason_to_queue(op.partition, true) {
             Some(reason) => Executed::NotNow(reason),
@@ -357,7 +366,10 @@ impl Engine {
             Executed::Done => Submitted::Done,
             Executed::Failed(outcome) => Submitted::Failed(outcome),
             Executed::Waiting(bytes) => Submitted::Pending(bytes),
-            Executed::NotNow(reason) => self.park_submitted(request_id, op, deadline_us, reason, out),
+            Executed::NotNow(reason) => {
+                self.schedule.stir(now);
+                self.park_submitted(request_id, op, deadline_us, reason, out)
+            }
             Executed::Full | Executed::Long => unreachable!("`attempt` handles these results itself"),
         }
     }
@@ -395,7 +407,7 @@ impl Engine {
     /// because a single input can allow hundreds of chunks to be sent, and client requests would have to wait for all
     /// of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
-        self.input(now, |engine| {
+        self.routine_input(now, |engine| {
             let sent = engine.lanes.active().find_map(|id| engine.lane(id)?.send_chunk());
             sent.inspect(|&(node, bytes)| engine.evict_for_chunk(node, bytes)).is_some()
         })
@@ -408,10 +420,14 @@ impl Engine {
 
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
-        self.input(now, |engine| {
+        self.notice_requests(now);
+        self.routine_input(now, |engine| {
             engine.node.share_topics();
             engine.lanes.active().for_each(|id| engine.lane(id).into_iter().for_each(Lane::flush));
         });
+        if self.node.peers.has_heartbeats_due() {
+            self.node.send_heartbeats();
+        }
         if self.node.view.config.keeps_journal {
             self.journal().report_progress();
         }

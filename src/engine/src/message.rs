@@ -8,11 +8,13 @@
 //! If a message cannot be decoded, the rest of its frame is dropped and counted, and its batch is not acknowledged. The
 //! transport limits the length of a frame before reading it.
 
+mod attestation;
 mod bounds;
 mod directories;
 mod feeds;
 mod rivals;
 
+pub use attestation::{Attestation, MemberReport, MembersDigest, TopicsLease};
 pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
 pub use feeds::{FeedHeader, Interest};
 pub(crate) use rivals::Stance;
@@ -419,6 +421,8 @@ pub enum Message<'a> {
         version: TopicsVersion,
         /// True if the copy may have missed a change.
         has_gap: bool,
+        /// Set by a Raft leader that wants to share the lease with these members.
+        shared_with: Option<MembersDigest>,
     },
     /// A change of the sender's channels and patterns, or the answer to a [`Message::TopicsPull`].
     Topics(#[serde(borrow)] TopicsUpdate<'a>),
@@ -428,6 +432,13 @@ pub enum Message<'a> {
     ReceivingRecords,
     /// Like [`Message::ReceivingRecords`], for snapshots and deltas.
     ReceivingBulk,
+    /// Asks the Raft leader for an attestation.
+    AttestationPull {
+        /// When the request was sent, on the sender's boot-time clock.
+        asked_us: u64,
+    },
+    /// The answer to a [`Message::AttestationPull`].
+    Attestation(Box<Attestation>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -461,6 +472,7 @@ impl Message<'_> {
             Message::Rival(_) => Level::RIVALS,
             Message::TopicsPull { .. } | Message::Topics(_) | Message::TopicsNoted(_) => Level::TOPICS,
             Message::ReceivingRecords | Message::ReceivingBulk => Level::SHARED_LINKS,
+            Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,
@@ -490,6 +502,8 @@ pub struct TopicsUpdate<'a> {
     pub version: TopicsVersion,
     /// If the update grants a lease, the `asked_us` of the [`Message::TopicsPull`].
     pub asked_us: Option<u64>,
+    /// Whether the lease may be shared with the members that the request has named.
+    pub is_shareable: bool,
     /// Whether a client has used any node of the cluster as a sentinel.
     pub has_sentinel_clients: bool,
     /// The new counts, as [`Topics::encode`](ringdove_core::pubsub::Topics::encode) writes them.

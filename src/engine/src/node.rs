@@ -10,7 +10,7 @@
 //! | purpose | parts |
 //! |---|---|
 //! | used by most other parts | `SharedView`, `Process`, `WorkQueues`, [`Stats`] |
-//! | contact with other nodes | [`Peers`], [`Membership`], `Addresses`, `ClockSync` |
+//! | contact with other nodes | [`Peers`], `Contact`, [`Membership`], `Addresses`, `ClockSync` |
 //! | requests of clients | [`Router`], `Waiting`, `Surveys`, `PubSub`, `CatalogClient` |
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
@@ -22,6 +22,7 @@ pub mod bootstrap;
 mod catalog;
 mod clients;
 mod clocks;
+mod contact;
 mod cross_slot;
 mod departure;
 pub mod directories;
@@ -53,6 +54,7 @@ mod view;
 mod voter;
 
 pub(crate) use catalog::{latest_version, refuse};
+use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
@@ -106,6 +108,8 @@ pub struct Node {
     pub(crate) view: SharedView,
     /// Links, batches and leases.
     pub(crate) peers: Peers,
+    /// Which peers this node needs.
+    pub(crate) contact: Contact,
     /// Gossip, which detects failed nodes.
     pub(crate) membership: Membership,
     /// This process's description, start time and random number generator.
@@ -171,6 +175,7 @@ impl Node {
         Node {
             view: SharedView::new(me, config),
             peers: Peers::new(config.peers),
+            contact: Contact::default(),
             membership: Membership::new(me, member.quic, membership, entropy ^ 0x5117_AB1E),
             process: Process::new(member, entropy),
             queues: WorkQueues::default(),
@@ -222,10 +227,11 @@ impl Node {
         }
     }
 
-    /// Acts on changes that gossip has reported.
-    pub(crate) fn drain_membership(&mut self) {
-        let now = self.view.now;
+    /// Acts on changes that gossip has reported, and returns whether there were any.
+    pub(crate) fn drain_membership(&mut self) -> bool {
+        let (now, mut has_changed) = (self.view.now, false);
         while let Some(output) = self.membership.poll() {
+            has_changed |= !matches!(output, MembershipOutput::Send { .. });
             match output {
                 MembershipOutput::Send { to, addr, bytes } => {
                     self.queues.emit(Output::Datagram(to, addr, bytes))
@@ -245,6 +251,7 @@ impl Node {
                 }
             }
         }
+        has_changed
     }
 
     /// Sends the queued requests for partition tables, if they are due.
@@ -262,16 +269,34 @@ impl Node {
         }
     }
 
-    /// Whether this is a single-node cluster in which only the partitions need timers.
-    pub(crate) fn is_alone_and_idle(&self) -> bool {
-        self.view.table.members.len() == 1
-            && self.view.table.maps.is_empty()
-            && self.addresses.maintains_none()
-            && self.pending_operations() == 0
+    /// Whether no operation or command waits at this node.
+    #[inline]
+    pub(crate) fn has_no_requests(&self) -> bool {
+        self.pending_operations() == 0
             && self.catalog.is_idle()
             && self.clients.is_idle()
             && self.surveys.len() == 0
+            && self.pubsub.sharing.is_idle()
+    }
+
+    /// Whether this node has nothing to do until its next heartbeats, which are due at `until_us`.
+    pub(crate) fn is_idle(&self, until_us: u64) -> bool {
+        let table = &self.view.table;
+        let is_alone: bool = table.members.len() == 1 && self.addresses.maintains_none();
+        let is_in_touch = || {
+            table.is_live(self.view.me)
+                && table.has_begun()
+                && self.hears_working_leader()
+                && self.reaches_all()
+                && (self.is_attested() || self.voting.is_leader() || !self.contact.is_large())
+                && self.membership.suspects().next().is_none()
+        };
+        self.has_no_requests()
+            && table.maps.is_empty()
             && !self.departure.is_requested()
+            && !self.shutdown.is_requested()
+            && self.controller.next_wake().is_none_or(|wake_us| wake_us >= until_us)
+            && (is_alone || is_in_touch())
     }
 
     /// Handles the loss of the link to a peer.

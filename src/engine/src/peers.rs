@@ -19,12 +19,14 @@
 mod backlog;
 mod batches;
 pub mod builds;
+mod heartbeats;
 mod leases;
 mod outgoing;
 mod tables;
 mod views;
 
 pub use batches::Mark;
+pub use heartbeats::Attested;
 pub use leases::Received;
 pub use outgoing::ToPeer;
 pub use views::{PeerView, PeerViews, Returns};
@@ -34,6 +36,7 @@ use crate::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Messa
 use crate::peers::backlog::Backlog;
 use crate::peers::batches::Batches;
 use crate::peers::builds::Builds;
+use crate::peers::heartbeats::{Heartbeats, News};
 use bytes::Bytes;
 use ringdove_core::database::DATABASES;
 use ringdove_core::frame::{Class, empty};
@@ -62,7 +65,7 @@ pub struct Peer {
     /// When the link came up.
     pub linked_us: u64,
     /// When anything was last received from the peer.
-    pub heard_us: u64,
+    heard_us: u64,
     /// The address at which other nodes reach the peer.
     pub quic: Option<SocketAddr>,
     /// The latest time at which the peer's process can have started, according to the uptime in its heartbeats.
@@ -94,14 +97,14 @@ pub struct Peer {
     /// The same for snapshots and deltas.
     receiving_bulk_us: u64,
     next_number: u64,
-    /// When the last heartbeat was sent; 0 makes the next one due at once.
-    batch_sent_us: u64,
+    heartbeats: Heartbeats,
+    /// Whether the next flush visits this peer.
+    is_pending: bool,
     /// The send time of the latest heartbeat or batch that the peer has acknowledged.
     answered_us: u64,
     /// When the local node last evicted entries because the peer's memory was nearly full.
     evicted_for_us: u64,
-    /// When the last heartbeat was sent. A valid ack of a heartbeat cannot echo a later time.
-    heartbeat_sent_us: u64,
+
     /// When the peer may next be sent a partition table.
     tables: tables::TablePacing,
     lease_until_us: u64,
@@ -202,6 +205,15 @@ pub struct Peers {
     pub is_changing_voters: bool,
     /// This node's load, which is sent in heartbeats.
     pub load: Load,
+    /// The databases of which this node is a primary, which are sent with heartbeats.
+    databases: Vec<DatabaseLoad>,
+    news: News,
+    /// What the Raft leader has last attested.
+    pub attested: Attested,
+    /// The peers that get a heartbeat with the next flush.
+    due: Vec<NodeId>,
+    /// The peers with queued messages.
+    pending: Vec<NodeId>,
     /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
     trusted_from_us: u64,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
@@ -262,7 +274,7 @@ impl Peers {
         (peer.stated, peer.foreign_since_us) = (None, None);
         peer.linked_us = now_us;
         peer.heard_us = now_us;
-        peer.batch_sent_us = 0;
+        self.send_heartbeat_now(node);
         self.note(node);
     }
 
@@ -307,6 +319,17 @@ impl Peers {
         }
     }
 
+    /// The databases of which this node is a primary.
+    pub fn own_databases(&self) -> &[DatabaseLoad] {
+        &self.databases
+    }
+
+    /// Sets the databases that this node reports.
+    pub fn set_own_databases(&mut self, databases: Vec<DatabaseLoad>) {
+        self.news.version += u64::from(databases != self.databases);
+        self.databases = databases;
+    }
+
     /// Sets the address at which other nodes reach `node`.
     pub fn met(&mut self, node: NodeId, quic: SocketAddr) {
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -349,7 +372,7 @@ impl Peers {
     /// Notes that something was received from `node`.
     pub fn heard(&mut self, node: NodeId, now_us: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.heard_us = now_us;
+            (peer.heard_us, peer.heartbeats.unanswered_since_us) = (now_us, None);
         }
     }
 
@@ -371,6 +394,7 @@ impl Peers {
         if let Some(peer) = self.peers.get_mut(&node)
             && peer.linked
         {
+            peer.enlist(node, &mut self.pending);
             message::append(message, &mut peer.urgent);
             if peer.urgent.len() >= BATCH_BYTES_MAX {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
@@ -403,12 +427,13 @@ impl Peers {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         peer.held_back = peer.held_back.saturating_add_signed(std::mem::take(&mut to.held_back));
         if std::mem::take(&mut to.sends_heartbeat_now) {
-            peer.batch_sent_us = 0;
+            peer.want_heartbeat(node, &mut self.due);
         }
         if !peer.linked {
             to.clear();
             return true;
         }
+        peer.enlist(node, &mut self.pending);
         self.outgoing.extend(to.bulk.drain(..).map(|frame| (node, Class::Bulk, frame)));
         for urgent in to.full.iter_mut().chain([&mut to.urgent]) {
             if !peer.urgent.is_empty() && peer.urgent.len() + urgent.len() > BATCH_BYTES_MAX {
@@ -465,6 +490,7 @@ impl Peers {
         if let Some(peer) = self.peers.get_mut(&node)
             && peer.linked
         {
+            peer.enlist(node, &mut self.pending);
             message::append(message, &mut peer.control);
         }
     }
@@ -477,6 +503,7 @@ impl Peers {
     /// Queues a message so that it shares a frame with the queued records, and one with the queued acknowledgements.
     pub fn send_along(&mut self, node: NodeId, message: &Message<'_>) {
         let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.linked) else { return };
+        peer.enlist(node, &mut self.pending);
         let has_records: bool = !peer.batches.records.is_empty();
         if has_records {
             message::append(message, &mut peer.batches.records);
@@ -486,35 +513,31 @@ impl Peers {
         }
     }
 
-    /// Whether there are messages to flush or frames to poll. Heartbeats are not included, because the tick sends them.
+    /// Whether there are messages to flush or frames to poll.
     pub fn wants_flush(&self) -> bool {
-        !self.outgoing.is_empty() || self.peers.values().any(Peer::has_queued)
+        !self.outgoing.is_empty() || !self.pending.is_empty() || self.has_heartbeats_due()
+    }
+
+    /// The beginning of a heartbeat without a load.
+    fn batch_head(&self, now_us: u64) -> Batch {
+        let leader: Option<NodeId> = self.leader.filter(|_| self.is_quorate);
+        Batch {
+            number: 0,
+            sent_us: now_us,
+            table_version: self.table_version,
+            term: self.term,
+            leader,
+            load: None,
+        }
     }
 
     /// Assembles the messages that may leave now into frames.
     pub fn flush(&mut self, now_us: u64) {
-        for (&node, peer) in &mut self.peers {
-            if !peer.linked {
-                continue;
-            }
-            let head = |number, load| {
-                Message::Batch(Batch {
-                    number,
-                    sent_us: now_us,
-                    table_version: self.table_version,
-                    term: self.term,
-                    leader: self.leader.filter(|_| self.is_quorate),
-                    load,
-                })
-            };
-            let is_heartbeat_due: bool = now_us >= peer.batch_sent_us + self.config.heartbeat_us;
-            if is_heartbeat_due {
-                message::append(&head(0, Some(Box::new(self.load))), peer.prompt());
-                if self.is_changing_voters && self.builds.level(node) >= Message::VotersChanging.since() {
-                    message::append(&Message::VotersChanging, peer.prompt());
-                }
-                (peer.batch_sent_us, peer.heartbeat_sent_us) = (now_us, now_us);
-            }
+        let first: Batch = self.batch_head(now_us);
+        let head = |number: u64| Message::Batch(Batch { number, load: None, ..first });
+        self.pending.retain(|&node| {
+            let Some(peer) = self.peers.get_mut(&node) else { return false };
+            let has_heartbeat: bool = std::mem::take(&mut peer.heartbeats.is_written);
             if !peer.control.is_empty() {
                 self.outgoing.push_back((
                     node,
@@ -522,7 +545,7 @@ impl Peers {
                     take_frame(self.incarnation, &mut peer.control),
                 ));
             }
-            let mut is_probe_due: bool = is_heartbeat_due && peer.batches.is_unanswered();
+            let mut is_probe_due: bool = has_heartbeat && peer.batches.is_unanswered();
             while let are_records_due = peer.batches.is_due(&self.config, now_us, peer.rtt_us)
                 && (std::mem::take(&mut is_probe_due) || are_records_due)
             {
@@ -530,17 +553,17 @@ impl Peers {
                 let mut frame = Vec::with_capacity(64 + peer.batches.records.len().min(bytes_max));
                 peer.next_number += 1;
                 message::begin(self.incarnation, &mut frame);
-                message::append(&head(peer.next_number, None), &mut frame);
+                message::append(&head(peer.next_number), &mut frame);
                 peer.batches.send(peer.next_number, bytes_max, now_us, &mut frame);
                 let class: Class = if peer.has_all_streams { Class::Records } else { Class::Hot };
                 self.outgoing.push_back((node, class, frame.into()));
             }
             let is_probed: bool = peer.backlog.is_probe_wanted
-                || (peer.backlog.bytes() > UNPROBED_BYTES_MAX && is_heartbeat_due)
+                || (peer.backlog.bytes() > UNPROBED_BYTES_MAX && has_heartbeat)
                 || (peer.backlog.bytes() > URGENT_BYTES_MAX / 2 && peer.backlog.is_unasked());
             if is_probed {
                 peer.next_number += 1;
-                message::append(&head(peer.next_number, None), &mut peer.urgent);
+                message::append(&head(peer.next_number), &mut peer.urgent);
             }
             if !peer.urgent.is_empty() {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
@@ -548,7 +571,9 @@ impl Peers {
             if is_probed {
                 peer.backlog.asked(peer.next_number, now_us);
             }
-        }
+            peer.is_pending = peer.has_queued();
+            peer.is_pending
+        });
     }
 
     /// The next frame to put on a link.
@@ -564,12 +589,13 @@ impl Peers {
     pub fn acked(&mut self, node: NodeId, now_us: u64, ack: &Ack) -> Result<Vec<Mark>, AckFault> {
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return Err(AckFault::UnexpectedAnswer) };
-        if ack.number > peer.next_number || (ack.number == 0 && ack.echo_us > peer.heartbeat_sent_us) {
+        if ack.number > peer.next_number || (ack.number == 0 && ack.echo_us > peer.heartbeats.sent_us) {
             return Err(AckFault::Impossible);
         }
         let mut marks: Vec<Mark> = Vec::new();
         if ack.number == 0 {
             peer.batches.heartbeat_answered(ack.echo_us);
+            peer.heartbeats.acked_us = now_us;
         } else if !peer.backlog.answered(ack) {
             marks = peer.batches.answered(ack)?;
         }
@@ -602,31 +628,18 @@ impl Peers {
     pub fn is_drained(&mut self, node: NodeId, since_us: u64, version: TableVersion) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         let (probed_us, known_version) = peer.backlog.answer;
-        peer.backlog.is_probe_wanted = probed_us < since_us || known_version < version;
-        !peer.backlog.is_probe_wanted
+        let is_drained: bool = probed_us >= since_us && known_version >= version;
+        if peer.linked {
+            peer.backlog.is_probe_wanted = !is_drained;
+            peer.enlist(node, &mut self.pending);
+        }
+        is_drained
     }
 
     /// The send time of the latest batch that `node` has answered, with or without a lease. The node was alive and
     /// reachable at that time.
     pub fn answered_us(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.answered_us)
-    }
-
-    /// Whether a flush at this time sends `node` a heartbeat.
-    pub fn is_heartbeat_due(&self, node: NodeId, now_us: u64) -> bool {
-        self.peers.get(&node).is_some_and(|peer| now_us >= peer.batch_sent_us + self.config.heartbeat_us)
-    }
-
-    /// Sends a heartbeat with the next flush: its ack reports the version of the peer's partition table.
-    pub fn send_heartbeat_now(&mut self, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.batch_sent_us = 0;
-        }
-    }
-
-    /// Like [`Peers::send_heartbeat_now`], but for all peers. The heartbeats report this node's load.
-    pub fn send_heartbeats_now(&mut self) {
-        self.peers.values_mut().for_each(|peer| peer.batch_sent_us = 0);
     }
 
     /// Replaces the memory use that `node` has reported by an estimate, until its next report.
@@ -660,6 +673,9 @@ impl Peers {
             peer.sealed.clear();
         }
         self.note_all();
+        self.attested = Attested::default();
+        // Resting peers would not learn of the new incarnation otherwise.
+        self.send_heartbeats_now();
     }
 }
 
@@ -694,6 +710,14 @@ impl Peer {
             receiving_bulk_us: self.receiving_bulk_us,
             lease_until_us: self.lease_until_us,
             granted_until_us: self.granted_until_us,
+        }
+    }
+
+    /// Adds this peer to the `pending` ones, which the next flush visits.
+    #[inline]
+    fn enlist(&mut self, node: NodeId, pending: &mut Vec<NodeId>) {
+        if !std::mem::replace(&mut self.is_pending, true) {
+            pending.push(node);
         }
     }
 
@@ -739,6 +763,7 @@ impl Peer {
         self.control.clear();
         self.tables.large = None;
         self.batches.clear();
+        self.heartbeats.forget_link();
     }
 }
 

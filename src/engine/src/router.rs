@@ -105,6 +105,11 @@ impl Router {
         self.forwarded.len()
     }
 
+    /// The nodes that have yet to answer an operation, in no particular order.
+    pub(crate) fn receivers(&self) -> impl Iterator<Item = NodeId> {
+        self.forwarded.values().map(|forwarded| forwarded.to)
+    }
+
     /// Returns a new id for a forwarded operation or a publication.
     pub fn number(&mut self) -> u64 {
         self.next_id += 1;

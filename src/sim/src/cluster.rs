@@ -76,6 +76,8 @@ pub struct SimNode {
     reported_term: (Incarnation, u64),
     maintained: BTreeSet<NodeId>,
     seeds: Option<SimSeeds>,
+    /// When the next [`Event::Tick`] is due. Tick events at other times are void.
+    tick_at_us: u64,
     /// Whether an [`Event::ScriptTurn`] is scheduled.
     has_script_turn: bool,
     /// The jobs that are running, by number.
@@ -98,6 +100,7 @@ impl SimNode {
             reported_term: (Incarnation(0), 0),
             maintained: BTreeSet::new(),
             seeds: None,
+            tick_at_us: 0,
             has_script_turn: false,
             jobs: BTreeMap::new(),
         }
@@ -187,8 +190,8 @@ fn address_of(machine: u16) -> SocketAddr {
 }
 
 const LINK_SETUP_US: u64 = 2_000;
-/// As for links in production: a link on which a peer has been silent for this long is lost.
-const LINK_IDLE_US: u64 = 3_000_000;
+/// As for links in production: a link on which something is unanswered for this long is lost.
+const SILENCE_US: u64 = 2_800_000;
 /// How long a node that stops gracefully keeps its links open to send its last messages.
 const LINK_FLUSH_US: u64 = 500_000;
 const PULSE_US: u64 = 200_000;
@@ -353,7 +356,7 @@ impl Cluster {
             self.input(node, |engine, now| engine.form(now, incarnation, settings, 1));
         }
         let phase = self.random.below(20_000);
-        self.after(phase, Event::Tick(node));
+        self.tick_at(node, self.now_us + phase);
         node
     }
 
@@ -507,12 +510,27 @@ impl Cluster {
             self.act(node, output);
         }
         self.outputs = outputs;
+        self.advance_tick(node);
         self.schedule_scripts(node);
         self.schedule_jobs(node);
         self.nodes.get_mut(&node).into_iter().for_each(|sim| sim.engine.release_lanes());
         trace::set_place(true_us, None);
         self.run_monitor(|monitor, cluster| monitor.after_input(cluster, node));
         result
+    }
+
+    fn tick_at(&mut self, node: NodeId, at_us: u64) {
+        self.nodes.entry(node).and_modify(|sim| sim.tick_at_us = at_us);
+        self.at(at_us, Event::Tick(node, at_us));
+    }
+
+    /// Schedules an earlier tick if the engine needs one.
+    fn advance_tick(&mut self, node: NodeId) {
+        let sim: &SimNode = &self.nodes[&node];
+        let wake_us: u64 = sim.clock.true_us(sim.engine.next_wake_us()).max(self.now_us + 1);
+        if wake_us < sim.tick_at_us {
+            self.tick_at(node, wake_us);
+        }
     }
 
     fn run_monitor(&mut self, check: impl FnOnce(&mut Monitor, &Cluster)) {
@@ -622,8 +640,12 @@ impl Cluster {
             && self.are_of_one_level(a, b)
             && self.network.link(a, b, self.now_us)
         {
-            self.after(LINK_SETUP_US, Event::LinkUp(a, b));
-            self.after(LINK_SETUP_US, Event::LinkUp(b, a));
+            for (node, peer) in [(a, b), (b, a)] {
+                if self.network.take_half_open(node, peer) {
+                    self.after(0, Event::LinkDown(node, peer));
+                }
+                self.after(LINK_SETUP_US, Event::LinkUp(node, peer));
+            }
         }
     }
 
@@ -642,6 +664,7 @@ impl Cluster {
             Output::Query(query) => self.queries.push((node, query)),
             Output::Send(to, class, frame) => self.send(node, to, class, frame),
             Output::Datagram(to, _, bytes) => {
+                self.use_link(node, to);
                 let lost = self.random.per_million(self.network.config.loss_per_million);
                 if self.network.linked(node, to) && self.network.reaches(node, to) && !lost {
                     let delay = self.network.delay_between_us(&mut self.random, node, to);
@@ -698,7 +721,14 @@ impl Cluster {
         }
     }
 
+    fn use_link(&mut self, from: NodeId, to: NodeId) {
+        if self.network.note_use(from, to) {
+            self.after(0, Event::LinkDown(from, to));
+        }
+    }
+
     fn send(&mut self, from: NodeId, to: NodeId, class: Class, frame: Bytes) {
+        self.use_link(from, to);
         self.largest_frame_bytes = self.largest_frame_bytes.max(frame.len());
         if frame.len() > class.frame_bytes_max() {
             return;
@@ -775,12 +805,11 @@ impl Cluster {
                 }
                 self.input(node, |engine, now| engine.link_down(now, peer));
             }
-            Event::Tick(node) => {
+            Event::Tick(node, at_us) if at_us != self.nodes[&node].tick_at_us => return Step::Other,
+            Event::Tick(node, _) => {
+                self.nodes.entry(node).and_modify(|sim| sim.tick_at_us = u64::MAX);
                 self.input(node, |engine, now| engine.tick(now));
                 self.tick_disk(node);
-                let sim = &self.nodes[&node];
-                let wake_us = sim.clock.true_us(sim.engine.next_wake_us()).max(self.now_us + 1);
-                self.at(wake_us, Event::Tick(node));
             }
             Event::Commit(incarnation, term, entry) => self.commit(incarnation, term, &entry),
             Event::Applied(node, table) => {
@@ -819,9 +848,8 @@ impl Cluster {
         let Cluster { network, nodes, now_us, .. } = self;
         let runs =
             |node| nodes.get(&node).is_some_and(|sim| sim.up && !sim.left && sim.paused_until_us <= *now_us);
-        for (a, b) in network.idle_out(*now_us, LINK_IDLE_US, runs) {
-            self.after(0, Event::LinkDown(a, b));
-            self.after(0, Event::LinkDown(b, a));
+        for (node, peer) in network.drop_silent(*now_us, SILENCE_US, runs) {
+            self.after(0, Event::LinkDown(node, peer));
         }
         for node in self.live() {
             let maintained = &self.nodes[&node].maintained;

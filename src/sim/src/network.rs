@@ -57,12 +57,26 @@ pub struct Network {
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// The additional delay of everything to or from a node.
     slow_us: BTreeMap<NodeId, u64>,
-    /// When both ends of a link last received from each other.
-    links: BTreeMap<Pair, u64>,
+    links: BTreeMap<Pair, Link>,
+    /// Both orders of each pair in `links`.
+    ends: BTreeSet<(NodeId, NodeId)>,
+    /// The first node has not noticed that its link to the second has ended.
+    half_open: BTreeSet<(NodeId, NodeId)>,
+    /// The number of frames and datagrams that each node has sent.
+    pub sent: BTreeMap<NodeId, u64>,
     /// When the latest frame of an ordered stream arrives.
     arrivals: BTreeMap<(NodeId, NodeId, usize), u64>,
     /// The streams from one node to another, by [`Class::index`], while the bandwidth is limited.
     streams: BTreeMap<(NodeId, NodeId), [Stream; Class::ALL.len()]>,
+}
+
+/// The state of a link.
+#[derive(Clone, Copy, Debug, Default)]
+struct Link {
+    /// When the link last worked, or was idle.
+    heard_us: u64,
+    /// Whether each node of the pair has sent something since.
+    has_sent: [bool; 2],
 }
 
 /// One stream of a link with limited bandwidth.
@@ -108,41 +122,63 @@ impl Network {
 
     /// Adds a link. Returns false if the link already exists.
     pub fn link(&mut self, a: NodeId, b: NodeId, now_us: u64) -> bool {
-        self.links.insert(pair(a, b), now_us).is_none()
+        self.ends.extend([(a, b), (b, a)]);
+        self.links.insert(pair(a, b), Link { heard_us: now_us, ..Link::default() }).is_none()
     }
 
     /// Removes a link. Returns false if there was no link.
     pub fn unlink(&mut self, a: NodeId, b: NodeId) -> bool {
         self.streams.retain(|&(from, to), _| pair(from, to) != pair(a, b));
+        self.ends.remove(&(a, b));
+        self.ends.remove(&(b, a));
         self.links.remove(&pair(a, b)).is_some()
     }
 
     /// The nodes that `node` has links to.
     pub fn neighbours(&self, node: NodeId) -> Vec<NodeId> {
-        let other = |&(a, b): &Pair| match () {
-            () if a == node => Some(b),
-            () if b == node => Some(a),
-            () => None,
-        };
-        self.links.keys().filter_map(other).collect()
+        self.ends.range((node, NodeId(0))..=(node, NodeId(u64::MAX))).map(|&(_, other)| other).collect()
     }
 
-    /// Drops the links whose ends have received nothing from each other for `idle_us`, and returns
-    /// them.
-    pub fn idle_out(&mut self, now_us: u64, idle_us: u64, runs: impl Fn(NodeId) -> bool) -> Vec<Pair> {
+    /// Notes that `from` sends something to `to`. Returns true if `from` thereby finds out that their link has ended.
+    pub fn note_use(&mut self, from: NodeId, to: NodeId) -> bool {
+        *self.sent.entry(from).or_default() += 1;
+        self.links.entry(pair(from, to)).and_modify(|link| link.has_sent[usize::from(from > to)] = true);
+        self.take_half_open(from, to)
+    }
+
+    /// Whether `node` still believes in a link to `peer` that has ended. The caller has to tell the node.
+    pub fn take_half_open(&mut self, node: NodeId, peer: NodeId) -> bool {
+        self.half_open.remove(&(node, peer))
+    }
+
+    /// Drops the links on which something has been unanswered for `silence_us`. Returns each node that notices, with its
+    /// peer. A node that has sent nothing and is cut off notices later.
+    pub fn drop_silent(
+        &mut self,
+        now_us: u64,
+        silence_us: u64,
+        runs: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, NodeId)> {
         let Network { links, cuts, .. } = self;
-        let mut lost = Vec::new();
-        links.retain(|&(a, b), heard_us| {
-            if runs(a) && runs(b) && !cuts.contains(&(a, b)) && !cuts.contains(&(b, a)) {
-                *heard_us = now_us;
+        let lost = links.extract_if(.., |&(a, b), link| {
+            if link.has_sent == [false; 2]
+                || (runs(a) && runs(b) && !cuts.contains(&(a, b)) && !cuts.contains(&(b, a)))
+            {
+                *link = Link { heard_us: now_us, ..Link::default() };
             }
-            let idle = now_us >= *heard_us + idle_us;
-            if idle {
-                lost.push((a, b));
-            }
-            !idle
+            now_us >= link.heard_us + silence_us
         });
-        lost
+        let mut noticing: Vec<(NodeId, NodeId)> = Vec::new();
+        for ((a, b), Link { has_sent, .. }) in lost.collect::<Vec<(Pair, Link)>>() {
+            for ((node, peer), has_sent) in [(a, b), (b, a)].into_iter().zip(has_sent) {
+                self.ends.remove(&(node, peer));
+                match has_sent || self.reaches(peer, node) {
+                    true => noticing.push((node, peer)),
+                    false => _ = self.half_open.insert((node, peer)),
+                }
+            }
+        }
+        noticing
     }
 
     /// A random delay, excluding the additional delay of slow nodes.

@@ -193,13 +193,16 @@ impl Terms {
         Terms { fault_mode, nodes, witnesses, settings, network, log, zones: "", clocks, engine, workload }
     }
 
-    /// Spreads some clusters over zones, and gives some of them narrow or long links.
+    /// Spreads some clusters over zones, gives some of them narrow or long links, and lets some behave like large ones.
     pub fn draw_topology(&mut self, random: &mut Random) {
         self.zones = ["", "", "", "abc", "abc", "aabbcc", "aaabc", "ab"][random.below(8) as usize];
         self.network.bytes_per_s = [0, 0, 0, 100_000, 1_000_000][random.below(5) as usize];
         if random.per_million(80_000) {
             let delay_us: u64 = random.between(10_000, 150_000);
             (self.network.delay_us_min, self.network.delay_us_max) = (delay_us - delay_us / 10, delay_us);
+        }
+        if random.per_million(400_000) {
+            self.engine.peers.small_cluster_max = 2;
         }
     }
 

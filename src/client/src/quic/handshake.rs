@@ -42,13 +42,15 @@ pub enum CloseCode {
     Busy = 8,
     /// The two nodes are configured with different cluster names.
     OtherCluster = 9,
+    /// The peer has not answered on this link.
+    Silent = 10,
 }
 
 impl CloseCode {
     /// Decodes a close code. Returns `None` for a code that this version doesn't know.
     fn from_wire(code: VarInt) -> Option<CloseCode> {
         use CloseCode::*;
-        [Shutdown, Version, Refused, Duplicate, WrongNode, Itself, Protocol, Role, Busy, OtherCluster]
+        [Shutdown, Version, Refused, Duplicate, WrongNode, Itself, Protocol, Role, Busy, OtherCluster, Silent]
             .into_iter()
             .find(|known| *known as u64 == code.into_inner())
     }

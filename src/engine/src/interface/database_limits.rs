@@ -5,7 +5,7 @@
 //! lost.
 
 use crate::context::NodeView;
-use crate::message::{DatabaseLoad, Load, Message};
+use crate::message::{DatabaseLoad, Load};
 use crate::node::SharedView;
 use crate::peers::Peers;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
@@ -19,11 +19,9 @@ pub(crate) struct PrimaryDatabase {
     pub together: Option<(PartitionId, u64)>,
 }
 
-/// The reported sizes and the size warnings of the databases that this node is the primary of.
+/// The size warnings of the databases that this node is the primary of.
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
-    /// The sizes last reported to the other nodes.
-    pub(super) reported: Vec<DatabaseLoad>,
     /// The databases for which a size warning has been logged.
     warned: SmallVec<[MapId; 2]>,
     /// When the databases are measured next.
@@ -59,14 +57,7 @@ impl Databases {
         if outgrown != view.outgrown {
             view.edit().outgrown = outgrown;
         }
-        let loads: Vec<DatabaseLoad> = led.into_iter().map(|led| led.load).collect();
-        if !loads.is_empty() || !self.reported.is_empty() {
-            let linked = peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
-            for node in linked.collect::<SmallVec<[NodeId; 16]>>() {
-                peers.send_control(node, &Message::Databases(loads.clone()));
-            }
-        }
-        self.reported = loads;
+        peers.set_own_databases(led.into_iter().map(|led| led.load).collect());
     }
 
     /// Warns an operator once before a database outgrows its node.

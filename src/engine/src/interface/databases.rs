@@ -140,7 +140,7 @@ impl<'a> EngineView<'a> {
     /// The sizes of the databases that this node is the primary of. For database 0, only the partitions that this node
     /// is the primary of are counted.
     pub fn own_databases(&self) -> &'a [DatabaseLoad] {
-        &self.databases.reported
+        self.node.peers.own_databases()
     }
 
     /// The sizes of all databases that have keys, as last reported by their primaries. A database that is stored in a

@@ -14,9 +14,11 @@ use super::Engine;
 use crate::message::{Load, Message, Offer};
 use crate::partition::Partition;
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::table::Assignment;
 use ringdove_store::{Coldness, EvictionPolicy};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// How long an offer counts after it has arrived. Offers are repeated with every slow tick.
 const OFFER_VALID_US: u64 = 1_000_000;
@@ -144,7 +146,7 @@ impl Engine {
             && view.table.settings.replicas > 1
     }
 
-    /// Tells all members how cold this node's next victims are for each node that is nearly full.
+    /// Tells the other primaries with replicas on a node that is nearly full how cold this node's next victims are.
     fn send_offers(&mut self) {
         let (me, now_us) = (self.node.view.me, self.node.view.now.mono_us);
         self.offers.received.retain(|_, (until_us, _)| now_us < *until_us);
@@ -180,10 +182,13 @@ impl Engine {
             }
         }
         if !offers.is_empty() {
+            let is_concerned = |held: &&Arc<Assignment>| {
+                held.ack_set().any(|node| offers.binary_search_by_key(&node, |offer| offer.node).is_ok())
+            };
+            let primaries: BTreeSet<NodeId> =
+                table.partitions.iter().filter(is_concerned).map(|held| held.primary).collect();
             let message = Message::Offers { policy: self.node.view.config.eviction as u8, offers };
-            for member in table.live_members().filter(|member| member.node != me) {
-                self.node.peers.send_control(member.node, &message);
-            }
+            primaries.into_iter().for_each(|primary| self.node.peers.send_control(primary, &message));
         }
     }
 
@@ -205,7 +210,7 @@ impl Engine {
             return;
         }
         if node == me {
-            self.node.peers.send_heartbeats_now();
+            self.node.report_load_to_primaries();
         }
         let has_waited = |need: &Need| now_us >= need.since_us + FIRST_OFFERS_US;
         if self.exchanges_offers() && !self.offers.needs.get(&node).is_some_and(has_waited) {

@@ -2,7 +2,7 @@
 //! handled one at a time. Each batch of records gets one acknowledgement.
 
 use super::Engine;
-use crate::message::{self, Message};
+use crate::message::{self, DirectoryMessage, Message};
 use crate::peers::Received;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ impl Engine {
     /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation (cluster identity),
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
-        self.input(now, |engine| engine.take_frame(now, from, frame));
+        self.routine_input(now, |engine| engine.take_frame(now, from, frame));
     }
 
     /// Handles the arrival of a part of a frame. Drivers call this at most every
@@ -65,6 +65,9 @@ impl Engine {
             }
         }
         if let Some(batch) = batch {
+            if batch.has_records {
+                self.schedule.stir(now);
+            }
             self.node.peers.grant(from, now.mono_us, batch);
         }
     }
@@ -152,6 +155,9 @@ impl Engine {
                 self.message(from, message)
             }
             other => {
+                if !is_routine(&other) {
+                    self.schedule.stir(self.node.view.now);
+                }
                 self.message(from, other);
                 // A table or an order may have undone a script, which the next operation of this frame must not overtake.
                 self.collect();
@@ -187,4 +193,21 @@ fn decode_ahead<'a>(
         }
     }
     Ok(())
+}
+
+/// Whether idle nodes exchange this message. Such a message starts no timer.
+fn is_routine(message: &Message<'_>) -> bool {
+    matches!(
+        message,
+        Message::AttestationPull { .. }
+            | Message::Attestation(_)
+            | Message::TopicsPull { .. }
+            | Message::Topics(_)
+            | Message::TimePull { .. }
+            | Message::Time { .. }
+            | Message::Databases(_)
+            | Message::Digest { .. }
+            | Message::Offers { .. }
+            | Message::Store(DirectoryMessage::Reached(_))
+    )
 }

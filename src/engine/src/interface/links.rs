@@ -60,10 +60,12 @@ impl Engine {
 
     /// Handles a gossip datagram.
     pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
-        self.input(now, |engine| {
+        self.routine_input(now, |engine| {
             engine.node.peers.heard(from, now.mono_us);
             engine.node.membership.datagram(now, from, bytes);
-            engine.node.drain_membership();
+            if engine.node.drain_membership() {
+                engine.schedule.stir(now);
+            }
         });
     }
 

@@ -63,9 +63,11 @@ impl Engine {
             Message::Publish { number, sharded, channel, payload } => {
                 self.node.handle_publish(from, number, &Publication { sharded, channel, payload });
             }
-            Message::TopicsPull { asked_us, version, has_gap } => {
-                self.node.handle_topics_pull(from, asked_us, version, has_gap)
+            Message::TopicsPull { asked_us, version, has_gap, shared_with } => {
+                self.node.handle_topics_pull(from, asked_us, version, has_gap, shared_with)
             }
+            Message::AttestationPull { asked_us } => self.node.attest(from, asked_us),
+            Message::Attestation(attestation) => self.node.handle_attestation(from, &attestation),
             Message::Topics(update) => self.node.handle_topics(from, &update),
             Message::TopicsNoted(version) => self.node.handle_topics_noted(from, version),
             Message::Events { number, missed, events } => {

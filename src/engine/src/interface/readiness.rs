@@ -71,7 +71,7 @@ impl EngineView<'_> {
     /// Whether a member answers, and is not about to leave.
     fn stays(&self, node: NodeId) -> bool {
         let is_up = self.table().members.get(&node).is_some_and(|member| member.status == MemberStatus::Up);
-        is_up && self.node.answers(node)
+        is_up && self.node.is_responsive(node)
     }
 
     /// Explains why the voters would have no majority without one more of them, if the cluster needs a majority.

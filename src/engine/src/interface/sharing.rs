@@ -126,7 +126,9 @@ impl Engine {
             self.lanes.lane(id);
         }
         let time = self.node.clock.time.reader();
-        self.lanes.release(|id, lane| lane.gate = Gate { time, has_parked: with_parked.contains(id) });
+        let is_idle: bool = self.schedule.is_idle;
+        self.lanes
+            .release(|id, lane| lane.gate = Gate { time, is_idle, has_parked: with_parked.contains(id) });
     }
 
     /// Returns a new summary if the last one is outdated. The driver must publish it before it releases the engine's

@@ -1,4 +1,7 @@
 //! The tick, which runs the timers, and the slow tick, which does periodic work a few times per second.
+//!
+//! An *idle* node ticks only when its heartbeats are due. Every input ends the idleness, except for the routine traffic
+//! between idle nodes.
 
 use super::Engine;
 use crate::lane::Survey;
@@ -9,8 +12,8 @@ use ringdove_core::time::Now;
 const TICK_US: u64 = 20_000;
 /// The minimum time between two slow ticks.
 const SLOW_TICK_US: u64 = 100_000;
-/// The time between two ticks of a node that is alone and idle.
-const IDLE_TICK_US: u64 = 250_000;
+/// A node is not idle for this long after an input that was no routine.
+const STIRRED_US: u64 = 1_000_000;
 /// The offset between the cluster's time and the wall clock is journaled again once it has changed by this many
 /// milliseconds.
 const TIME_MS_MIN: u64 = 100;
@@ -20,26 +23,51 @@ const TIME_MS_MIN: u64 = 100;
 pub(super) struct TickSchedule {
     last_tick_us: u64,
     last_slow_us: u64,
-    /// Whether the node has no work that is due before the next slow tick.
-    is_idle: bool,
+    /// Whether the node has no work that is due before its next heartbeats.
+    pub(super) is_idle: bool,
+    /// When the last input arrived that was no routine.
+    stirred_us: u64,
+}
+
+impl TickSchedule {
+    /// Ends the idleness, because an input may have started timers.
+    #[inline(always)]
+    pub(super) fn stir(&mut self, now: Now) {
+        (self.is_idle, self.stirred_us) = (false, now.mono_us);
+    }
 }
 
 impl Engine {
-    /// The time at which [`Engine::tick`] must be called next, at the latest.
+    /// The time at which [`Engine::tick`] must be called next, at the latest. Other inputs can bring this
+    /// time forward.
+    #[inline]
     pub fn next_wake_us(&self) -> u64 {
-        self.schedule.last_tick_us + if self.schedule.is_idle { IDLE_TICK_US } else { TICK_US }
+        self.schedule.last_tick_us
+            + if self.schedule.is_idle { self.config().peers.heartbeat_us } else { TICK_US }
+    }
+
+    /// Ends the idleness if a client has started timers, which it can do without an input.
+    #[inline]
+    pub(super) fn notice_requests(&mut self, now: Now) {
+        if self.schedule.is_idle
+            && !(self.node.has_no_requests() && self.lanes.active_lanes().all(|lane| lane.is_idle()))
+        {
+            self.schedule.stir(now);
+        }
     }
 
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
         self.schedule.last_tick_us = now.mono_us;
-        self.input(now, |engine| {
+        self.routine_input(now, |engine| {
             let node = &mut engine.node;
             // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
             node.view.mark_changed();
             node.process.record_tick(now);
             node.membership.tick(now);
-            node.drain_membership();
+            if node.drain_membership() {
+                engine.schedule.stir(now);
+            }
             node.peers.expire_batches(now.mono_us);
             engine.tick_installing();
             engine.tick_seals();
@@ -49,7 +77,7 @@ impl Engine {
             node.tick_parked();
             node.catalog.tick(&node.view, &mut node.peers, &mut node.queues);
             node.tick_surveys();
-            node.pubsub.sharing.tick(&mut node.view, &mut node.peers, &mut node.queues);
+
             node.tick_clients();
             if node.voting.is_leader() {
                 if node.controller.awaits_answers() {
@@ -63,6 +91,10 @@ impl Engine {
             }
             engine.update_lanes();
             engine.lanes.tick_expiry(&engine.node.view);
+            let horizon_us: u64 = engine.next_wake_us() - TICK_US / 2;
+            engine.node.peers.schedule_heartbeats(now.mono_us, horizon_us);
+            engine.node.send_heartbeats();
+            engine.node.tick_topics();
         });
     }
 
@@ -71,6 +103,7 @@ impl Engine {
         node.view.update_majority(&node.peers);
         node.quorum.log_majority_change(&node.view, &node.peers);
         node.tick_quorum(now);
+        node.update_paces();
         node.tick_recovery(now);
         node.tick_joining(now);
         if !self.lanes.has_busy()
@@ -137,7 +170,10 @@ impl Engine {
         }
         let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
-        self.schedule.is_idle = !all.wants_tick && self.node.is_alone_and_idle();
+        let now_us: u64 = self.node.view.now.mono_us;
+        self.schedule.is_idle = !all.wants_tick
+            && now_us >= self.schedule.stirred_us + STIRRED_US
+            && self.node.is_idle(now_us + self.config().peers.heartbeat_us);
         let stats = self.view().stats();
         self.node.update_load(&all, used, &stats);
     }

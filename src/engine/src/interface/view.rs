@@ -1,6 +1,5 @@
 //! Read-only queries of the engine's state, for drivers, status pages and the simulator.
 
-use super::database_limits::Databases;
 use super::journal_state::JournalState;
 use super::tables::Installation;
 use crate::config::EngineConfig;
@@ -35,7 +34,6 @@ pub struct EngineView<'a> {
     pub(super) lanes: &'a Lanes,
     pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
-    pub(super) databases: &'a Databases,
 }
 
 impl<'a> EngineView<'a> {
@@ -118,6 +116,15 @@ impl<'a> EngineView<'a> {
     /// The load that this node last reported.
     pub fn load(&self) -> &'a Load {
         self.node.load()
+    }
+
+    /// For how long a node has been running, as far as this node knows. A resting peer reports no new uptime.
+    pub fn uptime_s_of(&self, node: NodeId) -> u64 {
+        let Some(peer) = self.peers().get(node) else {
+            return if node == self.me() { self.load().uptime_s } else { 0 };
+        };
+        let since = |began_us: u64| self.node.view.now.mono_us.saturating_sub(began_us) / 1_000_000;
+        peer.began_by_us.filter(|_| peer.linked).map_or(0, since).max(peer.load.uptime_s)
     }
     /// The load that this node would report now. Other nodes receive the load with the next heartbeat.
     pub fn current_load(&self) -> Load {

@@ -20,6 +20,8 @@ pub(crate) struct Gate {
     pub(crate) time: TimeReader,
     /// Whether operations for this lane are parked. Later operations must not overtake them.
     pub(crate) has_parked: bool,
+    /// Whether the engine ticks rarely. It has to learn of a blocking operation then, to end the wait in time.
+    pub(crate) is_idle: bool,
 }
 
 impl Lane {
@@ -38,7 +40,7 @@ impl Lane {
         let (view, wait_us) = (&mut self.state.view, op.wait_us());
         if (self.gate.has_parked && !view.config.mutation.is(Mutant::LaneOvertakesParked))
             || view.needs_exact_memory(op)
-            || (wait_us > 0 && view.table.level < Level::BLOCKING)
+            || (wait_us > 0 && (self.gate.is_idle || view.table.level < Level::BLOCKING))
         {
             return None;
         }

@@ -14,6 +14,8 @@ const PROBE_RTT_US: u64 = 200_000;
 const INDIRECT_PROBES: usize = 3;
 /// The time that a suspect has to refute a suspicion, in a cluster of up to ten members.
 const SUSPECT_US: u64 = 1_500_000;
+/// The additional time for each tenfold growth beyond ten members. A rumour needs two or three further rounds each way.
+const SUSPECT_GROWTH_US: u64 = 500_000;
 /// The interval between gossip rounds, which pass on membership updates.
 pub(super) const GOSSIP_PERIOD_US: u64 = 100_000;
 /// The number of members that receive updates in each gossip round.
@@ -59,14 +61,16 @@ impl Default for MembershipConfig {
     }
 }
 
-/// The time in microseconds that a suspect has to refute a suspicion, in a cluster of `members` nodes: `SUSPECT_US ×
-/// max(1, log₁₀ members)`. The logarithm is interpolated linearly between powers of ten, so that every machine computes
+/// The time in microseconds that a suspect has to refute a suspicion, in a cluster of `members` nodes. It grows with the
+/// logarithm of that number. The logarithm is interpolated linearly between powers of ten, so that every machine computes
 /// the same result.
 pub(super) fn suspect_us(members: usize) -> u64 {
     let members = members.max(10) as u64;
     let decades = members.ilog10();
     let floor = 10u64.pow(decades);
-    SUSPECT_US * u64::from(decades) + SUSPECT_US * (members - floor) / (9 * floor)
+    SUSPECT_US
+        + SUSPECT_GROWTH_US * u64::from(decades - 1)
+        + SUSPECT_GROWTH_US * (members - floor) / (9 * floor)
 }
 
 impl MembershipConfig {
@@ -105,9 +109,9 @@ mod tests {
     fn suspicion_grows_with_the_logarithm_of_the_cluster() {
         assert_eq!(suspect_us(0), 1_500_000);
         assert_eq!(suspect_us(10), 1_500_000);
-        assert_eq!(suspect_us(55), 2_250_000);
-        assert_eq!(suspect_us(100), 3_000_000);
-        assert_eq!(suspect_us(1_000), 4_500_000);
+        assert_eq!(suspect_us(55), 1_750_000);
+        assert_eq!(suspect_us(100), 2_000_000);
+        assert_eq!(suspect_us(1_000), 2_500_000);
     }
 
     #[test]

@@ -313,6 +313,11 @@ impl Membership {
         self.roster.active().map(|entry| (entry.id.node, entry.state))
     }
 
+    /// The members that this node has itself found suspect, and may declare down.
+    pub fn suspects(&self) -> impl Iterator<Item = NodeId> {
+        self.suspicions.keys().copied()
+    }
+
     /// True if `node` is a member that is not down. This node counts as alive until it leaves.
     pub fn is_alive(&self, node: NodeId) -> bool {
         if node == self.identity().node {

@@ -66,9 +66,14 @@ impl Message<'_> {
             Message::Store(DirectoryMessage::Descends(ancestry)) => ancestry.is_bounded(),
             Message::Store(DirectoryMessage::Witnessed(peer_ancestry)) => peer_ancestry.ancestry.is_bounded(),
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
-            Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
-                all_in_range(&[*asked_us])
+            Message::Attestation(attestation) => {
+                attestation.reports.len() <= MEMBER_COUNT_MAX
+                    && all_in_range(&[attestation.asked_us, attestation.majority_us, attestation.latest.0])
+                    && attestation.agreed <= attestation.latest
             }
+            Message::AttestationPull { asked_us }
+            | Message::TimePull { asked_us }
+            | Message::ProposeIncarnation { asked_us, .. } => all_in_range(&[*asked_us]),
             Message::Time { asked_us, wall_ms, .. } => {
                 all_in_range(&[*asked_us]) && *wall_ms <= Version::MAX.wall_ms()
             }

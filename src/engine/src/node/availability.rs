@@ -11,16 +11,18 @@ pub(super) fn linked_peers(peers: &Peers) -> Vec<NodeId> {
 }
 
 impl Node {
-    /// Whether every member is up and answers.
+    /// Whether every live member answers, and no partition has a member that is down as its primary.
     pub(crate) fn reaches_all(&self) -> bool {
-        let (me, now_us, peers) = (self.view.me, self.view.now.mono_us, &self.peers);
+        let (me, now_us, table) = (self.view.me, self.view.now.mono_us, &self.view.table);
+        let is_reached = |node: NodeId| match self.peers.get(node) {
+            _ if node == me => true,
+            Some(peer) if peer.linked && now_us < self.peers.lease_until_us(node) => true,
+            _ => !self.contact.needs_lease_of(node) && self.is_vouched_for(node),
+        };
         self.view.sees_majority()
-            && self.view.table.members.values().all(|member| {
-                member.node == me
-                    || (member.status != MemberStatus::Down
-                        && peers.linked(member.node)
-                        && now_us < peers.lease_until_us(member.node))
-            })
+            && table.live_members().all(|member| is_reached(member.node))
+            && (table.members.values().all(|member| member.status != MemberStatus::Down)
+                || table.partitions.iter().all(|held| table.is_live(held.primary)))
     }
 
     /// Whether operations can be sent to `node`, either over a direct link or through a relay. Relaying counts as

@@ -85,10 +85,12 @@ struct InFlight {
     repeat_at_us: u64,
 }
 
-/// The latest table version that this node has, or that a member has announced.
+/// The latest table version that this node has, or that a member has announced to this node or to the Raft leader.
 pub(crate) fn latest_version(view: &NodeView, peers: &Peers) -> TableVersion {
     let members = peers.iter().filter(|(node, _)| view.table.members.contains_key(node));
-    members.map(|(_, peer)| peer.table_version).fold(view.table.version, TableVersion::max)
+    members
+        .map(|(_, peer)| peer.table_version)
+        .fold(view.table.version.max(peers.attested.latest), TableVersion::max)
 }
 
 /// Whether this node is in a cluster, and knows of no later table than its own.

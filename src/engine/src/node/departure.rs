@@ -169,7 +169,7 @@ impl Node {
 
     /// Records whether the cluster has other members. On the Raft leader, also tells the controller whether to expect a
     /// node that can take over the data of leaving members.
-    fn track_successors(&mut self, now: Now) {
+    pub(super) fn track_successors(&mut self, now: Now) {
         let Node { view, peers, departure, .. } = self;
         let table = &view.table;
         if table.members.len() > 1 {

@@ -472,7 +472,8 @@ impl Node {
             true => table.stores.voters.contains(&voter),
             false => table.member_of(voter).is_some(),
         };
-        let present = self.directories.others.iter().filter(|&(&node, _)| node == to || self.answers(node));
+        let present =
+            self.directories.others.iter().filter(|&(&node, _)| node == to || self.is_responsive(node));
         let present: BTreeSet<VoterId> = present.filter_map(|(_, other)| Some(other.store?.voter)).collect();
         let is_absent = |peer_ancestry: &&PeerAncestry| {
             is_listed(peer_ancestry.ancestry.voter()) && !present.contains(&peer_ancestry.ancestry.voter())

@@ -44,10 +44,10 @@ impl Node {
         let is_same = |node: &NodeId| table.voter_of(*node) == table.voter_of(member);
         let processes: Vec<NodeId> = table.members.keys().copied().filter(is_same).collect();
         for &node in &processes {
-            if self.answers(node) || self.directories.holder_of(&self.peers, node).is_some() {
+            if self.is_responsive(node) || self.directories.holder_of(&self.peers, node).is_some() {
                 return Err(ForgetError::Live);
             }
-            check_removal(&table, node, |node| self.answers(node))?;
+            check_removal(&table, node, |node| self.is_responsive(node))?;
         }
         let leader = self.peers.leader.filter(|_| self.can_commit()).ok_or(ForgetError::TooEarly)?;
         if leader != me && self.peers.level(leader) < Level::FORGET {

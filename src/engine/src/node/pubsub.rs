@@ -3,10 +3,11 @@
 
 mod sharing;
 
+use super::contact::Contact;
 use super::queues::WorkQueues;
 use super::surveys::{Purpose, SILENCE_US};
 use super::{Node, Output};
-use crate::message::{Message, TopicsUpdate};
+use crate::message::{MembersDigest, Message, TopicsUpdate};
 use crate::peers::{Arrival, Peer};
 use crate::stats::Stats;
 use ringdove_commands::op::{Submitted, append_error};
@@ -19,7 +20,7 @@ use ringdove_core::pubsub::{
     Delivery, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, TopicsVersion,
 };
 use ringdove_core::time::Now;
-use sharing::TopicSharing;
+use sharing::{Leasing, TopicSharing};
 
 const LINK_FULL: &str = "TRYAGAIN Too much data is queued for another node; retry in 100 ms";
 
@@ -96,6 +97,16 @@ impl PubSub {
     }
 }
 
+fn leasing(contact: &Contact, is_leader: bool, is_attested: bool) -> Leasing<'_> {
+    let (members, digest) = contact.members();
+    match contact.is_large() {
+        true if is_leader => Leasing::Shares(members, digest),
+        true => Leasing::Shared(is_attested),
+        false if contact.is_outsider() => Leasing::None,
+        false => Leasing::Direct,
+    }
+}
+
 impl Node {
     /// Passes the changes of the subscriptions to the lanes and to the other nodes.
     #[inline]
@@ -113,6 +124,18 @@ impl Node {
             && self.pubsub.sharing.await_holders(request_id, self.view.now.mono_us)
     }
 
+    /// Renews the lease on the topics of `node`, which is being sent a heartbeat.
+    pub(super) fn renew_topics_of(&mut self, node: NodeId) {
+        let leasing = leasing(&self.contact, self.voting.is_leader(), self.is_attested());
+        self.pubsub.sharing.renew(&self.view, &mut self.peers, node, leasing);
+    }
+
+    /// Runs the timers of the exchange of topics.
+    pub(crate) fn tick_topics(&mut self) {
+        let leasing = leasing(&self.contact, self.voting.is_leader(), self.is_attested());
+        self.pubsub.sharing.tick(&mut self.view, &mut self.peers, &mut self.queues, leasing);
+    }
+
     /// Handles a node's request for a lease on its copy of this node's topics.
     pub(crate) fn handle_topics_pull(
         &mut self,
@@ -120,11 +143,23 @@ impl Node {
         asked_us: u64,
         held: TopicsVersion,
         has_gap: bool,
+        shared_with: Option<MembersDigest>,
     ) {
         self.share_topics();
         let PubSub { registry, sharing, .. } = &mut self.pubsub;
         let before_gap: Option<TopicsVersion> = has_gap.then_some(held);
-        sharing.grant(registry, &mut self.peers, self.view.now.mono_us, from, asked_us, before_gap);
+        let (me, (members, digest)) = (self.view.me, self.contact.members());
+        let is_recorded: bool = !self.view.config.mutation.is(Mutant::ShareLeaseUnrecorded);
+        let sharers = (shared_with == Some(digest))
+            .then(|| members.iter().copied().filter(|&node| node != me && is_recorded));
+        sharing.grant(
+            registry,
+            &mut self.peers,
+            self.view.now.mono_us,
+            (from, asked_us),
+            before_gap,
+            sharers,
+        );
         self.handle_topics_noted(from, held);
     }
 
@@ -163,10 +198,11 @@ impl Node {
         }
         // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but too
         // slowly.
-        let is_slow =
-            |peer: &Peer| peer.linked && now.mono_us < peer.heard_us + SILENCE_US && !peer.has_capacity();
+        let is_slow = |(node, peer): (NodeId, &Peer)| {
+            !peer.has_capacity() && peer.linked && !self.peers.is_silent(node, now.mono_us, SILENCE_US)
+        };
         if self.surveys.len() + self.pending_operations() >= self.view.config.waiting_max
-            || self.peers.iter().any(|(_, peer)| is_slow(peer))
+            || self.peers.iter().any(is_slow)
         {
             // No subscriber has received the message, so the publisher may send it again.
             append_error(out, LINK_FULL);
@@ -193,6 +229,7 @@ impl Node {
     ) -> Submitted {
         let &Publication { sharded, channel, payload } = publication;
         self.stats.published += 1;
+        self.pubsub.sharing.published_us = Some(self.view.now.mono_us);
         let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
         self.count_at_nodes(
             (Purpose::Publish(publisher), receivers),

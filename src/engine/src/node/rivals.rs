@@ -184,7 +184,9 @@ impl Node {
             && self.view.now.mono_us >= since_us + after_us;
         // A link outlives its process, at whose address a member of this cluster may answer by now.
         let is_replaced = |address: SocketAddr| {
-            table.live_members().any(|it| it.quic == address && it.node != node && self.answers(it.node))
+            table
+                .live_members()
+                .any(|it| it.quic == address && it.node != node && self.is_responsive(it.node))
         };
         let address = peer.quic.filter(|&address| is_rival && !is_replaced(address))?;
         let is_seed = self.rivals.seed_nodes.contains(&node) && !is_related(table, cluster);

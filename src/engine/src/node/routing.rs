@@ -151,12 +151,13 @@ impl Node {
         reply_to: ReplyTo,
         deadline_us: u64,
     ) -> Option<WaitReason> {
-        let Node { view, peers, .. } = self;
+        let Node { view, peers, .. } = &*self;
         let assignment = view.table.assignment(op.partition()).filter(|owned| owned.epoch > Epoch(0));
         let Some(&Assignment { primary, .. }) = assignment else { return Some(WaitReason::NoPrimary) };
         // Don't relay to a primary that may just have died, because the outcome would be in doubt. It is better for the
         // client to wait for the next primary.
-        let answers = view.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US;
+        let answers = view.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US
+            || self.is_vouched_for(primary);
         if !peers.linked(primary) || !answers || !view.table.is_live(primary) {
             return Some(WaitReason::NoPrimary);
         }

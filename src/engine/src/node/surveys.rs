@@ -9,7 +9,7 @@ pub use findings::{Durability, Finding, Inquiry, InquiryId};
 
 use super::{Node, Output};
 use crate::message::{Interest, Message};
-use crate::peers::Peer;
+
 use ringdove_commands::op::Submitted;
 use ringdove_core::clients::{ConnectionId, Query, Question, Tally, TrackingOptions};
 use ringdove_core::ids::{Level, NodeId};
@@ -21,8 +21,8 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A member that has been silent for this long is still asked, but its answer is not awaited. Healthy members send
-/// something three times a second.
+/// A member that has been silent for this long is still asked, but its answer is not awaited. The members that a
+/// survey awaits get regular heartbeats.
 pub(super) const SILENCE_US: u64 = 1_000_000;
 /// The usual timeout. An answer may have been lost, and clients shouldn't have to wait for the full operation timeout.
 const TIMEOUT_US: u64 = 2_000_000;
@@ -85,6 +85,11 @@ impl Surveys {
         self.0.len()
     }
 
+    /// The nodes whose answers are awaited.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.0.values().flat_map(|survey| survey.awaited.iter().copied())
+    }
+
     /// The feeds that the connections with a question are about to need.
     pub(super) fn interest(&self) -> Interest {
         let mut interest = Interest::default();
@@ -126,7 +131,7 @@ impl Node {
             // is only awaited if it is known to have some.
             if is_asked
                 && (expected.is_some() || view.table.members.contains_key(&node))
-                && self.awaits(peer, &purpose)
+                && self.awaits(node, &purpose)
             {
                 awaited.push(node);
             } else {
@@ -150,10 +155,11 @@ impl Node {
         (survey, asked)
     }
 
-    fn awaits(&self, peer: &Peer, purpose: &Purpose) -> bool {
+    fn awaits(&self, node: NodeId, purpose: &Purpose) -> bool {
         // A slow disk can keep a node silent while it syncs.
         let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
-        peer.linked && (is_patient || self.view.now.mono_us < peer.heard_us + SILENCE_US)
+        self.peers.linked(node)
+            && (is_patient || !self.peers.is_silent(node, self.view.now.mono_us, SILENCE_US))
     }
 
     /// Sends a message that nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
@@ -241,8 +247,7 @@ impl Node {
         let (mut surveys, now_us) = (std::mem::take(&mut self.surveys), self.view.now.mono_us);
         let may_answer = |node: NodeId, purpose: &Purpose| {
             node == self.view.me
-                || (self.view.table.members.contains_key(&node)
-                    && self.peers.get(node).is_some_and(|peer| self.awaits(peer, purpose)))
+                || (self.view.table.members.contains_key(&node) && self.awaits(node, purpose))
         };
         let ended = surveys.0.extract_if(.., |_, survey| {
             let before: usize = survey.awaited.len();

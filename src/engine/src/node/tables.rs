@@ -310,6 +310,7 @@ impl Node {
         } else if before.members != table.members || before.stores != table.stores {
             self.voting.map_voters(&self.view, &mut self.controller, now);
         }
+        self.follow_table();
         let live = |table: &Table| table.live_members().map(|member| member.node).collect::<Vec<_>>();
         live(before) != live(&table)
     }

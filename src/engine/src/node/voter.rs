@@ -225,11 +225,14 @@ impl Node {
             tracing::info!(term, "elected Raft leader");
             self.voting.become_leader();
             let table = self.view.table.clone();
+            // The controller removes leaving members at once unless it expects successors.
+            self.track_successors(now);
             self.controller.lead(now, table.clone());
             for node in linked_peers(&self.peers) {
                 self.controller.link(now, node, true);
             }
             self.push_table(None, &table);
+            self.update_paces();
         } else if !leading && self.voting.is_leader() {
             tracing::info!(term, "no longer Raft leader");
             self.voting.step_down(&mut self.controller);

@@ -49,6 +49,10 @@ impl Peers {
         if peer.linked {
             let is_probe: bool = batch.number != 0 && !has_records;
             message::append(&Message::Ack(ack), if is_probe { &mut peer.urgent } else { peer.prompt() });
+            peer.enlist(node, &mut self.pending);
+        }
+        if batch.number == 0 {
+            self.answer_in_kind(node, now_us);
         }
     }
 
@@ -61,9 +65,15 @@ impl Peers {
         for peer in self.peers.values_mut() {
             peer.lease_until_us = 0;
             peer.answered_us = peer.answered_us.min(answered_us);
-            peer.batch_sent_us = 0;
         }
+        self.attested.majority_until_us = 0;
+        self.send_heartbeats_now();
         self.note_all();
+    }
+
+    /// Whether the answer to a request of `asked_us` may extend a lease.
+    pub fn trusts(&self, asked_us: u64) -> bool {
+        asked_us >= self.trusted_from_us
     }
 
     /// Invalidates the read lease that this node holds from `node`, even if it has not expired yet.

@@ -258,7 +258,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
                 bytes_max: load.bytes_max,
                 ops_per_s: rates.operations.get(&member.node).map_or(0.0, |&(_, rate)| rate),
                 clients: load.clients,
-                uptime_s: load.uptime_s,
+                uptime_s: engine.uptime_s_of(member.node),
                 rtt_us: peer.filter(|peer| peer.linked && peer.rtt_us > 0).map(|peer| peer.rtt_us),
                 replication_lag_records: lag(engine, member.node),
                 bytes_writable: engine.bytes_writable(load.bytes_max),

@@ -54,6 +54,8 @@ pub(super) struct Locked {
     pub(super) journal: Option<Journal>,
     /// Outputs of the driver, which the flusher carries out after the engine's.
     pub(super) deferred: Vec<Output>,
+    /// The time until which the ticker sleeps.
+    pub(super) tick_at_us: u64,
 }
 
 /// Why a thread takes the node lock. This determines what happens when the thread releases the lock.
@@ -87,6 +89,7 @@ struct Due<'a> {
     flush: bool,
     chunks: bool,
     scripts: bool,
+    tick: bool,
     saving: bool,
     jobs: Vec<Job>,
 }
@@ -103,8 +106,15 @@ impl NodeCore {
             Purpose::Read => locked.engine.view().cluster_now(reading),
             _ => locked.engine.clocks(reading),
         };
-        let due =
-            Due { core: self, flush: false, chunks: false, scripts: false, saving: false, jobs: Vec::new() };
+        let due = Due {
+            core: self,
+            flush: false,
+            chunks: false,
+            scripts: false,
+            tick: false,
+            saving: false,
+            jobs: Vec::new(),
+        };
         NodeGuard { locked, now, purpose, due }
     }
 }
@@ -133,11 +143,14 @@ impl NodeGuard<'_> {
         if self.locked.journal.is_some() {
             self.conclude_journal();
         }
-        let (Locked { engine, deferred, .. }, due) = (&mut *self.locked, &mut self.due);
+        let (Locked { engine, deferred, tick_at_us, .. }, due) = (&mut *self.locked, &mut self.due);
         // Reads, and writes that no other replica needs, leave nothing to flush.
         due.flush = self.purpose != Purpose::Upkeep && (engine.wants_flush() || !deferred.is_empty());
         due.chunks = engine.has_chunk_due(self.now);
         due.scripts = engine.has_script_due();
+        if engine.next_wake_us() < *tick_at_us {
+            (due.tick, *tick_at_us) = (true, 0);
+        }
         while let Some(job) = engine.take_job() {
             due.jobs.push(job);
         }
@@ -183,6 +196,7 @@ impl Drop for Due<'_> {
             (self.flush, &shared.flush.0),
             (self.chunks, &shared.chunks),
             (self.scripts, &shared.scripts),
+            (self.tick, &shared.tick),
             (self.saving, &shared.saving),
         ] {
             if is_due {

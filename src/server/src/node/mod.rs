@@ -121,6 +121,8 @@ struct Shared {
     /// Notified when a snapshot chunk is due to be sent.
     chunks: Wake,
     scripts: Wake,
+    /// Notified when an input has brought the next tick forward.
+    tick: Wake,
     sinks: Padded<Mutex<HashMap<u64, Arc<dyn ReplySink>>>>,
     next_sink: AtomicU64,
     log_orders: mpsc::UnboundedSender<LogOrder>,
@@ -187,6 +189,7 @@ impl NodeCore {
             flush: Padded::default(),
             chunks: Wake::default(),
             scripts: Wake::default(),
+            tick: Wake::default(),
             sinks: Padded::default(),
             next_sink: AtomicU64::new(ConnectionId::first_of(engine.me()).0),
             log_orders,
@@ -202,7 +205,7 @@ impl NodeCore {
             replay_progress: Mutex::default(),
             saving: Wake::default(),
             is_journal_settled: Padded::default(),
-            locked: Padded(Mutex::new(Locked { engine, journal: None, deferred: Vec::new() })),
+            locked: Padded(Mutex::new(Locked { engine, journal: None, deferred: Vec::new(), tick_at_us: 0 })),
         };
         (NodeCore(Arc::new(shared)), Orders { log, queries: asked })
     }
@@ -333,10 +336,21 @@ impl NodeCore {
     /// Ticks the engine whenever it is due, and frees memory in between.
     pub async fn run_ticker(self) {
         loop {
-            let wake_us = self.lock(Purpose::Read).locked.engine.next_wake_us();
+            let wake_us: u64 = {
+                let locked: &mut Locked = &mut self.lock(Purpose::Read).locked;
+                locked.tick_at_us = locked.engine.next_wake_us();
+                locked.tick_at_us
+            };
             let wait_us = || self.inspect(|_, now| wake_us.saturating_sub(now.mono_us));
-            reclamation::free_until(&self, self.mono_us() + wait_us()).await;
-            tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
+            let wait = async {
+                reclamation::free_until(&self, self.mono_us() + wait_us()).await;
+                tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
+            };
+            tokio::select! {
+                biased;
+                () = wait => {}
+                () = self.0.tick.notified() => continue,
+            }
             let has_hung_lane = self.with(|engine, now| {
                 self.sample_memory(engine.view().bytes_used());
                 engine.tick(now);

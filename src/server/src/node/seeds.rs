@@ -167,6 +167,9 @@ async fn dial_all(mesh: &Mesh, config: &NodeConfig, answered: &mut BTreeMap<Sock
     }
     addrs.sort();
     addrs.dedup();
+    // The mesh dials a few addresses at a time. In the same order, all nodes would dial the same node at once.
+    let first: usize = addrs.partition_point(|addr| *addr <= mesh.advertised_addr());
+    addrs.rotate_left(first);
     let (mut outdated, mut has_busy) = (None, false);
     let before = std::mem::take(answered);
     let dial = async |addr: SocketAddr| match before.get(&addr) {

@@ -37,8 +37,10 @@ pub(super) struct Link {
     pub(super) dialled_by_us: bool,
     /// Of the links to one peer, the one with the highest rank is used for sending.
     pub(super) rank: (bool, u64),
-    /// When anything was last received, on the boot-time clock.
-    pub(super) received_us: Cell<u64>,
+    /// When the link came up, on the boot-time clock.
+    pub(super) up_us: u64,
+    /// Whether `liveness` watches the link.
+    pub(super) is_awaited: Cell<bool>,
     outboxes: [Outbox; Class::ALL.len()],
     retiring: Cell<bool>,
     finishing: Cell<bool>,
@@ -46,7 +48,7 @@ pub(super) struct Link {
     writers: Cell<usize>,
     writer_finished: Notify,
     /// Whether the handler may still be called for this link.
-    is_up: Cell<bool>,
+    pub(super) is_up: Cell<bool>,
     /// UDP payload bytes (in, out) counted so far.
     counted: Cell<(u64, u64)>,
 }
@@ -61,13 +63,20 @@ struct Outbox {
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, hello: Hello, dialled_by_us: bool, rank: (bool, u64)) -> Link {
+    pub(super) fn new(
+        connection: Connection,
+        hello: Hello,
+        dialled_by_us: bool,
+        rank: (bool, u64),
+        up_us: u64,
+    ) -> Link {
         Link {
             connection,
             hello,
             dialled_by_us,
             rank,
-            received_us: Cell::new(0),
+            up_us,
+            is_awaited: Cell::new(false),
             outboxes: Default::default(),
             retiring: Cell::new(false),
             finishing: Cell::new(false),
@@ -133,7 +142,6 @@ pub(super) fn start(shared: &Rc<Shared>, link: &Rc<Link>) {
     let (shared, link) = (shared.clone(), link.clone());
     spawn_local(async move {
         let reason = DownReason::from(link.connection.closed().await);
-        link.is_up.set(false);
         link.outboxes.iter().for_each(|outbox| outbox.wake.notify());
         count_bytes(&shared, &link);
         shared.bring_down(&link, reason);
@@ -159,22 +167,8 @@ pub(super) fn retire(shared: &Rc<Shared>, link: Rc<Link>) {
     });
 }
 
-/// Periodically updates each link's byte counters and the time at which it last received data, until the mesh closes.
-pub(super) async fn watch(shared: Rc<Shared>) {
-    let mut ticks = tokio::time::interval(shared.config.keep_alive / 2);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while !shared.is_closed() {
-        ticks.tick().await;
-        for link in shared.links() {
-            if count_bytes(&shared, &link) {
-                link.received_us.set(shared.now_us());
-            }
-        }
-    }
-}
-
-/// Adds a link's traffic since the last call to the counters; returns whether anything came in.
-fn count_bytes(shared: &Shared, link: &Link) -> bool {
+/// Adds a link's traffic since the last call to the counters.
+pub(super) fn count_bytes(shared: &Shared, link: &Link) {
     let stats = link.connection.stats();
     let (bytes_in, bytes_out) = (stats.udp_rx.bytes, stats.udp_tx.bytes);
     let (counted_in, counted_out) = link.counted.replace((bytes_in, bytes_out));
@@ -182,7 +176,6 @@ fn count_bytes(shared: &Shared, link: &Link) -> bool {
         c.bytes_in += bytes_in.saturating_sub(counted_in);
         c.bytes_out += bytes_out.saturating_sub(counted_out);
     });
-    bytes_in > counted_in
 }
 
 /// Writes the queued frames of one traffic class to that class's stream. All waiting frames are written at once.
@@ -255,12 +248,12 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
                 break;
             }
         }
-        link.received_us.set(shared.now_us());
+
         if !decoder.is_at_boundary()
-            && link.received_us.get() >= report_due_us
+            && shared.now_us() >= report_due_us
             && let Some(handler) = shared.handler().filter(|_| link.is_up.get())
         {
-            report_due_us = link.received_us.get() + RECEIVING_REPORT_US;
+            report_due_us = shared.now_us() + RECEIVING_REPORT_US;
             handler.receiving(peer, class);
         }
         while !frames.is_empty()
@@ -283,7 +276,6 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
 
 async fn read_datagrams(shared: Rc<Shared>, link: Rc<Link>) {
     while let Ok(bytes) = link.connection.read_datagram().await {
-        link.received_us.set(shared.now_us());
         if link.is_up.get()
             && let Some(handler) = shared.handler()
         {
@@ -307,7 +299,7 @@ async fn serve_request(shared: Rc<Shared>, link: Rc<Link>, mut send: SendStream,
     let Some(handler) = shared.handler() else {
         return;
     };
-    link.received_us.set(shared.now_us());
+
     let answer = handler.request(link.hello.node, body.into()).await;
     let (status, body) = match answer {
         Ok(body) if body.len() <= bound => (ANSWERED, body),

@@ -6,6 +6,7 @@ use super::accept;
 use super::admission::Admission;
 use super::counters::{Counters, MeshCounters};
 use super::link::{self, Link};
+use super::liveness::{self, Awaited};
 use super::maintain::{self, Maintained};
 use super::refusals::{RefusalKind, Refusals};
 use crate::clock::Clock;
@@ -26,6 +27,15 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// The timeouts of QUIC itself. The keep-alives keep the entries of firewalls, and end the links to forgotten nodes.
+const TIMEOUTS: Timeouts =
+    Timeouts { idle_timeout: Duration::from_secs(90), keep_alive: Duration::from_secs(60) };
+/// The number of handshakes that this node begins at once, so that many nodes which start together stay responsive.
+const DIALS_MAX: usize = 4;
+/// A handshake stops counting towards [`DIALS_MAX`] after this time, because its address may never answer.
+const DIAL_TURN: Duration = Duration::from_millis(500);
 
 /// A future that stays on this thread.
 pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -46,12 +56,10 @@ pub struct MeshConfig {
     /// The name of the cluster, at most 64 bytes. Nodes with different cluster names refuse to connect to each other.
     /// An empty name matches any name.
     pub cluster: String,
-    /// The clock that [`Mesh::last_received_us`] reads.
+    /// The clock of the node.
     pub clock: Clock,
-    /// A link on which nothing is received for this long is lost.
-    pub idle_timeout: Duration,
-    /// The interval of keep-alives on a silent link.
-    pub keep_alive: Duration,
+    /// A link is lost if nothing is received on it for this long, although something was sent.
+    pub silence_max: Duration,
     /// The timeout of dialling and of accepting a connection, hellos included.
     pub dial_timeout: Duration,
     /// The minimum and maximum delay before a lost peer is dialled again. The delay doubles with each failure.
@@ -81,9 +89,8 @@ impl MeshConfig {
             name: String::new(),
             cluster: String::new(),
             clock,
-            // Five keep-alive intervals, so that a one-second pause or a lossy network doesn't end a link.
-            idle_timeout: Duration::from_millis(2_500),
-            keep_alive: Duration::from_millis(500),
+            // A pause of one second or a lossy network must not end a link.
+            silence_max: Duration::from_millis(2_500),
             dial_timeout: Duration::from_secs(3),
             redial_delay: (Duration::from_millis(100), Duration::from_secs(3)),
             queue_bytes_max: [256 << 20, 256 << 20, 64 << 20, 256 << 20],
@@ -179,6 +186,8 @@ pub(super) struct Shared {
     pub(super) advertise: SocketAddr,
     pub(super) endpoint: Endpoint,
     dial_config: RefCell<quinn::ClientConfig>,
+    dials: Semaphore,
+    pub(super) awaited: RefCell<Vec<Awaited>>,
     incarnation: Cell<Incarnation>,
     /// `None` once closed.
     handler: RefCell<Option<Rc<dyn Links>>>,
@@ -205,8 +214,8 @@ impl Mesh {
         if config.cluster.len() > CLUSTER_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the cluster's name is too long"));
         }
-        let (server, dial) = both_sides(&config, &config.trust)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let (server, dial) =
+            both_sides(&config.trust).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
 
         let socket = transport::bind(config.listen)?;
         let bound = socket.local_addr()?;
@@ -225,6 +234,8 @@ impl Mesh {
             advertise,
             endpoint,
             dial_config: RefCell::new(dial),
+            dials: Semaphore::new(DIALS_MAX),
+            awaited: RefCell::default(),
             incarnation: Cell::new(Incarnation(0)),
             handler: RefCell::new(Some(handler)),
             peers: RefCell::default(),
@@ -237,7 +248,7 @@ impl Mesh {
             refusals: Refusals::default(),
         });
         tokio::task::spawn_local(accept::run(shared.clone()));
-        tokio::task::spawn_local(link::watch(shared.clone()));
+        tokio::task::spawn_local(liveness::watch(shared.clone()));
         Ok(Mesh(shared))
     }
 
@@ -278,7 +289,7 @@ impl Mesh {
     /// # Errors
     /// `trust` has a client's certificate. The previous configuration then stays in use.
     pub fn set_trust(&self, trust: &Trust) -> Result<(), TlsError> {
-        let (server, dial) = both_sides(&self.0.config, trust)?;
+        let (server, dial) = both_sides(trust)?;
         self.0.endpoint.set_server_config(Some(server));
         self.0.dial_config.replace(dial);
         Ok(())
@@ -291,10 +302,7 @@ impl Mesh {
             if shared.is_own(addr) {
                 return Err(DialError::Itself);
             }
-            match shared.peer_at(addr) {
-                Some(peer) => Ok(peer),
-                None => shared.dial(addr, None).await,
-            }
+            shared.dial(addr, None).await
         }
     }
 
@@ -336,6 +344,7 @@ impl Mesh {
         let Some(link) = self.0.current(peer) else {
             return false;
         };
+        self.0.await_answer(&link);
         let queued = link.enqueue(class, frame, self.0.config.queue_bytes_max[class.index()]);
         if !queued {
             self.0.counters.count(|c| c.frames_refused += 1);
@@ -346,7 +355,7 @@ impl Mesh {
     /// Sends a datagram. Returns false if there is no link, or the datagram exceeds [`Mesh::datagram_bytes_max`]. On a
     /// slow network, the oldest queued datagrams are dropped.
     pub fn send_datagram(&self, peer: NodeId, bytes: Bytes) -> bool {
-        let link = self.0.current(peer);
+        let link = self.0.current(peer).inspect(|link| self.0.await_answer(link));
         link.is_some_and(|link| link.connection.send_datagram(bytes).is_ok())
     }
 
@@ -366,7 +375,7 @@ impl Mesh {
         body: Bytes,
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + use<> {
-        let link = self.0.current(peer);
+        let link = self.0.current(peer).inspect(|link| self.0.await_answer(link));
         let bound = self.0.config.request_bytes_max;
         async move {
             if body.len() > bound {
@@ -383,23 +392,9 @@ impl Mesh {
         self.0.current(peer).map_or(0, |link| link.queued_bytes(class))
     }
 
-    /// When anything was last received from `peer`, on the boot-time clock in microseconds; `None` without a link.
-    /// Keep-alives count too, with an accuracy of half their interval.
-    pub fn last_received_us(&self, peer: NodeId) -> Option<u64> {
-        let peers = self.0.peers.borrow();
-        peers.get(&peer)?.iter().map(|link| link.received_us.get()).max()
-    }
-
     /// The estimated round-trip time to `peer`; `None` without a link.
     pub fn rtt(&self, peer: NodeId) -> Option<Duration> {
         Some(self.0.current(peer)?.connection.rtt())
-    }
-
-    /// Whether there is a link to `peer` on which something was received within three keep-alive intervals.
-    pub fn live(&self, peer: NodeId) -> bool {
-        let silence_max_us = 3 * self.0.config.keep_alive.as_micros() as u64;
-        let now_us = self.0.now_us();
-        self.last_received_us(peer).is_some_and(|at_us| now_us.saturating_sub(at_us) <= silence_max_us)
     }
 
     /// All peers with a link, in order.
@@ -419,6 +414,7 @@ impl Mesh {
 
     /// The counters.
     pub fn counters(&self) -> MeshCounters {
+        self.0.links().iter().for_each(|link| link::count_bytes(&self.0, link));
         self.0.counters.read()
     }
 
@@ -447,15 +443,11 @@ impl Mesh {
 }
 
 /// The configurations for accepting and for dialling connections.
-fn both_sides(
-    config: &MeshConfig,
-    trust: &Trust,
-) -> Result<(quinn::ServerConfig, quinn::ClientConfig), TlsError> {
-    let timeouts = Timeouts { idle_timeout: config.idle_timeout, keep_alive: config.keep_alive };
-    let dial = transport::client_config(trust.client_config(Role::Node)?, timeouts)?;
+fn both_sides(trust: &Trust) -> Result<(quinn::ServerConfig, quinn::ClientConfig), TlsError> {
+    let dial = transport::client_config(trust.client_config(Role::Node)?, TIMEOUTS)?;
     // QUIC uses the shorter idle timeout of the two sides. The accepting side has a long one, so that the dialling
-    // side decides: peers with the timeout above, clients with their own.
-    let accepted = Timeouts { idle_timeout: config.idle_timeout.max(SILENCE_MAX), ..timeouts };
+    // side decides, which may be a client or an earlier build. Only that side sends keep-alives.
+    let accepted = Timeouts { idle_timeout: SILENCE_MAX, keep_alive: SILENCE_MAX };
     Ok((transport::server_config(trust, accepted)?, dial))
 }
 
@@ -531,17 +523,63 @@ impl Shared {
         peers.iter().find(|(_, links)| at(links)).map(|(peer, _)| *peer)
     }
 
-    /// Dials, and brings the link up.
+    /// Returns the node at `addr`, which is dialled unless a link to it comes up first.
     pub(super) async fn dial(
         self: &Rc<Self>,
         addr: SocketAddr,
         expects: Option<NodeId>,
     ) -> Result<NodeId, DialError> {
+        let linked = || expects.map_or_else(|| self.peer_at(addr), |peer| self.current(peer).map(|_| peer));
+        if let Some(peer) = linked() {
+            return Ok(peer);
+        }
+        let turn = self.dials.acquire().await;
+        if let Some(peer) = linked() {
+            return Ok(peer);
+        }
+        let mut dialled = std::pin::pin!(self.dial_now(addr, expects));
+        match tokio::time::timeout(DIAL_TURN, &mut dialled).await {
+            Ok(result) => result,
+            Err(_) => {
+                drop(turn);
+                dialled.await
+            }
+        }
+    }
+
+    /// Opens a connection with the timeouts that suit the other node's build.
+    async fn open(&self, addr: SocketAddr, expects: Option<NodeId>) -> Result<Opened, DialError> {
+        let open = async |config: quinn::ClientConfig| {
+            let ours = Introduction { serial: self.next_serial(), ..self.introduction(expects) };
+            handshake::open(&self.endpoint, config, addr, &ours, self.config.dial_timeout).await
+        };
+        let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
+        let first: Opened = open(config.clone()).await?;
+        if Level(first.hello.protocol_max) >= Level::RESTING_LINKS {
+            return Ok(first);
+        }
+        // An earlier build notices a dead link only by the idle timeout, which the dialling side has to choose in advance.
+        let idle_timeout: Duration = self.config.silence_max;
+        config.transport_config(transport::transport_config(Timeouts {
+            idle_timeout,
+            keep_alive: idle_timeout / 5,
+        }));
+        handshake::close(
+            &first.connection,
+            CloseCode::Duplicate,
+            "dialling again with a shorter idle timeout",
+        );
+        open(config).await
+    }
+
+    /// Dials, and brings the link up.
+    async fn dial_now(
+        self: &Rc<Self>,
+        addr: SocketAddr,
+        expects: Option<NodeId>,
+    ) -> Result<NodeId, DialError> {
         let handler = self.handler().ok_or(DialError::Closed)?;
-        let ours = Introduction { serial: self.next_serial(), ..self.introduction(expects) };
-        let timeout = self.config.dial_timeout;
-        let config = self.dial_config.borrow().clone();
-        let dialled = handshake::open(&self.endpoint, config, addr, &ours, timeout).await;
+        let dialled = self.open(addr, expects).await;
         let Opened { connection, hello, cluster, serial, mut send, .. } = match dialled {
             Ok(opened) => opened,
             Err(error) => {
@@ -601,8 +639,15 @@ impl Shared {
         // Use the same order for their links.
         let serial = if serial == 0 { self.next_serial() } else { serial };
         let preferred = dialled_by_us == (self.config.node < peer);
-        let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial)));
-        link.received_us.set(self.now_us());
+        let now_us: u64 = self.now_us();
+        let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial), now_us));
+        // A peer only dials without a link. It has therefore given up a link that is too old to have crossed this one.
+        let is_abandoned =
+            |old: &Rc<Link>| now_us >= old.up_us + self.config.silence_max.as_micros() as u64 * 4 / 5;
+        if !dialled_by_us && Level(link.hello.protocol_max) >= Level::RESTING_LINKS {
+            let earlier: Vec<Rc<Link>> = self.peers.borrow().get(&peer).cloned().unwrap_or_default();
+            earlier.into_iter().filter(is_abandoned).for_each(|old| self.give_up(&old));
+        }
         let (is_first, redundant) = {
             let mut peers = self.peers.borrow_mut();
             let links = peers.entry(peer).or_default();
@@ -622,8 +667,11 @@ impl Shared {
         self.wake_maintenance(peer);
     }
 
-    /// Unregisters a link whose connection has ended.
+    /// Unregisters a link whose connection has ended, unless that has been done.
     pub(super) fn bring_down(&self, link: &Rc<Link>, reason: DownReason) {
+        if !link.is_up.replace(false) {
+            return;
+        }
         let peer = link.hello.node;
         let is_last = {
             let mut peers = self.peers.borrow_mut();
@@ -637,14 +685,19 @@ impl Shared {
             }
             is_last
         };
-        let is_unexpected = !matches!(reason, DownReason::Local | DownReason::Closed(..));
+        let is_given_up: bool = matches!(reason, DownReason::Closed(Some(CloseCode::Silent), _));
+        let is_unexpected = is_given_up || !matches!(reason, DownReason::Local | DownReason::Closed(..));
         self.counters.count(|c| {
             c.links_ended += 1;
             c.links_lost += u64::from(is_last && is_unexpected);
         });
-        if is_last && let Some(handler) = self.handler() {
+        // The peer has given up the link with its frames, even if a new link has come up meanwhile.
+        if (is_last || is_given_up)
+            && let Some(handler) = self.handler()
+        {
             tracing::info!(%peer, %reason, "link down");
             handler.link_down(peer, reason);
+            self.current(peer).into_iter().for_each(|next| handler.link_up(peer, &next.hello, next.addr()));
         }
         self.wake_maintenance(peer);
     }

@@ -6,7 +6,8 @@
 //! ([`pki`](ringdove_client::pki)).
 //!
 //! The node calls [`mesh`] and receives events through [`Links`]. `link` runs one connection and its tasks. `accept`
-//! and `maintain` establish links. [`raw`] provides a bare endpoint with the same settings, for benchmarks. The
+//! and `maintain` establish links, and `liveness` ends those that are silent.
+//! [`raw`] provides a bare endpoint with the same settings, for benchmarks. The
 //! handshake and the QUIC settings are in [`ringdove_client::quic`], because clients need them too.
 //!
 //! The mesh runs on one thread inside a `LocalRuntime`, where quinn batches packets well and nothing needs a lock.
@@ -15,6 +16,7 @@ mod accept;
 mod admission;
 mod counters;
 mod link;
+mod liveness;
 mod maintain;
 pub mod mesh;
 pub mod raw;

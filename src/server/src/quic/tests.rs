@@ -205,8 +205,8 @@ fn a_link_comes_up_on_both_sides_and_goes_down_on_both() {
     run(async {
         let (a, b) = linked().await;
         assert_eq!(a.mesh.peers(), [B]);
-        assert!(a.mesh.live(B) && b.mesh.live(A));
-        assert!(a.mesh.rtt(B).is_some() && a.mesh.last_received_us(B).is_some());
+
+        assert!(a.mesh.rtt(B).is_some());
         assert_eq!(b.mesh.hello_of(A).unwrap().quic, a.addr);
         assert_eq!(a.mesh.dial(b.addr).await, Ok(B), "the link that is there is used");
         assert_eq!(a.mesh.connections(B), 1);
@@ -214,7 +214,7 @@ fn a_link_comes_up_on_both_sides_and_goes_down_on_both() {
         a.mesh.close("enough").await;
         let reason = b.down(A).await;
         assert_eq!(reason, DownReason::Closed(Some(CloseCode::Shutdown), "enough".into()));
-        assert!(b.mesh.peers().is_empty() && !b.mesh.live(A));
+        assert!(b.mesh.peers().is_empty());
         assert!(!b.mesh.send(A, Class::Hot, Bytes::new()));
         assert!(a.has_event().is_none(), "a closed mesh is silent");
     });
@@ -344,20 +344,36 @@ fn killable_node(node: NodeId, listen: SocketAddr) -> (SocketAddr, impl FnOnce()
 }
 
 fn impatient(config: &mut MeshConfig) {
-    config.idle_timeout = Duration::from_millis(500);
-    config.keep_alive = Duration::from_millis(100);
+    config.silence_max = Duration::from_millis(500);
 }
 
 #[test]
-fn a_killed_peer_is_detected_by_the_idle_timeout() {
+fn a_killed_peer_is_detected_once_something_is_sent() {
     run(async {
         let a = TestNode::with(A, impatient);
         let (addr, die) = killable_node(B, any_port());
         a.mesh.maintain(B, addr);
         a.up(B).await;
         die();
+        assert!(a.mesh.send(B, Class::Control, Bytes::new()));
         assert_eq!(a.down(B).await, DownReason::TimedOut);
         assert_eq!(a.mesh.counters().links_lost, 1);
+    });
+}
+
+#[test]
+fn an_idle_link_stays_up_until_its_peer_dials_again() {
+    run(async {
+        let a = TestNode::with(A, impatient);
+        let _first = open(a.addr, Role::Node, &Introduction::of(node_hello())).await.unwrap();
+        a.up(B).await;
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        assert!(a.has_event().is_none());
+        // Frames may have been lost with the first link, so the node has to learn of the change.
+        let _second = open(a.addr, Role::Node, &Introduction::of(node_hello())).await.unwrap();
+        assert_eq!(a.down(B).await, DownReason::TimedOut);
+        a.up(B).await;
+        assert_eq!(a.mesh.connections(B), 1);
     });
 }
 
@@ -371,6 +387,7 @@ fn a_loading_node_does_not_reveal_its_new_id() {
         die();
         let restarted = TestNode::with(C, |config| config.listen = addr);
         restarted.is_busy.set(true);
+        assert!(a.mesh.send(B, Class::Control, Bytes::new()));
         a.down(B).await;
         // Wait for many times the redial delay.
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -383,13 +400,14 @@ fn a_loading_node_does_not_reveal_its_new_id() {
 #[test]
 fn a_restarted_process_ends_the_links_of_its_predecessor() {
     run(async {
-        // Longer than the deadline, so that the link can't end by the idle timeout.
-        let a = TestNode::with(A, |config| config.idle_timeout = 2 * DEADLINE);
+        // Longer than the deadline, so that the link can't end by silence.
+        let a = TestNode::with(A, |config| config.silence_max = 2 * DEADLINE);
         let (addr, die) = killable_node(B, any_port());
         a.mesh.maintain(B, addr);
         a.up(B).await;
         die();
         let restarted = TestNode::with(C, |config| config.listen = addr);
+        assert!(a.mesh.send(B, Class::Control, Bytes::from_static(&[0; 100])));
         assert_eq!(a.down(B).await, DownReason::Reset);
         assert!(matches!(a.event().await, Event::Replaced(B)));
         a.mesh.forget(B);
@@ -688,10 +706,7 @@ fn a_client_talks_on_the_stream_of_its_hello() {
 #[test]
 fn a_client_decides_how_long_a_silent_connection_is_kept() {
     run(async {
-        // Use a long keep-alive interval, so that the connection stays silent during the test.
-        let a = TestNode::with(A, |config| {
-            (config.idle_timeout, config.keep_alive) = (Duration::from_millis(100), DAY);
-        });
+        let a = TestNode::with(A, |config| config.silence_max = Duration::from_millis(100));
         let client = connect_client(a.addr, &trust("one secret of the test")).await.unwrap();
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert_eq!(client.connection.close_reason(), None);

@@ -16,7 +16,8 @@ pub(crate) enum Event {
     Datagram(NodeId, NodeId, Bytes),
     LinkUp(NodeId, NodeId),
     LinkDown(NodeId, NodeId),
-    Tick(NodeId),
+    /// The tick that was scheduled for this time.
+    Tick(NodeId, u64),
     ScriptTurn(NodeId),
     /// The job with this number has ended.
     JobDone(NodeId, u64),
@@ -38,7 +39,7 @@ impl Event {
     pub(super) fn receiver(&self) -> Option<NodeId> {
         match self {
             Event::Frame(_, to, _) | Event::Receiving(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
-            Event::Tick(node) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
+            Event::Tick(node, _) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
             Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
             Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
@@ -53,7 +54,7 @@ impl Event {
             Event::Receiving(from, to, class) => (16, from.0, to.0, class.index() as u64),
             Event::LinkUp(node, peer) => (3, node.0, peer.0, 0),
             Event::LinkDown(node, peer) => (4, node.0, peer.0, 0),
-            Event::Tick(node) => (5, node.0, 0, 0),
+            Event::Tick(node, _) => (5, node.0, 0, 0),
             Event::Commit(incarnation, term, entry) => (6, incarnation.0, *term, entry.len() as u64),
             Event::Applied(node, table) => (7, node.0, table.incarnation.0, table.version.0),
             Event::Lead(_, node, term, leader) => (8, node.0, *term, leader.map_or(0, |leader| leader.0)),

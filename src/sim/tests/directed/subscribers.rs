@@ -256,7 +256,14 @@ fn impossible_updates_are_refused() {
         (encoded(vec!["*".repeat(NAME_BYTES_MAX + 1)]), encoded(too_many_patterns().collect()));
     let update = |after, version, counts| {
         let (after, version) = (TopicsVersion(after), TopicsVersion(version));
-        Message::Topics(TopicsUpdate { after, version, asked_us: None, has_sentinel_clients: false, counts })
+        Message::Topics(TopicsUpdate {
+            after,
+            version,
+            asked_us: None,
+            is_shareable: false,
+            has_sentinel_clients: false,
+            counts,
+        })
     };
     for message in [
         update(0, 1, &long[..]),
@@ -264,7 +271,12 @@ fn impossible_updates_are_refused() {
         update(0, 1, &[9, 9, 9][..]),
         update(2, 1, &[][..]),
         Message::TopicsNoted(TopicsVersion(7)),
-        Message::TopicsPull { asked_us: u64::MAX, version: TopicsVersion(0), has_gap: true },
+        Message::TopicsPull {
+            asked_us: u64::MAX,
+            version: TopicsVersion(0),
+            has_gap: true,
+            shared_with: None,
+        },
     ] {
         let mut frame = Vec::new();
         message::begin(cluster.engine(nodes[0]).table().incarnation, &mut frame);

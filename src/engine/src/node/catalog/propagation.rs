@@ -53,7 +53,8 @@ fn members_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl
 
 /// Whether a majority of the live members is known to have `version`.
 fn has_majority(view: &NodeView, peers: &Peers, version: TableVersion) -> bool {
-    2 * members_behind(view, peers, version).count() < view.table.live_members().count()
+    version <= peers.attested.agreed
+        || 2 * members_behind(view, peers, version).count() < view.table.live_members().count()
 }
 
 /// Like [`members_behind`], but includes the nodes that are joining or marked as down, and have been heard recently.
@@ -62,7 +63,7 @@ fn nodes_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl I
         peer.table_version < version
             && !view.table.is_live(*node)
             && peer.stated == Some(view.table.incarnation)
-            && view.now.mono_us < peer.heard_us + wait_us(view)
+            && !peers.is_silent(*node, view.now.mono_us, wait_us(view))
     });
     members_behind(view, peers, version).chain(others.map(|(node, _)| node))
 }

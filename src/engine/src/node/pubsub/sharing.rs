@@ -7,8 +7,12 @@
 //! **Invariant:** during its lease, a copy includes every confirmed subscription. A node therefore confirms a subscription
 //! once each holder has noted it, or has no earlier lease left. A silent holder delays the confirmation by one lease at
 //! most, and then knows by its own clock that its copy is void. Messages may be lost, repeated and reordered.
+//!
+//! In a large cluster, only the Raft leader asks every node, and its attestations share those leases with the members. A
+//! node grants a *shareable* lease only if it knows the same live members as the leader, and then counts each of them as a
+//! holder. A member asks for a lease of its own if the leader has none to share.
 
-use crate::message::{Message, TopicsUpdate};
+use crate::message::{MembersDigest, Message, TopicsLease, TopicsUpdate};
 use crate::node::SharedView;
 use crate::node::queues::WorkQueues;
 use crate::peers::Peers;
@@ -17,9 +21,36 @@ use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{COPY_LEASE_US, Registry, TOPICS_BYTES_MAX, Topics, TopicsCopy, TopicsVersion};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-/// A holder asks for a lease at least this often, even if its ticks never coincide with its heartbeats.
-const RENEWAL_US_MAX: u64 = COPY_LEASE_US / 3;
+/// A holder asks for a lease at least this often, even if no heartbeat is due.
+const RENEWAL_US_MAX: u64 = COPY_LEASE_US * 2 / 5;
+/// A holder asks for a lease at most this often, however many heartbeats it sends.
+const RENEWAL_US_MIN: u64 = COPY_LEASE_US / 10;
+/// A node counts as a publisher for this long after its last message.
+const PUBLISHER_US: u64 = 60_000_000;
+/// A member that does not publish waits this long for a shared lease, before it asks for its own.
+const PATIENCE_US: u64 = 2_000_000;
+
+/// How a node obtains its leases.
+#[derive(Clone, Copy)]
+pub(super) enum Leasing<'a> {
+    /// The node asks every linked node.
+    Direct,
+    /// The node leads a large cluster, and shares its leases with these members.
+    Shares(&'a Arc<[NodeId]>, MembersDigest),
+    /// The node relies on the leader's leases. The flag says whether attestations arrive.
+    Shared(bool),
+    /// The node is waiting to enter a large cluster, and renews no leases.
+    None,
+}
+
+/// A lease that the Raft leader may share.
+struct Shareable {
+    asked_us: u64,
+    version: TopicsVersion,
+    members: Arc<[NodeId]>,
+}
 
 /// Another node that has a copy of this node's topics.
 #[derive(Default)]
@@ -42,6 +73,11 @@ struct Source {
     first_asked_us: u64,
     /// When this node last asked for a lease.
     asked_us: u64,
+    /// The members that the last request has named.
+    asked_for: Option<Arc<[NodeId]>>,
+    shareable: Option<Shareable>,
+    /// Since when this node has expected a shared lease in vain.
+    unshared_since_us: u64,
 }
 
 /// A change of subscriptions that is not confirmed yet.
@@ -60,6 +96,8 @@ pub(crate) struct TopicSharing {
     sources: BTreeMap<NodeId, Source>,
     /// In the order of their versions.
     unconfirmed: VecDeque<Unconfirmed>,
+    /// When this node last published a message.
+    pub(super) published_us: Option<u64>,
 }
 
 impl TopicSharing {
@@ -76,7 +114,7 @@ impl TopicSharing {
         // A holder that is left out finds the gap when it asks for its next lease.
         let counts = registry.topics().encode(&changed);
         if counts.len().max(registry.topics().bytes()) <= TOPICS_BYTES_MAX {
-            let message = self.update(registry, after, None, &counts);
+            let message = Message::Topics(self.update(registry, after, &counts));
             for (&node, holder) in &self.holders {
                 if view.now.mono_us < holder.leased_until_us && peers.has_capacity(node) {
                     peers.send(node, &message);
@@ -85,15 +123,10 @@ impl TopicSharing {
         }
     }
 
-    fn update<'a>(
-        &self,
-        registry: &Registry,
-        after: TopicsVersion,
-        asked_us: Option<u64>,
-        counts: &'a [u8],
-    ) -> Message<'a> {
-        let has_sentinel_clients = registry.has_sentinel_clients();
-        Message::Topics(TopicsUpdate { after, version: self.version, asked_us, has_sentinel_clients, counts })
+    /// An update that grants no lease.
+    fn update<'a>(&self, registry: &Registry, after: TopicsVersion, counts: &'a [u8]) -> TopicsUpdate<'a> {
+        let (version, has_sentinel_clients) = (self.version, registry.has_sentinel_clients());
+        TopicsUpdate { after, version, asked_us: None, is_shareable: false, has_sentinel_clients, counts }
     }
 
     /// Completes a request once no other node relies on an earlier version than the current one. Returns false, and
@@ -138,15 +171,16 @@ impl TopicSharing {
     }
 
     /// Grants a lease. A node with too many topics grants none, so the other nodes send it every message. If the
-    /// holder may have missed a change, `before_gap` is the version that it has.
+    /// holder may have missed a change, `before_gap` is the version that it has. `sharers` are the members with which the
+    /// holder may share the lease.
     pub(super) fn grant(
         &mut self,
         registry: &Registry,
         peers: &mut Peers,
         now_us: u64,
-        to: NodeId,
-        asked_us: u64,
+        (to, asked_us): (NodeId, u64),
         before_gap: Option<TopicsVersion>,
+        sharers: Option<impl Iterator<Item = NodeId>>,
     ) {
         let topics = registry.topics();
         if topics.bytes() > TOPICS_BYTES_MAX {
@@ -162,8 +196,13 @@ impl TopicSharing {
         } else {
             return;
         };
-        holder.leased_until_us = now_us + COPY_LEASE_US;
-        peers.send(to, &self.update(registry, after, Some(asked_us), &counts));
+        let is_shareable: bool = sharers.is_some();
+        for node in sharers.into_iter().flatten().chain([to]) {
+            self.holders.entry(node).or_default().leased_until_us = now_us + COPY_LEASE_US;
+        }
+        let update =
+            TopicsUpdate { asked_us: Some(asked_us), is_shareable, ..self.update(registry, after, &counts) };
+        peers.send(to, &Message::Topics(update));
     }
 
     /// Applies another node's update to the copy of its topics.
@@ -180,7 +219,7 @@ impl TopicSharing {
         if version > source.version {
             if after != source.version && after != TopicsVersion(0) {
                 if !std::mem::replace(&mut source.has_gap, true) {
-                    self.ask(peers, view.now.mono_us, from);
+                    self.ask(peers, view.now.mono_us, from, Leasing::Direct);
                 }
                 return;
             }
@@ -195,42 +234,141 @@ impl TopicSharing {
             let copy: &mut TopicsCopy = view.edit_subscribers().copies.entry(from).or_default();
             copy.leased_us = copy.leased_us.max(asked_us);
             source.has_gap = false;
+            if update.is_shareable
+                && asked_us == Some(source.asked_us)
+                && let Some(members) = source.asked_for.clone()
+            {
+                source.shareable = Some(Shareable { asked_us: source.asked_us, version, members });
+            }
+        }
+    }
+
+    /// The rest of this node's lease on the topics of `node`, if `member` may use it.
+    pub(crate) fn lease_for(&self, view: &SharedView, node: NodeId, member: NodeId) -> Option<TopicsLease> {
+        let &Shareable { asked_us, version, ref members } = self.sources.get(&node)?.shareable.as_ref()?;
+        let left_us: u64 = (asked_us + COPY_LEASE_US).checked_sub(view.now.mono_us)?;
+        let is_valid: bool =
+            asked_us >= view.subscribers.trusted_from_us && members.binary_search(&member).is_ok();
+        is_valid.then_some(TopicsLease { version, left_ms: (left_us / 1_000) as u16 })
+    }
+
+    /// Extends the leases of the copies that are as new as the leader's. `asked_us` is when the leader was asked.
+    pub(crate) fn accept_shared(
+        &mut self,
+        view: &mut SharedView,
+        asked_us: u64,
+        leases: impl Iterator<Item = (NodeId, TopicsLease)>,
+    ) {
+        let now_us: u64 = view.now.mono_us;
+        let copies: &mut BTreeMap<NodeId, TopicsCopy> = &mut view.edit_subscribers().copies;
+        for (node, TopicsLease { version, left_ms }) in leases {
+            let began_us: Option<u64> =
+                asked_us.checked_sub(COPY_LEASE_US.saturating_sub(u64::from(left_ms) * 1_000));
+            // Without a lease of its own, this node may have noted a later version for a copy that is gone.
+            if let Some(source) = self.sources.get_mut(&node).filter(|source| source.version >= version)
+                && let Some(copy) = copies.get_mut(&node).filter(|copy| copy.leased_us.is_some())
+            {
+                copy.leased_us = copy.leased_us.max(began_us);
+                source.unshared_since_us = now_us;
+            }
         }
     }
 
     /// Asks a node for a lease, if its build grants any.
-    fn ask(&mut self, peers: &mut Peers, now_us: u64, node: NodeId) {
+    fn ask(&mut self, peers: &mut Peers, now_us: u64, node: NodeId, leasing: Leasing<'_>) {
         if peers.level(node) < Level::TOPICS {
             return;
         }
-        let new = || Source { has_gap: true, first_asked_us: now_us, ..Source::default() };
+        let new = || Source {
+            has_gap: true,
+            first_asked_us: now_us,
+            unshared_since_us: now_us,
+            ..Source::default()
+        };
         let source = self.sources.entry(node).or_insert_with(new);
+        let (asked_for, shared_with) = match leasing {
+            Leasing::Shares(members, digest) => (Some(members.clone()), Some(digest)),
+            _ => (None, None),
+        };
+        // The answer names its request only by the time.
+        source.asked_for = asked_for.filter(|_| source.asked_us != now_us);
         source.asked_us = now_us;
         let (version, has_gap) = (source.version, source.has_gap);
-        peers.send(node, &Message::TopicsPull { asked_us: now_us, version, has_gap });
+        peers.send(node, &Message::TopicsPull { asked_us: now_us, version, has_gap, shared_with });
     }
 
     /// Asks for the topics of a node with a new link.
     pub(crate) fn link_up(&mut self, peers: &mut Peers, now_us: u64, node: NodeId) {
         self.sources.entry(node).and_modify(|source| source.has_gap = true);
-        self.ask(peers, now_us, node);
+        self.ask(peers, now_us, node, Leasing::Direct);
+    }
+
+    /// Whether this node should ask `node` for a lease now, if its last request is at least `after_us` old.
+    fn is_due(
+        &self,
+        view: &SharedView,
+        peers: &Peers,
+        node: NodeId,
+        leasing: Leasing<'_>,
+        after_us: u64,
+    ) -> bool {
+        let (Some(source), now_us) = (self.sources.get(&node), view.now.mono_us) else { return false };
+        let has_waited = |for_us: u64| now_us >= source.unshared_since_us + for_us;
+        now_us >= source.asked_us + after_us
+            && peers.linked(node)
+            && match leasing {
+                Leasing::Direct | Leasing::Shares(..) => true,
+                Leasing::Shared(_) if peers.leader == Some(node) => true,
+                Leasing::Shared(_) if !view.table.is_live(node) => false,
+                Leasing::Shared(_) if source.has_gap => now_us >= source.asked_us + COPY_LEASE_US,
+                Leasing::Shared(_) => {
+                    has_waited(if self.publishes(now_us) { RENEWAL_US_MAX } else { PATIENCE_US })
+                }
+                Leasing::None => false,
+            }
+    }
+
+    fn publishes(&self, now_us: u64) -> bool {
+        self.published_us.is_some_and(|at_us| now_us < at_us + PUBLISHER_US)
+    }
+
+    /// Asks `node` for a lease along with a heartbeat, which costs no further packet.
+    pub(super) fn renew(&mut self, view: &SharedView, peers: &mut Peers, node: NodeId, leasing: Leasing<'_>) {
+        if self.is_due(view, peers, node, leasing, RENEWAL_US_MIN) {
+            self.ask(peers, view.now.mono_us, node, leasing);
+        }
+    }
+
+    /// Whether no subscription waits for its confirmation.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.unconfirmed.is_empty()
     }
 
     /// Renews leases, forgets nodes that are gone, and confirms the changes that waited for a lease to end.
-    pub(crate) fn tick(&mut self, view: &mut SharedView, peers: &mut Peers, queues: &mut WorkQueues) {
+    pub(super) fn tick(
+        &mut self,
+        view: &mut SharedView,
+        peers: &mut Peers,
+        queues: &mut WorkQueues,
+        leasing: Leasing<'_>,
+    ) {
         let now_us = view.now.mono_us;
         self.confirm(queues, now_us);
         self.holders.retain(|&node, holder| now_us < holder.leased_until_us || peers.linked(node));
         for (node, _) in self.sources.extract_if(.., |&node, _| peers.get(node).is_none()) {
             view.edit_subscribers().copies.remove(&node);
         }
-        // A request that shares the frame of a heartbeat costs no packet.
-        let due = self.sources.iter().filter(|&(&node, source)| {
-            peers.linked(node)
-                && (peers.is_heartbeat_due(node, now_us) || now_us >= source.asked_us + RENEWAL_US_MAX)
-        });
-        for node in due.map(|(&node, _)| node).collect::<Vec<NodeId>>() {
-            self.ask(peers, now_us, node);
+        // Without a leader, the requests of all members to all others would delay the election.
+        if matches!(leasing, Leasing::Shared(false)) && !self.publishes(now_us) {
+            self.sources.values_mut().for_each(|source| source.unshared_since_us = now_us);
+        }
+        let due = self
+            .sources
+            .keys()
+            .copied()
+            .filter(|&node| self.is_due(view, peers, node, leasing, RENEWAL_US_MAX));
+        for node in due.collect::<Vec<NodeId>>() {
+            self.ask(peers, now_us, node, leasing);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the node's condition is checked. A new partition table is handled at once.
+/// How often the node's condition is checked if its clients rely on that. A new partition table is handled at once.
 const PERIOD: Duration = Duration::from_millis(100);
 /// How often idle connections are looked for.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
@@ -75,6 +75,11 @@ impl RespServer {
     }
 }
 
+/// Whether the node may have clients that do not move to another node by themselves.
+fn do_clients_stay(engine: EngineView<'_>) -> bool {
+    engine.config().mode == ServerMode::Standalone || engine.registry().has_sentinel_clients()
+}
+
 impl RespThread {
     /// Records the node's initial parameters, and returns the task. Call this before any client connects.
     pub(super) fn supervise(self: Rc<Self>) -> impl Future<Output = ()> {
@@ -86,7 +91,12 @@ impl RespThread {
             let mut idle_check_at = Instant::now();
             self.follow_stored_parameters();
             loop {
-                if let Ok(Ok(())) = tokio::time::timeout(PERIOD, tables.changed()).await {
+                let period: Duration = if self.server.core.inspect(|engine, _| do_clients_stay(engine)) {
+                    PERIOD
+                } else {
+                    IDLE_PERIOD
+                };
+                if let Ok(Ok(())) = tokio::time::timeout(period, tables.changed()).await {
                     self.follow_stored_parameters();
                 }
                 self.announce_master(&mut watch);
@@ -143,9 +153,8 @@ impl RespThread {
         let condition = self.server.core.inspect(|engine, _| {
             let has_alternative =
                 !self.server.config.lock().seeds.is_empty() || engine.table().members.len() > 1;
-            let clients_stay =
-                engine.config().mode == ServerMode::Standalone || engine.registry().has_sentinel_clients();
-            (has_alternative && clients_stay).then(|| self.server.condition(engine))
+
+            (has_alternative && do_clients_stay(engine)).then(|| self.server.condition(engine))
         });
         let Some(condition @ (Condition::Starting | Condition::CutOff)) = condition else {
             (watch.dismisses_at, watch.has_logged) = (None, false);

@@ -1,0 +1,257 @@
+//! Decides which peers get heartbeats, so that an idle member costs the same in a cluster of any size.
+//!
+//! In a small cluster, every member sends heartbeats to every other. In a large cluster, a member sends them to the Raft
+//! leader, to the followers of its partitions, and to the nodes for which it is waiting. The leader sends heartbeats to all
+//! members, and answers each member's heartbeat with an [`Attestation`], which says for how much longer the leader is in
+//! contact with a majority.
+//!
+//! **Invariant:** a node serves only within one lease after a majority of the members has answered that node or its
+//! leader, and the node knows the latest table version of those answers. An attestation counts from the member's request,
+//! and never outlasts the leader's own contact, so the minority of a split stops as soon as it would without a leader.
+//!
+//! A member whose attestation is late asks a majority itself, so the data path needs no leader. The member chooses its
+//! neighbours in the order of ids, because those ask it too, and the exchanges then serve both. If the cluster stays without
+//! a leader, every member asks all others, because a new incarnation is formed from the members that answer.
+
+use super::Node;
+use super::catalog::latest_version;
+use super::voter::recorded_voters;
+use crate::message::{Attestation, MemberReport, MembersDigest, Message};
+use crate::peers::Attested;
+use ringdove_core::ids::{Level, NodeId, TableVersion};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A node that asks many members sends a heartbeat about this often, unless a lease would be too short for that.
+const POLL_US: u64 = 15_000;
+/// With this many links, a node that is not a live member and its peers exchange heartbeats only occasionally.
+const CROWD: usize = 16;
+/// The time between such heartbeats.
+const OCCASIONAL_US: u64 = 3_000_000;
+/// A member asks this many members more than a majority needs.
+const SPARE_MEMBERS: usize = 2;
+
+/// What the partition table says about this node's need for other nodes.
+#[derive(Default)]
+pub(crate) struct Contact {
+    /// Whether this node is a live member of a cluster that uses attestations.
+    is_large: bool,
+    /// The live members, in ascending order.
+    members: Arc<[NodeId]>,
+    digest: MembersDigest,
+    /// The nodes whose leases this node needs as a primary.
+    lessors: BTreeSet<NodeId>,
+    /// The primaries of this node's replicas.
+    primaries: BTreeSet<NodeId>,
+    /// Whether this node has many links, and is not a live member.
+    is_outsider: bool,
+}
+
+impl Contact {
+    /// Whether this node is a live member of a cluster that uses attestations.
+    pub(crate) fn is_large(&self) -> bool {
+        self.is_large
+    }
+
+    /// Whether this node needs a lease from `node` to serve reads.
+    pub(super) fn needs_lease_of(&self, node: NodeId) -> bool {
+        self.lessors.contains(&node)
+    }
+
+    /// Whether this node has many links, and is not a live member.
+    pub(super) fn is_outsider(&self) -> bool {
+        self.is_outsider
+    }
+
+    /// The live members, and their digest.
+    pub(super) fn members(&self) -> (&Arc<[NodeId]>, MembersDigest) {
+        (&self.members, self.digest)
+    }
+}
+
+impl Node {
+    /// Updates the paces for the table that has just been installed.
+    pub(super) fn follow_table(&mut self) {
+        let (me, table): (NodeId, &Table) = (self.view.me, &self.view.table);
+        let members: Arc<[NodeId]> = table.live_members().map(|member| member.node).collect();
+        let is_large: bool = table.level >= Level::RESTING_LINKS
+            && table.requires_majority()
+            && table.is_live(me)
+            && members.len() > self.view.config.peers.small_cluster_max;
+        let led = || table.partitions.iter().filter(|held| held.primary == me);
+        let mut lessors: BTreeSet<NodeId> = led().flat_map(|held| held.ack_set()).collect();
+        // The leases of the voters rule out a recovery from an eligible replica (`partition/primary/fencing.rs`).
+        if led().any(|held| !held.eligible.is_empty()) {
+            let voters: Vec<NodeId> = recorded_voters(&self.view).all();
+            lessors.extend(if voters.is_empty() { &members[..] } else { &voters[..] });
+        }
+        let primaries =
+            table.partitions.iter().filter(|held| held.holds(me)).map(|held| held.primary).collect();
+        self.contact = Contact {
+            is_large,
+            members,
+            digest: MembersDigest::of(table),
+            lessors,
+            primaries,
+            is_outsider: false,
+        };
+        self.update_paces();
+    }
+
+    /// Whether this node may leave it to the Raft leader to stay in contact with a majority.
+    pub(crate) fn is_attested(&self) -> bool {
+        let due_us: u64 = self.view.now.mono_us + self.view.config.peers.lease_us / 2;
+        self.contact.is_large && due_us < self.peers.attested.majority_until_us
+    }
+
+    /// Whether the Raft leader has recently heard `node`, and this node has no sign to the contrary.
+    pub(crate) fn is_vouched_for(&self, node: NodeId) -> bool {
+        let (now_us, attested) = (self.view.now.mono_us, &self.peers.attested);
+        self.contact.is_large
+            && now_us < attested.majority_until_us
+            && attested.answering.binary_search(&node).is_ok()
+            && self.peers.linked(node)
+            && !self.peers.is_silent(node, now_us, self.view.config.peers.lease_us / 2)
+    }
+
+    /// Whether `node` has recently answered this node or the Raft leader.
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+        self.answers(node) || self.is_vouched_for(node)
+    }
+
+    /// Decides how often each peer gets a heartbeat.
+    pub(crate) fn update_paces(&mut self) {
+        let (me, table, config) = (self.view.me, &self.view.table, &self.view.config.peers);
+        let links: usize = self.peers.iter().filter(|(_, peer)| peer.linked).count();
+        let (is_large, is_crowd) = (self.contact.is_large, links >= CROWD);
+        self.contact.is_outsider = is_crowd && !table.is_live(me);
+        let regular: Option<u64> = Some(config.heartbeat_us);
+        if self.voting.is_leader() || !(is_large || is_crowd) {
+            return self.peers.set_paces(|_| regular);
+        }
+        let (is_attested, voters) = (self.is_attested(), self.voting.voters(&self.view).all());
+        let mut needed: BTreeSet<NodeId> = self.router.receivers().chain(self.surveys.awaited()).collect();
+        needed.extend(self.membership.suspects().chain(self.peers.leader));
+        if voters.contains(&me) || (is_large && !is_attested) {
+            needed.extend(voters);
+        }
+        let polled: BTreeSet<NodeId> =
+            if table.members.contains_key(&me) && !self.quorum.can_decide(&self.view) {
+                table.members.keys().copied().collect()
+            } else if is_large && !is_attested {
+                self.nearest_majority()
+            } else {
+                BTreeSet::new()
+            };
+        let poll_us: u64 = (polled.len() as u64 * POLL_US).min(config.lease_us / 2).max(config.heartbeat_us);
+        let (lessors, is_live) = (&self.contact.lessors, table.is_live(me));
+        self.peers.set_paces(|node| {
+            let are_live: bool = is_live && table.is_live(node);
+            if needed.contains(&node) || lessors.contains(&node) || (are_live && !is_large) {
+                regular
+            } else if polled.contains(&node) {
+                Some(poll_us)
+            } else if are_live {
+                None
+            } else if is_crowd {
+                Some(OCCASIONAL_US)
+            } else {
+                regular
+            }
+        });
+    }
+
+    /// The members next to this node in the order of ids, up to a majority that is not silent.
+    fn nearest_majority(&self) -> BTreeSet<NodeId> {
+        let (members, now_us) = (&self.contact.members, self.view.now.mono_us);
+        let (at, count) = (members.partition_point(|&node| node < self.view.me), members.len());
+        let mut missing: usize = count / 2 + SPARE_MEMBERS;
+        let mut nearest: BTreeSet<NodeId> = BTreeSet::new();
+        for node in (1..=count / 2)
+            .flat_map(|step| [at + step, at + count - step])
+            .map(|index| members[index % count])
+        {
+            let may_answer: bool = self.peers.linked(node)
+                && !self.peers.is_silent(node, now_us, self.view.config.peers.lease_us / 3);
+            missing -= usize::from(nearest.insert(node) && may_answer);
+            if missing == 0 {
+                break;
+            }
+        }
+        nearest
+    }
+
+    /// Queues the heartbeats that are due, with the requests that share their packets.
+    pub(crate) fn send_heartbeats(&mut self) {
+        let asked_us: u64 = self.view.now.mono_us;
+        while let Some(node) = self.peers.write_next_heartbeat(asked_us) {
+            if self.contact.is_large && self.peers.leader == Some(node) {
+                self.peers.send_control(node, &Message::AttestationPull { asked_us });
+            }
+            self.renew_topics_of(node);
+        }
+    }
+
+    /// Reports this node's load at once to the nodes that may evict entries for it.
+    pub(crate) fn report_load_to_primaries(&mut self) {
+        self.contact.primaries.iter().for_each(|&node| self.peers.send_heartbeat_now(node));
+    }
+
+    /// Answers a member's request for an attestation, if this node leads and has a majority.
+    pub(crate) fn attest(&mut self, to: NodeId, asked_us: u64) {
+        let Node { view, peers, contact, .. } = &*self;
+        let majority_us: u64 = match view.config.mutation.is(Mutant::AttestWithoutMajority) {
+            true => view.config.peers.lease_us,
+            false => view.majority_until_us.saturating_sub(view.now.mono_us),
+        };
+        if !self.voting.is_leader() || !contact.is_large || !view.table.is_live(to) || majority_us == 0 {
+            return;
+        }
+        let version_of = |&node: &NodeId| match peers.get(node) {
+            _ if node == view.me => view.table.version,
+            peer => peer.map_or(TableVersion(0), |peer| peer.table_version),
+        };
+        let mut versions: Vec<TableVersion> = contact.members.iter().map(version_of).collect();
+        let (_, &mut agreed, _) = versions.select_nth_unstable((contact.members.len() - 1) / 2);
+        let report = |&node: &NodeId| MemberReport {
+            answers: self.answers(node),
+            topics: self.pubsub.sharing.lease_for(view, node, to),
+        };
+        let attestation = Attestation {
+            asked_us,
+            majority_us,
+            latest: latest_version(view, peers),
+            agreed,
+            members: contact.digest,
+            reports: contact.members.iter().map(report).collect(),
+        };
+        self.peers.send_control(to, &Message::Attestation(Box::new(attestation)));
+    }
+
+    /// Handles the Raft leader's attestation.
+    pub(crate) fn handle_attestation(&mut self, from: NodeId, attestation: &Attestation) {
+        let &Attestation { asked_us, majority_us, latest, agreed, members, ref reports } = attestation;
+        if asked_us > self.view.now.mono_us || self.is_implausible_version(latest) {
+            return self.stats.refused.sequence += 1;
+        }
+        if self.peers.leader != Some(from) || !self.peers.trusts(asked_us) {
+            return self.stats.refused.sender += 1;
+        }
+        let config = &self.view.config.peers;
+        let until_us: u64 =
+            asked_us + majority_us.min(config.lease_us).saturating_sub(config.lease_margin_us);
+        let attested: &mut Attested = &mut self.peers.attested;
+        attested.majority_until_us = attested.majority_until_us.max(until_us);
+        (attested.latest, attested.agreed) = (attested.latest.max(latest), attested.agreed.max(agreed));
+        if members == self.contact.digest {
+            let reported = || self.contact.members.iter().copied().zip(reports);
+            attested.answering =
+                reported().filter(|(_, report)| report.answers).map(|(node, _)| node).collect();
+            let leases = reported().filter_map(|(node, report)| Some((node, report.topics?)));
+            self.pubsub.sharing.accept_shared(&mut self.view, asked_us, leases);
+        }
+        self.view.update_majority(&self.peers);
+    }
+}

@@ -1,0 +1,191 @@
+//! When each peer gets a heartbeat, and since when a peer is silent.
+//!
+//! The node gives each peer a *pace* (`node/contact.rs`). A peer without one is *resting*: it only gets a heartbeat when
+//! the node's load has changed. A peer is therefore silent from an unanswered heartbeat on, and not because its link is
+//! idle.
+//!
+//! A node that receives a heartbeat sends its own along with the acknowledgement, and then leaves the next turn to the
+//! peer. One exchange of packets thus serves both directions.
+
+use super::{Peer, Peers, UNPROBED_BYTES_MAX};
+use crate::message::{self, Batch, Load, Message};
+use ringdove_core::ids::{NodeId, TableVersion};
+
+/// A resting peer gets at most one heartbeat in this time.
+const REST_US: u64 = 1_000_000;
+/// All resting peers together get at most one heartbeat in this time, on average.
+const VISIT_US: u64 = 30_000;
+/// How much later than its own turn a node waits for the peer to begin the next exchange.
+const FOLLOW_US: u64 = 50_000;
+
+/// The heartbeats to one peer.
+#[derive(Debug, Default)]
+pub(super) struct Heartbeats {
+    /// The time between two heartbeats; `None` if the peer is resting.
+    period_us: Option<u64>,
+    /// When the last heartbeat was sent. A valid acknowledgement cannot echo a later time.
+    pub sent_us: u64,
+    /// When the acknowledgement of a heartbeat last arrived.
+    pub acked_us: u64,
+    /// Whether the last heartbeat was sent in answer to one of the peer.
+    follows: bool,
+    /// Whether the next flush sends a heartbeat.
+    pub is_due: bool,
+    /// Whether a heartbeat has been written since the last flush.
+    pub is_written: bool,
+    /// When the first heartbeat was sent since anything was last received.
+    pub unanswered_since_us: Option<u64>,
+    /// The value of [`News::version`] at the last heartbeat.
+    told: u64,
+    /// Whether the last heartbeat listed any databases.
+    has_told_databases: bool,
+}
+
+impl Heartbeats {
+    /// Forgets the heartbeats that were due or unanswered on a link that has ended.
+    pub fn forget_link(&mut self) {
+        (self.is_due, self.is_written, self.unanswered_since_us) = (false, false, None);
+    }
+}
+
+/// The changes of what this node's heartbeats report.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    /// Grows with each change.
+    pub version: u64,
+    /// The load at the latest change, without the uptime.
+    load: Load,
+    /// The heartbeats to resting peers have used their allowance up to this time.
+    visited_until_us: u64,
+}
+
+/// What the Raft leader has attested.
+#[derive(Debug, Default)]
+pub struct Attested {
+    /// Until when this node counts as being in contact with a majority of the members.
+    pub majority_until_us: u64,
+    /// The latest table version that a member has announced to the leader.
+    pub latest: TableVersion,
+    /// The latest table version that a majority of the members has.
+    pub agreed: TableVersion,
+    /// The members that answer the leader, in ascending order.
+    pub answering: Vec<NodeId>,
+}
+
+impl Peer {
+    fn has_news(&self, news: &News) -> bool {
+        self.heartbeats.told != news.version || self.backlog.bytes() > UNPROBED_BYTES_MAX
+    }
+}
+
+impl Peers {
+    /// Whether `node` has sent nothing for `for_us`, although it was asked or its link is down.
+    pub fn is_silent(&self, node: NodeId, now_us: u64, for_us: u64) -> bool {
+        let Some(peer) = self.peers.get(&node) else { return true };
+        let since_us: u64 = match peer.heartbeats.unanswered_since_us {
+            _ if !peer.linked => peer.heard_us,
+            // A peer with regular heartbeats was last heard about one period before the unanswered one.
+            Some(asked_us) => peer.heard_us.max(asked_us.saturating_sub(self.config.heartbeat_us)),
+            None => return false,
+        };
+        now_us >= since_us + for_us
+    }
+
+    /// Sets the time between the heartbeats to each linked peer; `None` lets the peer rest. A peer does not rest before
+    /// it has answered the last heartbeat.
+    pub fn set_paces(&mut self, mut period_us: impl FnMut(NodeId) -> Option<u64>) {
+        for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.linked) {
+            let is_owed: bool = peer.answered_us < peer.heartbeats.sent_us;
+            peer.heartbeats.period_us = period_us(node).or(is_owed.then_some(REST_US));
+        }
+    }
+
+    /// Sends a heartbeat with the next flush: its ack reports the version of the peer's partition table.
+    pub fn send_heartbeat_now(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.want_heartbeat(node, &mut self.due);
+        }
+    }
+
+    /// Like [`Peers::send_heartbeat_now`], but for all peers.
+    pub fn send_heartbeats_now(&mut self) {
+        self.peers.iter_mut().for_each(|(&node, peer)| peer.want_heartbeat(node, &mut self.due));
+    }
+
+    /// Schedules the heartbeats that would be overdue at `horizon_us`, and tells some resting peers of a changed load.
+    pub fn schedule_heartbeats(&mut self, now_us: u64, horizon_us: u64) {
+        let Peers { peers, news, due, .. } = self;
+        let load = Load { uptime_s: 0, ..self.load };
+        news.version += u64::from(std::mem::replace(&mut news.load, load) != load);
+        let mut uninformed: Vec<(u64, NodeId)> = Vec::new();
+        for (&node, peer) in peers.iter_mut().filter(|(_, peer)| peer.linked) {
+            let Heartbeats { period_us, sent_us, follows, .. } = peer.heartbeats;
+            match period_us {
+                Some(period_us) if follows && now_us < sent_us + period_us + FOLLOW_US => {}
+                Some(period_us) if horizon_us >= sent_us + period_us => peer.want_heartbeat(node, due),
+                None if now_us >= sent_us + REST_US && peer.has_news(news) => {
+                    uninformed.push((sent_us, node))
+                }
+                Some(_) | None => {}
+            }
+        }
+        uninformed.sort_unstable();
+        news.visited_until_us = news.visited_until_us.max(now_us.saturating_sub(self.config.heartbeat_us));
+        uninformed.truncate((now_us.saturating_sub(news.visited_until_us) / VISIT_US) as usize);
+        news.visited_until_us += uninformed.len() as u64 * VISIT_US;
+        uninformed.into_iter().for_each(|(_, node)| self.send_heartbeat_now(node));
+    }
+
+    /// Lets this node's heartbeat accompany the acknowledgement of one from `node`, if at least half of it is due.
+    pub(super) fn answer_in_kind(&mut self, node: NodeId, now_us: u64) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let Heartbeats { period_us, sent_us, acked_us, .. } = peer.heartbeats;
+        let period_us: Option<u64> =
+            period_us.or(peer.has_news(&self.news).then_some(self.config.heartbeat_us));
+        // A heartbeat that arrives with an acknowledgement is itself such an answer.
+        if period_us.is_some_and(|period_us| now_us >= sent_us.max(acked_us) + period_us / 2) {
+            peer.want_heartbeat(node, &mut self.due);
+            peer.heartbeats.follows = true;
+        }
+    }
+
+    /// Whether [`Peers::write_next_heartbeat`] has anything to do.
+    #[inline]
+    pub fn has_heartbeats_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Queues the next heartbeat that is due, and returns its receiver.
+    pub fn write_next_heartbeat(&mut self, now_us: u64) -> Option<NodeId> {
+        let node: NodeId = self.due.pop()?;
+        let head = Batch { load: Some(Box::new(self.load)), ..self.batch_head(now_us) };
+        let level = self.level(node);
+        let Some(peer) = self.peers.get_mut(&node) else { return Some(node) };
+        if !std::mem::take(&mut peer.heartbeats.is_due) {
+            return Some(node);
+        }
+        peer.enlist(node, &mut self.pending);
+        message::append(&Message::Batch(head), peer.prompt());
+        if self.is_changing_voters && level >= Message::VotersChanging.since() {
+            message::append(&Message::VotersChanging, peer.prompt());
+        }
+        let heartbeats: &mut Heartbeats = &mut peer.heartbeats;
+        (heartbeats.sent_us, heartbeats.told, heartbeats.is_written) = (now_us, self.news.version, true);
+        heartbeats.unanswered_since_us.get_or_insert(now_us);
+        let has_databases: bool = !self.databases.is_empty();
+        if std::mem::replace(&mut heartbeats.has_told_databases, has_databases) || has_databases {
+            self.send_control(node, &Message::Databases(self.databases.clone()));
+        }
+        Some(node)
+    }
+}
+
+impl Peer {
+    /// Adds this peer to the peers that are `due` a heartbeat.
+    pub(super) fn want_heartbeat(&mut self, node: NodeId, due: &mut Vec<NodeId>) {
+        if self.linked && !std::mem::replace(&mut self.heartbeats.is_due, true) {
+            self.heartbeats.follows = false;
+            due.push(node);
+        }
+    }
+}
