@@ -114,9 +114,9 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..58),
+        variants(&[], 23..63),
         variants(&[STORE], 4..8),
-        variants(&[REPORT, 1], 0..24),
+        variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
     ];
     [

@@ -92,6 +92,10 @@ impl Level {
     /// From this level on, the members of a large cluster rely on the Raft leader's attestations instead of sending
     /// heartbeats to all members, and a link without messages carries no packets.
     pub const RESTING_LINKS: Level = Level(5);
+    /// From this level on, replicas are placed by their sizes, and a snapshot begins only when its learner has room for it.
+    pub const PLACEMENT_BY_BYTES: Level = Level(5);
+    /// From this level on, a learner reuses any data that it has of a partition, and the parts of a large value.
+    pub const OUTLINES: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -210,6 +210,11 @@ pub enum Mutant {
     AttestWithoutMajority,
     /// A node confirms a subscription without waiting for the members that have their lease from the Raft leader.
     ShareLeaseUnrecorded,
+    /// A learner accepts a snapshot for which it has no room. This mutant is for `src/sim/tests/directed/memory.rs`.
+    ReserveWithoutRoom,
+    /// A learner reuses a part of a large value without comparing its digest. This mutant is for
+    /// `src/sim/tests/directed/reuse.rs`.
+    TrustOldRanges,
 }
 
 impl Mutant {

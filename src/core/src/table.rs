@@ -596,6 +596,14 @@ impl Table {
         usize::from(self.settings.min_copies.min(self.settings.replicas))
     }
 
+    /// Whether a partition lacks in-sync replicas on members that stay. A further replica would otherwise only improve the
+    /// balance.
+    pub fn needs_replica(&self, assignment: &Assignment) -> bool {
+        let stays =
+            |node: &&NodeId| self.members.get(node).is_some_and(|member| member.status == MemberStatus::Up);
+        assignment.isr.iter().filter(stays).count() < usize::from(self.settings.replicas)
+    }
+
     /// Whether any partition was ever assigned.
     pub fn has_begun(&self) -> bool {
         self.partitions.iter().any(|assignment| assignment.epoch > Epoch(0))

@@ -8,7 +8,7 @@
 //! [`Admin`] for operators, [`EngineSink`] for connections, [`Replay`] for the start, and [`JournalHandle`] for the disk.
 //!
 //! Work that involves both the node and the lanes keeps its state in the engine's other parts: `Installation`,
-//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers` and `Databases`.
+//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers`, `Databases`, `Intake` and `ReportedSizes`.
 //!
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
@@ -27,6 +27,7 @@ mod eviction;
 mod follow_up;
 mod frames;
 mod full_disks;
+mod intake;
 mod jobs;
 mod journal;
 mod journal_state;
@@ -62,6 +63,7 @@ pub use admin::Admin;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;
 use eviction::Offers;
+use intake::{Intake, ReportedSizes};
 use jobs::Jobs;
 pub use journal::JournalHandle;
 use journal_state::JournalState;
@@ -112,6 +114,10 @@ pub struct Engine {
     jobs: Jobs,
     /// The sizes of the databases that this node is the primary of.
     databases: Databases,
+    /// The memory that is reserved for snapshots.
+    intake: Intake,
+    /// The sizes of the partitions, as the controller knows them.
+    reported_sizes: ReportedSizes,
     /// A reusable buffer for the replies of forwarded and parked operations.
     scratch: Vec<u8>,
 }
@@ -167,6 +173,8 @@ impl Engine {
             sharing: Sharing::default(),
             jobs: Jobs::default(),
             databases: Databases::default(),
+            intake: Intake::default(),
+            reported_sizes: ReportedSizes::default(),
             scratch: Vec::new(),
         }
     }

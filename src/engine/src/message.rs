@@ -439,6 +439,39 @@ pub enum Message<'a> {
     },
     /// The answer to a [`Message::AttestationPull`].
     Attestation(Box<Attestation>),
+    /// Part of a snapshot for a learner with old data. It describes a part of a large value by a digest. The learner answers
+    /// with [`Message::SnapshotAck`] if it has that part, and otherwise with the key's hash in [`Message::MissingKeys`].
+    Outline {
+        /// The partition.
+        partition: PartitionId,
+        /// The `attempt` of the `Attach` message.
+        attempt: u64,
+        /// The chunk number. Outlines and chunks share one numbering.
+        number: u32,
+        /// As for [`Message::SnapshotChunk`].
+        as_of: Sequence,
+        /// The encoded outline.
+        #[serde(serialize_with = "at_once")]
+        outline: &'a [u8],
+    },
+    /// The primary asks a learner with a memory limit to reserve memory for its snapshot.
+    Reserve {
+        /// The partition.
+        partition: PartitionId,
+        /// The `attempt` of the `Attach` message.
+        attempt: u64,
+        /// The size of the primary's replica.
+        bytes: u64,
+    },
+    /// The answer to a [`Message::Reserve`].
+    Reserved {
+        /// The partition.
+        partition: PartitionId,
+        /// The `attempt` of the `Attach` message.
+        attempt: u64,
+        /// Whether the learner has room for the snapshot.
+        has_room: bool,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -473,6 +506,8 @@ impl Message<'_> {
             Message::TopicsPull { .. } | Message::Topics(_) | Message::TopicsNoted(_) => Level::TOPICS,
             Message::ReceivingRecords | Message::ReceivingBulk => Level::SHARED_LINKS,
             Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
+            Message::Outline { .. } => Level::OUTLINES,
+            Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

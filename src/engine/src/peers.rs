@@ -60,6 +60,7 @@ pub struct Peer {
     pub foreign_version: Option<TableVersion>,
     /// The load that the peer last reported.
     pub load: Load,
+    has_reported: bool,
     /// The databases of which the peer is a primary, according to its last report.
     pub databases: Vec<DatabaseLoad>,
     /// When the link came up.
@@ -699,11 +700,17 @@ fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
 }
 
 impl Peer {
+    /// The peer's load, if the peer has ever reported it.
+    pub fn reported_load(&self) -> Option<Load> {
+        self.has_reported.then_some(self.load)
+    }
+
     /// Copies the fields of this peer that the partitions need for replication and reads.
     fn peer_view(&self) -> PeerView {
         PeerView {
             linked: self.linked,
             returns: self.returns,
+            has_no_memory_limit: self.has_reported && self.load.bytes_max == 0,
             table_version: self.table_version,
             delivered_us: self.batches.delivered_us,
             receiving_records_us: self.receiving_records_us,

@@ -39,6 +39,8 @@ pub struct Stats {
     pub snapshots_sent: u64,
     /// Snapshots that differed from their source and started over.
     pub snapshot_mismatches: u64,
+    /// Snapshots for which the learner had no room when it was first asked.
+    pub snapshots_without_room: u64,
     /// Snapshot bytes sent.
     pub snapshot_bytes_sent: u64,
     /// Snapshot bytes received.
@@ -147,6 +149,7 @@ impl Stats {
             promotions: self.promotions + other.promotions,
             snapshots_sent: self.snapshots_sent + other.snapshots_sent,
             snapshot_mismatches: self.snapshot_mismatches + other.snapshot_mismatches,
+            snapshots_without_room: self.snapshots_without_room + other.snapshots_without_room,
             snapshot_bytes_sent: self.snapshot_bytes_sent + other.snapshot_bytes_sent,
             snapshot_bytes_received: self.snapshot_bytes_received + other.snapshot_bytes_received,
             digests_equal: self.digests_equal + other.digests_equal,

@@ -146,6 +146,8 @@ pub struct Cluster {
     pub level_max: Level,
     /// One letter for the zone of each machine, repeated for further machines. Empty if machines have no zones.
     pub zones: &'static str,
+    /// The memory limit of each machine in percent of the configured one, repeated for further machines.
+    pub memory_percents: &'static [u64],
     /// The disks of machines.
     pub disks: BTreeMap<u16, Disk>,
     /// The sync interval of processes that start from now on, or `None` if they have no data directory.
@@ -228,6 +230,7 @@ impl Cluster {
             proves_deaths: false,
             level_max: config.peers.level_max,
             zones: "",
+            memory_percents: &[100],
             disks: BTreeMap::new(),
             sync_us: None,
             always_syncs: false,
@@ -330,6 +333,9 @@ impl Cluster {
         let mut config = self.config;
         config.peers.level_max = self.level_to_start();
         config.holds_level = self.holds_level;
+        config.bytes_max = config.bytes_max
+            * self.memory_percents[usize::from(node_spec.machine) % self.memory_percents.len()]
+            / 100;
         config.keeps_journal = self.sync_us.is_some();
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_stopwatch(scripts::stopwatch(node));
@@ -547,6 +553,14 @@ impl Cluster {
             self.input(node, |engine, now| {
                 engine.admin(now).configure(|config| config.snapshot_bytes_per_s = bytes_per_s)
             });
+        }
+    }
+
+    /// Multiplies the memory limits of all present and future processes, as an operator would to add memory.
+    pub fn add_memory(&mut self, factor: u64) {
+        self.config.bytes_max *= factor;
+        for node in self.live() {
+            self.input(node, |engine, now| engine.admin(now).configure(|config| config.bytes_max *= factor));
         }
     }
 

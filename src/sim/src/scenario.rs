@@ -250,6 +250,7 @@ impl Run {
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         cluster.earlier_builds = is_mixed.then_some(builds);
         (cluster.shares_lanes, cluster.zones) = (shares_lanes, terms.zones);
+        cluster.memory_percents = terms.memory_percents;
         cluster.sync_us = has_disks.then_some(SECOND_US);
         (cluster.proves_deaths, cluster.always_syncs) = (has_outages, always_syncs);
         let begin_us = cluster.now().mono_us + FORMING_US;
@@ -303,6 +304,8 @@ impl Run {
         let healed_us = self.cluster.now().mono_us;
         self.drive(CALM_US)?;
         self.workload.stop();
+        // Full nodes may have no room for missing replicas, or none in the right zone.
+        self.cluster.add_memory(4);
         self.settle(healed_us)?;
         if self.excused_partitions().is_empty() {
             self.await_transactions()?;

@@ -113,6 +113,8 @@ pub struct Terms {
     pub log: LogConfig,
     /// The machines' [zones](crate::cluster::Cluster::zones).
     pub zones: &'static str,
+    /// The machines' [memory limits](crate::cluster::Cluster::memory_percents).
+    pub memory_percents: &'static [u64],
     /// The machines' clocks.
     pub clocks: Clocks,
     /// The engines' configuration.
@@ -190,10 +192,22 @@ impl Terms {
             splits: fault_mode == FaultMode::Pair,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));
-        Terms { fault_mode, nodes, witnesses, settings, network, log, zones: "", clocks, engine, workload }
+        Terms {
+            fault_mode,
+            nodes,
+            witnesses,
+            settings,
+            network,
+            log,
+            zones: "",
+            memory_percents: &[100],
+            clocks,
+            engine,
+            workload,
+        }
     }
 
-    /// Spreads some clusters over zones, gives some of them narrow or long links, and lets some behave like large ones.
+    /// Spreads some clusters over zones, gives some of them narrow or long links or unequal memory, and lets some behave like large ones.
     pub fn draw_topology(&mut self, random: &mut Random) {
         self.zones = ["", "", "", "abc", "abc", "aabbcc", "aaabc", "ab"][random.below(8) as usize];
         self.network.bytes_per_s = [0, 0, 0, 100_000, 1_000_000][random.below(5) as usize];
@@ -204,6 +218,7 @@ impl Terms {
         if random.per_million(400_000) {
             self.engine.peers.small_cluster_max = 2;
         }
+        self.memory_percents = [&[100][..], &[100, 200, 150], &[200, 200, 50, 100]][random.below(3) as usize];
     }
 
     /// Draws the parameters of a process on `machine`.

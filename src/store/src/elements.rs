@@ -28,6 +28,13 @@ pub enum Order {
     Value,
 }
 
+impl Order {
+    /// The position of an element in the order in which [`Elements::read`] reads a collection.
+    pub fn read_key(self, element: &Element<'_>) -> SortKey {
+        self.range_key(element).unwrap_or_else(|| packed::sort_key_of(self, element.name))
+    }
+}
+
 /// The key by which a large collection sorts an element: the element's name, or the hash of that name.
 pub type SortKey = SmallVec<[u8; 16]>;
 

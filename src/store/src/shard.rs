@@ -12,6 +12,7 @@ use crate::record::Effect;
 use crate::segment::Segment;
 use crate::usage::Usage;
 use crate::value::EntryKind;
+use crate::value::ValueBuf;
 use crate::value::collection::Collection;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
@@ -264,6 +265,17 @@ impl Shard {
         self.index.reserve_for(&from.index, key.prefix());
         self.note_entry(arena, key.map, size, 0);
         self.note_index(arena);
+    }
+
+    /// Like [`Shard::adopt`], but leaves the entry in `from` too. A large value is shared.
+    pub fn copy(&mut self, arena: &mut Arena, from: &Shard, key: &KeyRef<'_>) {
+        let Some(EntryView { value, expire_at_ms, version, usage, .. }) = from.get(arena, *key) else {
+            return;
+        };
+        let value: ValueBuf = value.to_buf();
+        let view =
+            EntryView { map: key.map, key: key.key, value: (&value).into(), expire_at_ms, version, usage };
+        self.put(arena, &view, key.hash);
     }
 
     /// The key and the version of the entry that has this [hash](KeyRef::hash), if `wanted` accepts the entry.

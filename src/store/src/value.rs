@@ -224,7 +224,7 @@ impl<'a> Value<'a> {
 
     /// The hash of the value.
     #[inline]
-    pub(crate) fn hash(&self) -> u64 {
+    pub fn hash(&self) -> u64 {
         if let Some(large) = self.large {
             return large.hash();
         }

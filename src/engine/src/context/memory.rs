@@ -1,5 +1,7 @@
 //! The memory that holds the entries of one lane (a group of partitions).
 
+use super::leftovers::Leftovers;
+use ringdove_core::ids::PartitionId;
 use ringdove_store::{Arena, Shard};
 use std::collections::VecDeque;
 
@@ -18,6 +20,8 @@ pub struct Memory {
     /// How far writes may exceed the memory limit. This is 0 unless other primaries are about to free memory on this
     /// node by evicting entries that are colder than the node's own.
     pub overdraft_bytes: u64,
+    /// The data of interrupted snapshots.
+    pub leftovers: Leftovers,
     /// Discarded shards, which are freed in bounded steps.
     to_free: VecDeque<Shard>,
 }
@@ -40,6 +44,11 @@ impl Memory {
         if !shard.release_some(&mut self.arena, 0) {
             self.to_free.push_back(shard);
         }
+    }
+
+    /// Discards the leftovers that `which` selects, given their partition and the time until which they are kept.
+    pub fn drop_leftovers(&mut self, which: impl FnMut(PartitionId, u64) -> bool) {
+        self.leftovers.take(which).into_iter().for_each(|shard| self.free_lazily(shard));
     }
 
     /// Frees about `budget` entries of discarded replicas, or as many tree leaves of deleted collections. Returns

@@ -9,6 +9,7 @@
 //! - `snapshot_pace.rs`: rate limits and scheduling for outgoing snapshots.
 
 mod activity;
+mod leftovers;
 mod memory;
 mod node_view;
 mod outbox;

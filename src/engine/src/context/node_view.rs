@@ -273,6 +273,19 @@ impl NodeView {
         bytes_max - bytes_max / self.reserved_part
     }
 
+    /// How many bytes a node with the limit `bytes_max` may hold once it has received a replica.
+    ///
+    /// A move for balance leaves room for writes, and stays below the level at which eviction begins. A replica that
+    /// `is_needed` may use the reserve for a lost node. A margin allows for the partitions that do not fit exactly.
+    pub fn replica_bytes_max(&self, bytes_max: u64, is_needed: bool) -> u64 {
+        match is_needed {
+            _ if bytes_max == 0 => u64::MAX,
+            true if self.config.eviction.evicts_any_key() => u64::MAX,
+            true => bytes_max + bytes_max / 32,
+            false => self.bytes_writable(bytes_max).saturating_sub(bytes_max / 16),
+        }
+    }
+
     /// How far a node with the limit `bytes_max` may exceed [`NodeView::bytes_writable`] while other primaries evict
     /// colder entries for it.
     pub fn overdraft_bytes_max(&self, bytes_max: u64) -> u64 {
@@ -328,8 +341,10 @@ impl NodeView {
         if let Some(number) = self.table.places.number_of(map)
             && spread.together().is_some()
         {
-            let _ =
-                write!(error, " All of database {number} is kept on this node: adding nodes will not help.");
+            let _ = write!(
+                error,
+                " All of database {number} is kept in one partition, which must fit on one node."
+            );
         }
         error
     }

@@ -128,6 +128,7 @@ impl LaneState {
         self.dirty.clear();
         self.scripts.forget_partitions();
         self.snapshots.forget_partitions();
+        self.memory.drop_leftovers(|_, _| true);
     }
 
     /// Schedules pending notifications for the next flush, because their writes may have been committed.

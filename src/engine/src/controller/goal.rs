@@ -2,7 +2,9 @@
 //! members.
 
 use super::draft::Draft;
-use crate::controller::placement::{Candidate, candidates, desired};
+use super::memory::weighted;
+use super::observed::Observed;
+use crate::controller::placement::{Candidate, desired};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{Assignment, Table};
 use std::collections::BTreeMap;
@@ -20,13 +22,13 @@ pub(super) struct Goal {
 }
 
 impl Goal {
-    /// Recomputes the owners if the members or the replica count in `table` have changed. Returns true if so.
+    /// Recomputes the owners if the members, their weights or the replica count have changed. Returns true if so.
     ///
-    /// `returned` maps ended processes to the nodes that now have their directories. A node that has returned with an
+    /// A node that has returned with an
     /// eligible replica (one that has left the in-sync set, but may still be complete) counts as a holder of that
     /// partition.
-    pub(super) fn update(&mut self, table: &Table, returned: &BTreeMap<NodeId, NodeId>) -> bool {
-        let candidates = candidates(table);
+    pub(super) fn update(&mut self, table: &Table, observed: &Observed) -> bool {
+        let (candidates, returned) = (weighted(table, &observed.memories), &observed.returned);
         let replicas = table.settings.replicas;
         if self.sets.len() == table.partitions.len()
             && self.candidates == candidates
@@ -41,6 +43,36 @@ impl Goal {
         self.displaced.clear();
         self.candidates = candidates;
         true
+    }
+
+    /// Makes the next update recompute the owners.
+    pub(super) fn invalidate(&mut self) {
+        self.sets.clear();
+    }
+
+    /// The members that are given partitions.
+    pub(super) fn candidates(&self) -> &[Candidate] {
+        &self.candidates
+    }
+
+    /// Makes `other` an owner of a partition in the place of `node`.
+    pub(super) fn substitute(&mut self, partition: PartitionId, node: NodeId, other: NodeId) {
+        self.sets[partition.index()]
+            .iter_mut()
+            .filter(|owner| **owner == node)
+            .for_each(|owner| *owner = other);
+    }
+
+    /// Whether `other`, in the place of `node`, would share a zone with another owner of the partition.
+    pub(super) fn shares_zone(&self, partition: PartitionId, node: NodeId, other: NodeId) -> bool {
+        let zone_of = |node: NodeId| {
+            let index: usize =
+                self.candidates.binary_search_by_key(&node, |candidate| candidate.node).ok()?;
+            self.candidates[index].zone.as_deref()
+        };
+        zone_of(other).is_some_and(|zone| {
+            self.of(partition).iter().any(|&owner| owner != node && zone_of(owner) == Some(zone))
+        })
     }
 
     /// Makes `node` an owner of a partition again if its replacement shares a zone with another owner.
@@ -73,12 +105,7 @@ impl Goal {
             let count = self.sets.iter().filter(|set| set.contains(&candidate.node)).count();
             (count as u64 * 1_024 / u64::from(candidate.weight.max(1)), candidate.node)
         };
-        let zone_taken = |candidate: &Candidate| {
-            candidate.zone.is_some()
-                && self.candidates.iter().any(|other| {
-                    other.node != node && set.contains(&other.node) && other.zone == candidate.zone
-                })
-        };
+        let zone_taken = |candidate: &Candidate| self.shares_zone(partition, node, candidate.node);
         // A failed attempt to leave a shared zone falls back to the replica that is already there.
         let best = self
             .candidates

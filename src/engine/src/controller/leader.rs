@@ -6,6 +6,7 @@ use super::draft::Draft;
 use super::failover::Seals;
 use super::goal::Goal;
 use super::handover::{Handovers, successor};
+use super::memory::Fitting;
 use super::message::{Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
@@ -15,7 +16,7 @@ use super::requests::{Pauses, Requests, Urgency};
 use super::swaps::Swaps;
 use super::{ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
-use ringdove_core::table::{Member, MemberStatus, Table, TableChange, TableEntry};
+use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange, TableEntry};
 use ringdove_core::time::Now;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,6 +26,8 @@ use std::sync::Arc;
 pub(super) const COALESCE_US: u64 = 20_000;
 /// Like `COALESCE_US`, for events that clients wait for. It lets handovers that began together share one entry.
 const URGENT_US: u64 = 4_000;
+/// Like `COALESCE_US`, for the sizes of partitions, which all primaries report while clients write.
+const SIZES_US: u64 = 300_000;
 /// A proposal is repeated if it has not been applied to the table within this time.
 const PROPOSE_TIMEOUT_US: u64 = 2_000_000;
 /// How long a node whose replica was removed for lagging must wait before it becomes a learner of that partition again.
@@ -46,6 +49,7 @@ const DECLARED_DOWN_WITHIN_US: u64 = 20_000_000;
 pub(super) struct LeaderState {
     table: Arc<Table>,
     goal: Goal,
+    fitting: Fitting,
     seals: Seals,
     swaps: Swaps,
     catalog: CatalogRequests,
@@ -85,6 +89,7 @@ impl LeaderState {
         let mut leading = LeaderState {
             table,
             goal: Goal::default(),
+            fitting: Fitting::default(),
             seals: Seals::default(),
             swaps: Swaps::default(),
             catalog: CatalogRequests::default(),
@@ -198,6 +203,20 @@ impl LeaderState {
                 self.recovery.held(from, &held);
                 self.reconsider(now);
             }
+            Report::Sizes(sizes) => {
+                self.fitting.note_sizes(&self.table, from, sizes);
+                self.wake(now, SIZES_US);
+            }
+            Report::NoRoom { partition, epoch, node } => {
+                let is_current = |held: &Assignment| {
+                    (held.epoch, held.primary) == (epoch, from) && held.learners.contains(&node)
+                };
+                if self.table.assignment(partition).is_some_and(is_current)
+                    && self.fitting.note_refusal(now, partition, node)
+                {
+                    self.wake(now, COALESCE_US);
+                }
+            }
             Report::Swap(swap) => {
                 if self.swaps.want(now, &self.table, from, swap) {
                     self.orders_stale = true;
@@ -296,7 +315,7 @@ impl LeaderState {
     /// 3. Remove dead replicas from the in-sync sets, so that writes no longer wait for them.
     /// 4. Apply the primaries' reports: complete learners, handovers and lagging replicas.
     /// 5. Assign partitions that have never had owners.
-    /// 6. Remove surplus replicas, whose replacements step 4 may have completed.
+    /// 6. Correct the goal by the sizes of the partitions. Remove surplus replicas, whose replacements step 4 may have completed.
     /// 7. Add learners for missing replicas, within the limits on copying.
     /// 8. Remove members that have left or are to be forgotten, once no partition depends on them.
     /// 9. Mark the cluster as small again, raise its level, or record new voters.
@@ -310,7 +329,10 @@ impl LeaderState {
             may_run(node) && !observed.may_replace_one_of_two(now, &draft.table, member)
         });
         self.requests.change_members(&observed.stores, &mut draft);
-        if self.goal.update(&draft.table, &observed.returned) {
+        if self.fitting.take_review_due(now) {
+            self.goal.invalidate();
+        }
+        if self.goal.update(&draft.table, observed) {
             self.pauses.correct_goal(&mut self.goal, &draft);
         }
         self.status.take();
@@ -334,6 +356,14 @@ impl LeaderState {
         if !observed.holds_back {
             assign(&self.goal, &mut draft);
         }
+        self.fitting.correct(
+            now,
+            &draft.table,
+            &observed.memories,
+            &observed.returned,
+            &self.pauses,
+            &mut self.goal,
+        );
         let known = std::mem::take(&mut self.surplus_us);
         let have_all_answered = |partition: PartitionId, owners: &[NodeId]| {
             let since_us = known.get(&partition).copied().unwrap_or(now.mono_us);
@@ -471,6 +501,7 @@ impl LeaderState {
             .chain(self.handovers.alarms_us())
             .chain(self.pauses.alarms_us())
             .chain(self.copying.alarm_us())
+            .chain(self.fitting.alarm_us())
             .chain(self.awaited_until_us(now, config, observed))
             .chain(self.shrunk_us.map(|since_us| since_us + FORGET_DOWN_US))
             .chain(self.awaits_answers().then(|| now.mono_us + ANSWERS_EVERY_US))

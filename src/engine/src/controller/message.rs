@@ -91,6 +91,17 @@ pub enum Report {
         /// The partition's epoch.
         epoch: Epoch,
     },
+    /// The sizes in bytes of the partitions of which the sender is the primary. From level 5 on.
+    Sizes(Vec<(PartitionId, u64)>),
+    /// The primary reports a learner that has no room for its snapshot. From level 5 on.
+    NoRoom {
+        /// The partition.
+        partition: PartitionId,
+        /// The primary's epoch.
+        epoch: Epoch,
+        /// The learner.
+        node: NodeId,
+    },
 }
 
 impl Report {
@@ -104,6 +115,7 @@ impl Report {
             Report::Map(_) => Level::TEMPORARY_MAPS,
             Report::Forget(_) => Level::FORGET,
             Report::Gap { .. } => Level::RETAINED_COPIES,
+            Report::Sizes(_) | Report::NoRoom { .. } => Level::PLACEMENT_BY_BYTES,
             _ => Level::FIRST,
         }
     }

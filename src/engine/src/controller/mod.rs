@@ -30,10 +30,12 @@
 
 mod catalog;
 mod draft;
+mod exchange;
 mod failover;
 mod goal;
 mod handover;
 mod leader;
+mod memory;
 mod message;
 mod observed;
 mod pace;
@@ -48,6 +50,7 @@ mod swaps;
 mod tests;
 mod voters;
 
+pub use memory::NodeMemory;
 pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
 pub use removal::check_removal;
 pub use voters::{pending_voters, voters};
@@ -222,6 +225,7 @@ impl Controller {
     /// Records which members are down in a table that this node has installed. Called on followers too, so that a new
     /// leader knows how long a member has been down.
     pub fn table_installed(&mut self, now: Now, table: &Table) {
+        self.observed.memories.retain(|&node, _| !table.is_retired(node));
         let before = std::mem::take(&mut self.observed.down_us);
         let down = table.members.keys().filter(|&&node| !table.is_live(node));
         self.observed.down_us =
@@ -245,6 +249,14 @@ impl Controller {
     pub fn replaced(&mut self, now: Now, node: NodeId) {
         if self.observed.replace(now, node) {
             self.observe(now, node);
+        }
+    }
+
+    /// Records the memory of a member, or of a node that asks to join.
+    pub fn set_memory(&mut self, now: Now, node: NodeId, memory: NodeMemory) {
+        let before: Option<NodeMemory> = self.observed.memories.insert(node, memory);
+        if before.map_or(0, |before| before.bytes_max) != memory.bytes_max {
+            self.leading.iter_mut().for_each(|leading| leading.reconsider(now));
         }
     }
 
@@ -370,7 +382,7 @@ impl Controller {
     /// The partitions that a new leader would place on this node, in ascending order.
     pub fn planned_partitions(&self, table: &Table) -> Vec<PartitionId> {
         let mut goal = Goal::default();
-        goal.update(table, &self.observed.returned);
+        goal.update(table, &self.observed);
         table.partition_ids().filter(|&id| goal.of(id).contains(&self.config.me)).collect()
     }
 

@@ -1,6 +1,7 @@
 //! This node's own observations of other members: gossip's opinion, links, restarts and data directories. The
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
+use super::memory::Memories;
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{Member, Table};
@@ -30,6 +31,8 @@ pub(super) struct Observed {
     links_us: BTreeMap<NodeId, u64>,
     /// For each member, the send time of the latest message that the member has answered.
     pub(super) answered_us: BTreeMap<NodeId, u64>,
+    /// The memory of the members.
+    pub(super) memories: Memories,
     /// The Raft voters.
     pub(super) voters: Vec<NodeId>,
     /// Live nodes that belong to another cluster, or to none.
@@ -175,6 +178,7 @@ impl Observed {
     pub(super) fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
         self.gossip.retain(|&node, alive| *alive || wanted(node));
         self.answered_us.retain(|&node, _| wanted(node));
+        self.memories.retain(|&node, _| wanted(node));
         self.foreign_members.retain(|&node| wanted(node));
         self.replaced_us.retain(|&node, _| wanted(node));
         self.met.retain(|&node| wanted(node) || self.links_us.contains_key(&node));

@@ -140,6 +140,8 @@ impl Requests {
             | Report::Merged { .. }
             | Report::Swap(_)
             | Report::Catalog(_)
+            | Report::Sizes(_)
+            | Report::NoRoom { .. }
             | Report::Stop => Urgency::None,
         }
     }

@@ -104,7 +104,8 @@ fn size_limits(
     let others = table.owners().filter(|member| is_replaced && !assignment.holds(member.node));
     let spare = others.map(|member| match load_of(member.node) {
         Load { bytes_max: 0, .. } => u64::MAX,
-        load => load.bytes_max.saturating_sub(load.bytes),
+        // The database keeps growing until it is measured again.
+        load => load.bytes_max.saturating_sub(load.bytes) / 8 * 7,
     });
     (here.min(), spare.max().filter(|&spare| spare < u64::MAX))
 }

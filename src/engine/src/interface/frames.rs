@@ -2,6 +2,7 @@
 //! handled one at a time. Each batch of records gets one acknowledgement.
 
 use super::Engine;
+use crate::controller::Report;
 use crate::message::{self, DirectoryMessage, Message};
 use crate::peers::Received;
 use arrayvec::ArrayVec;
@@ -209,5 +210,5 @@ fn is_routine(message: &Message<'_>) -> bool {
             | Message::Digest { .. }
             | Message::Offers { .. }
             | Message::Store(DirectoryMessage::Reached(_))
-    )
+    ) || matches!(message, Message::Report { report, .. } if matches!(**report, Report::Sizes(_)))
 }

@@ -27,11 +27,14 @@ impl Engine {
             | Message::Manifest { partition, .. }
             | Message::DigestManifest { partition, .. }
             | Message::MissingKeys { partition, .. }
+            | Message::Outline { partition, .. }
+            | Message::Reserved { partition, .. }
             | Message::Digest { partition, .. }
             | Message::DigestMismatch { partition, .. }
             | Message::Resume { partition }
             | Message::Delta { partition, .. }
             | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),
+            Message::Reserve { partition, attempt, bytes } => self.reserve(from, partition, attempt, bytes),
             Message::Ack(ack) => self.acked(from, ack),
             Message::Forward { id, patience_ms, op } => {
                 let arrival = self.node.peers.arrived(from, id);
@@ -141,6 +144,7 @@ impl Engine {
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
             Message::Join { member, relayed } => {
                 if self.node.voting.is_leader() {
+                    self.node.note_memory_of(member.node);
                     self.node.controller.join(now, *member);
                 } else if !relayed && let Some(leader) = self.node.peers.leader {
                     self.node.peers.send_control(leader, &Message::Join { member, relayed: true });

@@ -117,6 +117,7 @@ impl Engine {
         }
         self.survey_partitions();
         self.measure_databases();
+        self.report_sizes();
         self.update_outages();
         self.update_full_peers();
         self.journal().tick_full_disks();

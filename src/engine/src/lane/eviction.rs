@@ -68,9 +68,13 @@ impl Lane {
         self.cursor
     }
 
-    /// Frees cleared entries until `bytes` more fit, or none are left. Cleared entries already count as free, so that
+    /// Frees leftovers and cleared entries until `bytes` more fit, or none are left.
+    /// Cleared entries already count as free, so that
     /// writes succeed immediately, but the memory actually held must not exceed the limit.
     fn free_cleared(&mut self, bytes: usize) {
+        if !self.state.fits_in_memory(bytes) {
+            self.state.memory.drop_leftovers(|_, _| true);
+        }
         while !self.state.fits_without_freeing(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
         // Freeing the memory of range deletes is slow, so skip it for a write that would not fit anyway.
         while self.state.fits_in_memory(bytes)

@@ -218,6 +218,18 @@ impl Lane {
         let Lane { partitions, state, next_due_s, .. } = self;
         let mut survey = Survey { is_sending: state.snapshots.is_sending(), ..Survey::default() };
         *next_due_s = u32::MAX;
+        if !state.memory.leftovers.is_empty() {
+            // Leftovers must not make this node look full, or other primaries would evict entries for it.
+            let (view, used) = (&state.view, state.memory.bytes_used());
+            let is_tight: bool =
+                view.config.bytes_max > 0 && used > view.replica_bytes_max(view.config.bytes_max, false);
+            state.memory.drop_leftovers(|id, until_us| {
+                let partition: &Partition = &partitions[id.index() / view.config.lanes];
+                let has_replica: bool =
+                    partition.replica.as_ref().is_some_and(|it| it.is_current(partition.epoch));
+                is_tight || (partition.staging.is_none() && (has_replica || view.now.mono_us >= until_us))
+            });
+        }
         for partition in partitions.iter_mut() {
             partition.journal_commit(state);
             partition.report_gap(state);

@@ -28,6 +28,7 @@ impl Message<'_> {
             Message::Attach { epoch, attempt, after, .. } => all_in_range(&[epoch.0, *attempt, after.0]),
             Message::SnapshotChunk { as_of, .. }
             | Message::Manifest { as_of, .. }
+            | Message::Outline { as_of, .. }
             | Message::DigestManifest { as_of, .. } => all_in_range(&[as_of.0]),
             Message::SnapshotEnd { sequence, clock, .. } => all_in_range(&[sequence.0, clock.0]),
             Message::Delta { epoch, end, .. } => {
@@ -36,6 +37,7 @@ impl Message<'_> {
             Message::Order { term, order } => all_in_range(&[*term]) && is_possible_order(order),
             Message::Report { report, .. } => match &**report {
                 Report::Held(held) => held.iter().all(is_possible_held),
+                Report::Sizes(sizes) => sizes.iter().all(|&(_, bytes)| bytes <= LOAD_MAX),
                 _ => true,
             },
             Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),
@@ -56,6 +58,7 @@ impl Message<'_> {
                 u16::from(number) < DATABASES
                     && [keys, bytes, room.unwrap_or(0)].into_iter().all(|figure| figure <= LOAD_MAX)
             }),
+            Message::Reserve { bytes, .. } => *bytes <= LOAD_MAX,
             Message::Offers { offers, .. } => {
                 offers.len() <= MEMBER_COUNT_MAX && offers.iter().all(|offer| offer.bytes <= LOAD_MAX)
             }
@@ -92,6 +95,7 @@ impl Message<'_> {
             | Message::Claim { .. }
             | Message::ForwardReply { .. }
             | Message::Attached { .. }
+            | Message::Reserved { .. }
             | Message::SnapshotAck { .. }
             | Message::Base { .. }
             | Message::MissingKeys { .. }

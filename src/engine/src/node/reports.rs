@@ -2,7 +2,10 @@
 
 use super::Node;
 use super::availability::linked_peers;
+use crate::controller::NodeMemory;
+use crate::message::Load;
 use crate::message::Message;
+use crate::peers::Peer;
 use ringdove_core::ids::NodeId;
 
 /// Number of members that are asked to relay a message to the Raft leader if this node has no link to it.
@@ -19,6 +22,25 @@ impl Node {
                 self.send_to_leader(&Message::Report { from: me, report: Box::new(report), relayed: false });
             }
         }
+    }
+
+    /// Tells the controller the memory of all members.
+    pub(crate) fn note_memory(&mut self) {
+        let table = self.view.table.clone();
+        table.members.keys().for_each(|&node| self.note_memory_of(node));
+    }
+
+    /// Tells the controller the memory of `node`, if that node has reported it.
+    pub(crate) fn note_memory_of(&mut self, node: NodeId) {
+        let view = &self.view;
+        let own = (node == view.me).then_some(Load { bytes_max: view.config.bytes_max, ..self.peers.load });
+        let Some(Load { bytes, bytes_max, .. }) = own.or(self.peers.get(node).and_then(Peer::reported_load))
+        else {
+            return;
+        };
+        let (for_balance, for_needed) =
+            (view.replica_bytes_max(bytes_max, false), view.replica_bytes_max(bytes_max, true));
+        self.controller.set_memory(view.now, node, NodeMemory { bytes, bytes_max, for_balance, for_needed });
     }
 
     /// Sends a message to the Raft leader if that is linked, and otherwise to a few relays.

@@ -227,6 +227,7 @@ impl Node {
             let table = self.view.table.clone();
             // The controller removes leaving members at once unless it expects successors.
             self.track_successors(now);
+            self.note_memory();
             self.controller.lead(now, table.clone());
             for node in linked_peers(&self.peers) {
                 self.controller.link(now, node, true);

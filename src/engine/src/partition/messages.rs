@@ -2,7 +2,7 @@
 
 use super::Partition;
 use super::recovery::DeltaPart;
-use super::snapshot::{Fingerprint, Manifest};
+use super::snapshot::{Content, Fingerprint};
 use crate::context::LaneState;
 use crate::controller::Report;
 use crate::message::Message;
@@ -27,13 +27,29 @@ impl Partition {
             Message::Resume { .. } => self.resume_follower(lane, from),
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Manifest { attempt, number, as_of, entries, .. } => {
-                let manifest = Manifest { fingerprint: Fingerprint::Version, entries };
-                self.manifest(lane, from, attempt, number, as_of, manifest);
+                self.digests(
+                    lane,
+                    from,
+                    attempt,
+                    number,
+                    as_of,
+                    (Content::Manifest(Fingerprint::Version), entries),
+                );
             }
             Message::DigestManifest { attempt, number, as_of, entries, .. } => {
-                let manifest = Manifest { fingerprint: Fingerprint::Digest, entries };
-                self.manifest(lane, from, attempt, number, as_of, manifest);
+                self.digests(
+                    lane,
+                    from,
+                    attempt,
+                    number,
+                    as_of,
+                    (Content::Manifest(Fingerprint::Digest), entries),
+                );
             }
+            Message::Outline { attempt, number, as_of, outline, .. } => {
+                self.digests(lane, from, attempt, number, as_of, (Content::Outline, outline));
+            }
+            Message::Reserved { attempt, has_room, .. } => self.reserved(lane, from, attempt, has_room),
             Message::MissingKeys { attempt, number, hashes, .. } => {
                 self.handle_missing_keys(lane, from, attempt, number, hashes)
             }

@@ -495,12 +495,18 @@ impl Partition {
         }
     }
 
-    /// Drops the replica that this learner is still building.
+    /// Gives up the replica that this learner is still building. Its entries become leftovers.
     fn drop_staging(&mut self, lane: &mut LaneState) {
         self.give_up_records(lane, Sequence::MAX);
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
-            lane.free_lazily(staging.replica.shard);
+            let shard: Shard = staging.replica.shard;
+            let dropped: Option<Shard> = match staging.has_chunks && lane.view.table.level >= Level::OUTLINES
+            {
+                true => lane.memory.leftovers.add(self.id, shard, lane.view.now.mono_us),
+                false => Some(shard),
+            };
+            dropped.into_iter().for_each(|shard| lane.free_lazily(shard));
             lane.journal_item(&Item::Unlearned { partition: self.id });
         }
     }
@@ -526,6 +532,7 @@ impl Partition {
         self.drop_delta_sender(lane);
         self.drop_staging(lane);
         self.discard_replica(lane);
+        lane.memory.drop_leftovers(|id, _| id == self.id);
         (self.attachment, self.absences, self.merged_from) = Default::default();
         (self.epoch, self.known_loss) = (Epoch(0), Epoch(0));
         self.earlier_leases.clear();

@@ -11,6 +11,8 @@
 //!
 //! - [`source`]: reads a replica as records.
 //! - [`base`]: incremental snapshots for learners that have an old replica.
+//! - `outline`: the reuse of the unchanged parts of a large value.
+//! - `room`: the reservation of the learner's memory.
 //! - [`sender`]: the primary's side, for each learner.
 //! - [`staging`]: the learner's side.
 //!
@@ -34,14 +36,17 @@
 //! refilling the whole window at once would delay requests by a millisecond or more.
 
 pub mod base;
+mod outline;
 mod overridden;
+mod room;
 pub mod sender;
 pub mod source;
 pub mod staging;
 #[cfg(test)]
 mod string_tests;
 
-pub use base::{Fingerprint, Manifest};
+pub use base::Fingerprint;
 pub use sender::SnapshotSender;
+pub use source::Content;
 pub(super) use source::Reader;
 pub use staging::Staging;

@@ -38,7 +38,7 @@ impl Peers {
             peer.leads = batch.leader == Some(node);
         }
         if let Some(load) = &batch.load {
-            peer.load = **load;
+            (peer.load, peer.has_reported) = (**load, true);
             peer.runs_for(now_us, load.uptime_s);
         }
         let granted = peer.sealed.is_empty() && batch.table_version >= self.epochs_version;

@@ -26,6 +26,8 @@ pub struct PeerView {
     pub linked: bool,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
+    /// Whether the peer has reported that it has no memory limit.
+    pub has_no_memory_limit: bool,
     /// The newest version of the partition table that the peer is known to have.
     pub table_version: TableVersion,
     /// All records that were queued for the peer before this time have been answered, or are lost.

@@ -434,6 +434,7 @@ fn counters(engine: EngineView<'_>) -> BTreeMap<String, u64> {
         ("promotions", stats.promotions),
         ("snapshots_sent", stats.snapshots_sent),
         ("snapshot_mismatches", stats.snapshot_mismatches),
+        ("snapshots_without_room", stats.snapshots_without_room),
         ("snapshot_bytes_sent", stats.snapshot_bytes_sent),
         ("snapshot_bytes_received", stats.snapshot_bytes_received),
         ("digests_equal", stats.digests_equal),

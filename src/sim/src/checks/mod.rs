@@ -15,6 +15,7 @@ mod leases;
 mod levels;
 mod logs;
 mod lost_directory;
+mod memory;
 mod monitor;
 mod primaries;
 mod promises;
@@ -40,6 +41,8 @@ use std::sync::Arc;
 
 const HISTORY: &str = "(l) a partition continues from a prefix of its history";
 const LOST_DIRECTORY: &str = "(m) the loss of one directory loses nothing";
+
+const MEMORY: &str = "(n) no snapshot takes a node over its memory limit";
 
 /// An invariant that doesn't hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +122,7 @@ pub struct Checks {
     clocks: clocks::Clocks,
     leases: leases::Leases,
     stand_ins: stand_ins::StandIns,
+    memory: memory::Memory,
     histories: histories::Histories,
     lost_directory: lost_directory::LostDirectory,
     /// Partitions whose loss an operator has accepted.
@@ -139,6 +143,11 @@ impl Checks {
         let engine = cluster.engine(node);
         let incarnation = engine.table().incarnation;
         self.commits.carried(cluster, node, engine.table());
+        self.memory.check(cluster, node).map_err(|detail| Violation {
+            invariant: MEMORY,
+            detail,
+            at_us: cluster.now().mono_us,
+        })?;
         let Known { table, summaries } = self.known.entry(node).or_default();
         let latest = engine.latest_table();
         let version = (latest.incarnation, latest.version);

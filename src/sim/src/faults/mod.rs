@@ -45,7 +45,9 @@ counts! {
         pub bridges: u64,
         /// Nodes with a long delay in both directions.
         pub slow_nodes: u64,
-        /// Wall clocks stepped.
+        /// Phases in which all nodes were slow.
+pub overloads: u64,
+/// Wall clocks stepped.
         pub clock_steps: u64,
         /// Outages of the Raft log.
         pub log_outages: u64,
@@ -86,6 +88,8 @@ pub struct Faults {
     /// From this time on no node is paused or cut off, and all members have noticed the end of the last
     /// such fault.
     calm_from_us: u64,
+    /// Until when all nodes are slow.
+    overloaded_until_us: u64,
     /// The time of the latest crash.
     crashed_us: u64,
     /// Machines used so far.
@@ -106,6 +110,7 @@ impl Faults {
             end_us,
             cuts_until_us: 0,
             calm_from_us: 0,
+            overloaded_until_us: 0,
             crashed_us: 0,
             machines: 0,
             node_specs: Vec::new(),
@@ -143,6 +148,7 @@ impl Faults {
         }
         self.restart(cluster);
         let next_us = match self.terms.fault_mode {
+            _ if now_us < self.overloaded_until_us => self.overload(cluster),
             FaultMode::Survivable => self.act_survivably(cluster),
             FaultMode::Losses => self.act_with_losses(cluster),
             FaultMode::Pair => self.act_on_pair(cluster),
@@ -180,7 +186,13 @@ impl Faults {
             36..46 if now_us >= self.calm_from_us && crash_noticed && !leaving => {
                 self.leave(cluster, &live);
             }
-            46..64 if by_majority && crash_noticed && !leaving => {
+            46..50 if by_majority && crash_noticed && !leaving => {
+                self.overloaded_until_us = now_us + cluster.random.between(2_000_000, 12_000_000);
+                self.counts.overloads += 1;
+                tracing::info!(at_us = now_us, until_us = self.overloaded_until_us, "fault: overload");
+                return 0;
+            }
+            50..64 if by_majority && crash_noticed && !leaving => {
                 let us = cluster.random.between(500_000, 10_000_000);
                 self.pause(cluster, &live, us);
             }
@@ -221,6 +233,21 @@ impl Faults {
             }
             _ => {}
         }
+    }
+
+    /// Lets each node wait for a core, as on an overloaded machine. Returns the time until the next round.
+    fn overload(&mut self, cluster: &mut Cluster) -> u64 {
+        const WAIT_US_MAX: u64 = 3_000_000;
+        let now_us: u64 = cluster.now().mono_us;
+        for node in cluster.live() {
+            let us_max: u64 = if cluster.random.per_million(200_000) { WAIT_US_MAX } else { WAIT_US_MAX / 5 };
+            let us: u64 = cluster.random.below(us_max).min(self.end_us.saturating_sub(now_us));
+            if cluster.runs(node) {
+                cluster.pause(node, us);
+            }
+        }
+        self.calm_from_us = self.calm_from_us.max(now_us + WAIT_US_MAX + NOTICED_US);
+        cluster.random.between(100_000, 700_000)
     }
 
     /// Pauses one of `live`.

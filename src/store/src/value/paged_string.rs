@@ -97,8 +97,16 @@ pub(crate) fn push_page(number: PageNumber, page: &[u8], changes: &mut Vec<u8>) 
 
 /// The pages of a whole string, as packed changes.
 pub fn packed_pages(string: &[u8]) -> Vec<u8> {
+    packed_pages_from(string, &PageNumber(0).name(), usize::MAX)
+}
+
+/// Like [`packed_pages`], for up to `count` pages from the page that is named `first`.
+pub fn packed_pages_from(string: &[u8], first: &[u8], count: usize) -> Vec<u8> {
     let mut changes: Vec<u8> = Vec::new();
-    let pages = PageNumber::covering(0..string.len()).zip(string.chunks(PAGE_BYTES));
+    let skipped: usize =
+        PageNumber::of(&Element::new(first, &[])).map_or(usize::MAX, |number| number.0 as usize);
+    let pages =
+        PageNumber::covering(0..string.len()).zip(string.chunks(PAGE_BYTES)).skip(skipped).take(count);
     pages.for_each(|(number, page)| push_page(number, page, &mut changes));
     changes
 }

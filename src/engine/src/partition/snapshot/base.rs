@@ -4,10 +4,15 @@
 //! Instead of the entries, the primary sends their *manifest*: the key hash and [`Fingerprint`] of each entry. The
 //! learner moves matching entries from its old replica to the staging replica, and asks for the others. At the end,
 //! the entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
+//!
+//! The leftovers of interrupted snapshots (`context/leftovers.rs`) are used in the same way. An old replica that has not come
+//! from a data directory is copied instead of moved, because no journal could restore it.
+//!
+//! **Invariant:** data is reused only if its digest matches.
 
-use super::source::Reader;
+use super::source::{Content, Reader};
 use super::staging::Staging;
-use crate::context::LaneState;
+use crate::context::{LaneState, Memory};
 use crate::message::Message;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Sequence, Version};
@@ -46,26 +51,6 @@ impl Fingerprint {
             Fingerprint::Digest => {
                 shard.digest_of(arena, KeyRef { map: entry.map, key: entry.key, hash }).unwrap_or_default()
             }
-        }
-    }
-}
-
-/// A list of some of the primary's entries.
-#[derive(Clone, Copy, Debug)]
-pub struct Manifest<'a> {
-    /// The kind of the listed fingerprints.
-    pub fingerprint: Fingerprint,
-    /// Pairs of key hash and fingerprint, each a little-endian `u64`.
-    pub entries: &'a [u8],
-}
-
-impl<'a> Manifest<'a> {
-    /// The message that carries this manifest.
-    pub fn message(self, partition: PartitionId, attempt: u64, number: u32, as_of: Sequence) -> Message<'a> {
-        let entries: &[u8] = self.entries;
-        match self.fingerprint {
-            Fingerprint::Version => Message::Manifest { partition, attempt, number, as_of, entries },
-            Fingerprint::Digest => Message::DigestManifest { partition, attempt, number, as_of, entries },
         }
     }
 }
@@ -125,8 +110,13 @@ impl ManifestSender {
 
 impl Replica {
     /// Whether a learner may reuse the entries of this old replica.
-    fn is_base(&self) -> bool {
-        self.is_back && self.is_saved && !self.is_inconsistent
+    pub(super) fn is_base(&self, level: Level) -> bool {
+        (self.lends_entries() || level >= Level::OUTLINES) && !self.is_inconsistent
+    }
+
+    /// Whether reused entries are moved out of this old replica, instead of being copied.
+    pub(super) fn lends_entries(&self) -> bool {
+        self.is_back && self.is_saved
     }
 }
 
@@ -190,7 +180,9 @@ impl Partition {
     /// Asks the primary to start the snapshot at once, and to send manifests instead of entries. A learner asks in two
     /// cases: it already has entries from an old replica or an earlier attempt, or it cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
-        let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
+        let has_entries = self.replica.as_ref().is_some_and(|base| {
+            base.is_base(lane.view.table.level) && (base.is_back || !base.shard.is_empty())
+        }) || !lane.memory.leftovers.of(self.id).is_empty()
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
             || self.has_completed();
         if (has_entries || self.has_gap()) && lane.view.table.level >= Level::RESTARTS {
@@ -206,17 +198,16 @@ impl Partition {
         }
     }
 
-    /// Handles a manifest. If the records up to `as_of` have not arrived yet, the manifest is buffered until they have.
-    pub fn manifest(
+    /// Handles a manifest or an outline, which is buffered until the records up to `as_of` have arrived.
+    pub fn digests(
         &mut self,
         lane: &mut LaneState,
         from: NodeId,
         attempt: u64,
         number: u32,
         as_of: Sequence,
-        manifest: Manifest<'_>,
+        (content, entries): (Content, &[u8]),
     ) {
-        let Manifest { fingerprint, entries } = manifest;
         let Some(staging) = &mut self.staging else {
             let answer = Message::MissingKeys { partition: self.id, attempt, number, hashes: &[] };
             return self.skip_chunk(lane, from, attempt, &answer);
@@ -224,17 +215,19 @@ impl Partition {
         if !staging.is_sent_by(lane, from, attempt, self.promised) {
             return;
         }
-        if entries.is_empty() || !entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES) {
+        if entries.is_empty()
+            || (content != Content::Outline && !entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES))
+        {
             lane.stats.refused.malformed += 1;
             return;
         }
         match as_of <= staging.replica.last {
-            true => staging.take_manifest(lane, self.replica.as_mut(), self.id, number, manifest),
-            false => staging.keep_early(lane, number, as_of, entries, &[], Some(fingerprint)),
+            true => staging.take(lane, self.replica.as_mut(), self.id, number, (content, entries), &[]),
+            false => staging.keep_early(lane, number, as_of, entries, &[], content),
         }
     }
 
-    /// Handles a learner's answer to a manifest, which lists the keys that the learner lacks.
+    /// Handles a learner's answer to a manifest or an outline, which lists the keys that the learner lacks.
     pub fn handle_missing_keys(
         &mut self,
         lane: &mut LaneState,
@@ -244,7 +237,7 @@ impl Partition {
         hashes: &[u8],
     ) {
         if let Some((primary, _, index)) = self.sending_to(lane, from, attempt) {
-            primary.followers[index].handle_missing_keys(hashes);
+            primary.followers[index].handle_missing_keys(number, hashes);
         }
         self.snapshot_acked(lane, from, attempt, number);
     }
@@ -275,46 +268,58 @@ impl Staging {
         self.replica.shard.with_hash(arena, hash, |entry| {
             // All records up to the manifest have arrived, so an entry that a record has changed is not older than the
             // listed entry.
-            let is_current: bool = self.first_version.is_some_and(|first| entry.version >= first)
-                || fingerprint.of(&self.replica.shard, arena, hash, entry) == listed;
-            // For a collection, records contain only the changed elements.
-            is_whole |= is_current && (!entry.value.kind().is_collection() || is_adopted());
+            let is_equal: bool = fingerprint.of(&self.replica.shard, arena, hash, entry) == listed;
+            let is_current: bool = is_equal || self.first_version.is_some_and(|first| entry.version >= first);
+            // For a collection, records contain only the changed elements, and only a digest covers all of them.
+            is_whole |= (is_equal && fingerprint == Fingerprint::Digest)
+                || (is_current && (!entry.value.kind().is_collection() || is_adopted()));
         });
         is_whole
     }
 
-    /// Moves the entries that match `manifest` from the old replica `base` to the replica being built. Asks
-    /// the primary for the listed entries that are still missing.
+    /// Takes the entries that match `manifest` from the old replica `base` and from the leftovers. Asks the primary for the
+    /// listed entries that are still missing.
     pub(super) fn take_manifest(
         &mut self,
         lane: &mut LaneState,
-        base: Option<&mut Replica>,
+        mut base: Option<&mut Replica>,
         partition: PartitionId,
         chunk: u32,
-        Manifest { fingerprint, entries: manifest }: Manifest<'_>,
+        fingerprint: Fingerprint,
+        manifest: &[u8],
     ) {
-        let arena = &mut lane.memory.arena;
-        let (mut base, mut lacking) = (base.filter(|base| base.is_base()), Vec::new());
+        let Memory { arena, leftovers, .. } = &mut lane.memory;
+        let (leftovers, mut lacking): (&mut [Shard], Vec<u8>) = (leftovers.of_mut(partition), Vec::new());
         let (entries, _) = manifest.as_chunks::<MANIFEST_ENTRY_BYTES>();
         for (at, listed) in entries.iter().enumerate() {
             base.iter().for_each(|base| base.shard.prefetch_listed(arena, entries, at));
             let (hash, listed) = (number(listed), number(&listed[8..]));
-            let found = base.as_ref().and_then(|base| {
-                base.shard.key_of(arena, hash, |held| {
-                    fingerprint.of(&base.shard, arena, hash, held) == listed
+            let find = |shard: &Shard| {
+                shard.key_of(arena, hash, |held| {
+                    fingerprint.of(shard, arena, hash, held) == listed
                         && !self.is_changed(arena, held.map, held.key, held.version)
                 })
-            });
-            match (&mut base, found) {
-                (Some(base), Some((map, key, version))) => {
+            };
+            if let Some(base) = &mut base
+                && let Some((map, key, version)) = find(&base.shard)
+            {
+                self.replica.hlc.observe(version);
+                if base.lends_entries() {
                     self.replica.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
-                    self.replica.hlc.observe(version);
                     // The journal keeps the whole old replica until the new one is complete.
                     base.is_consumed = true;
                     self.adopted.push(hash);
+                } else {
+                    self.replica.shard.copy(arena, &base.shard, &KeyRef::new(map, &key));
                 }
-                _ if self.has_received(arena, hash, fingerprint, listed) => {}
-                _ => lacking.extend_from_slice(&hash.to_le_bytes()),
+            } else if let Some((shard, (map, key, version))) =
+                leftovers.iter_mut().find_map(|shard| find(shard).map(|found| (shard, found)))
+            {
+                self.replica.hlc.observe(version);
+                self.replica.shard.adopt(arena, shard, &KeyRef::new(map, &key));
+                self.has_chunks = true;
+            } else if !self.has_received(arena, hash, fingerprint, listed) {
+                lacking.extend_from_slice(&hash.to_le_bytes());
             }
         }
         lane.stats.snapshot_bytes_received += manifest.len() as u64;

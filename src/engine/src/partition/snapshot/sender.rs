@@ -1,8 +1,8 @@
 //! The primary's side of a snapshot: attaches a learner (starts replicating new writes to it), sends it chunks, and
 //! reports its completion to the controller. The unacknowledged bytes per node are limited.
 
-use super::base::{Fingerprint, Manifest};
-use super::source::{Chunk, Source};
+use super::room::Room;
+use super::source::Source;
 use crate::context::LaneState;
 use crate::controller::Report;
 use crate::message::{Message, SnapshotVerdict};
@@ -25,6 +25,8 @@ pub struct SnapshotSender {
     /// Commits are held until this time, or until the learner attaches.
     holds_commits_until_us: u64,
     source: Source,
+    /// Whether the learner has room for the snapshot.
+    pub room: Room,
     next_chunk: u32,
     unacked: BTreeMap<u32, usize>,
     /// The last record that the learner needs before it can apply the chunks sent so far.
@@ -173,32 +175,25 @@ impl Primary {
         let &mut Context { ref mut lane, ref mut replica, id: partition, .. } = cx;
         sending.is_deferred = !sending.is_urgent
             && absent_since_us.is_some_and(|since_us| lane.expects_return(partition, node, since_us));
-        if sending.is_deferred {
+        if sending.is_deferred || !sending.room.obtain(lane, node, partition, attempt, replica) {
             return;
         }
         while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {
             let bytes_max = lane.view.config.chunk_bytes;
-            let fingerprint = Fingerprint::at(lane.view.table.level);
-            let next = sending.source.next(replica, &lane.memory.arena, fingerprint, bytes_max);
-            let Some(Chunk { entries, dedup, manifest, bytes }) = next else { continue };
-            let number = sending.next_chunk;
+            let (level, number) = (lane.view.table.level, sending.next_chunk);
+            let Some(chunk) = sending.source.next(replica, &lane.memory.arena, level, number, bytes_max)
+            else {
+                continue;
+            };
+            let (bytes, sent) = (chunk.bytes, chunk.entries.len() + chunk.dedup.len());
             sending.next_chunk += 1;
             sending.unacked.insert(number, bytes);
-            let sent = entries.len() + dedup.len() + manifest.len();
+
             sending.bytes_sent += sent as u64;
             sending.last_progress_us = lane.view.now.mono_us;
             lane.snapshot_sent(node, bytes, sent);
-            let (as_of, crc) = (replica.last, crc32fast::hash(&entries));
-            sending.as_of = as_of;
-            if !manifest.is_empty() {
-                let message =
-                    Manifest { fingerprint, entries: &manifest }.message(partition, attempt, number, as_of);
-                lane.outbox.send_bulk(node, manifest.len(), &message);
-                continue;
-            }
-            let (entries, dedup) = (&entries[..], &dedup[..]);
-            let chunk = Message::SnapshotChunk { partition, attempt, number, as_of, crc, entries, dedup };
-            lane.outbox.send_bulk(node, sent, &chunk);
+            sending.as_of = replica.last;
+            lane.outbox.send_bulk(node, sent, &chunk.message(partition, attempt, number, replica.last));
         }
         let is_applied: bool = sending.source.is_at_end() && sending.unacked.is_empty();
         if !is_applied || sending.end_sent_us.is_some() || has_old_leases || awaits_learner {
@@ -242,10 +237,10 @@ impl Follower {
         }
     }
 
-    /// Queues the entries that the learner lacks, given their key hashes.
-    pub(super) fn handle_missing_keys(&mut self, hashes: &[u8]) {
-        if let Some(sending) = self.copying() {
-            sending.source.handle_missing_keys(hashes);
+    /// Queues what the learner lacks according to its answer to the chunk `number`.
+    pub(super) fn handle_missing_keys(&mut self, number: u32, hashes: &[u8]) {
+        if let Some(sending) = self.copying().filter(|sending| sending.unacked.contains_key(&number)) {
+            sending.source.handle_answer(number, hashes);
         }
     }
 }
@@ -321,6 +316,7 @@ impl Partition {
         let release_window = self.sending_to(lane, from, attempt).and_then(|(primary, mut cx, index)| {
             let sending = primary.followers[index].copying()?;
             let bytes = sending.unacked.remove(&number)?;
+            sending.source.handle_answer(number, &[]);
             sending.last_progress_us = cx.lane.view.now.mono_us;
             cx.lane.snapshots.release_window(from, bytes);
             primary.pump(&mut cx, index);

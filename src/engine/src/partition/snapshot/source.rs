@@ -1,8 +1,12 @@
 //! Reads a replica as records, one chunk at a time, while writes to it continue.
 
 use super::base::{Fingerprint, ManifestSender};
+use super::outline::{Outlined, describe};
+use crate::message::Message;
 use crate::partition::Replica;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId, PartitionId, Sequence};
+use std::collections::BTreeMap;
+
 use ringdove_core::key::KeyRef;
 use ringdove_store::elements::SortKey;
 use ringdove_store::record::{self, Effect};
@@ -14,6 +18,9 @@ const ELEMENTS_PER_CHUNK: usize = 32;
 /// A chunk that ends early because of `ELEMENTS_PER_CHUNK` still occupies at least `chunk_bytes / SHORT_CHUNKS_MAX`
 /// of the send window.
 const SHORT_CHUNKS_MAX: usize = 4;
+
+/// An outline describes as many bytes as this many chunks hold. Smaller values have no outlines.
+const CHUNKS_PER_OUTLINE: usize = 16;
 
 /// Reads entries as records, in the order of their hashes. Large collections are read in parts.
 #[derive(Debug, Default)]
@@ -173,20 +180,56 @@ pub struct Source {
     reader: Reader,
     /// Set if the learner is sent manifests, because it may already have some entries.
     manifest_sender: Option<ManifestSender>,
+    /// The large entries that the learner lacks, and that are not completely outlined yet.
+    unoutlined: Vec<Unread>,
+    /// The parts that the unanswered outlines describe, by chunk number.
+    outlined: BTreeMap<u32, Unread>,
     entries: u64,
     has_dedup: bool,
 }
 
+/// What a chunk consists of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// Entries as records.
+    Entries,
+    /// Pairs of key hash and fingerprint, each a little-endian `u64`.
+    Manifest(Fingerprint),
+    /// The digest of a part of a large value.
+    Outline,
+}
+
 /// One chunk of a snapshot.
 pub struct Chunk {
-    /// Entries as records.
+    /// What `entries` holds.
+    pub content: Content,
+    /// The entries, or their description.
     pub entries: Vec<u8>,
     /// Stored replies to exactly-once writes; usually empty.
     pub dedup: Vec<u8>,
-    /// The key hashes and fingerprints of some entries. If this is not empty, `entries` and `dedup` are empty.
-    pub manifest: Vec<u8>,
+
     /// The learner's cost of applying the chunk, expressed in bytes of entries.
     pub bytes: usize,
+}
+
+impl Chunk {
+    /// The message that carries this chunk.
+    pub fn message(&self, partition: PartitionId, attempt: u64, number: u32, as_of: Sequence) -> Message<'_> {
+        let (entries, dedup): (&[u8], &[u8]) = (&self.entries, &self.dedup);
+        match self.content {
+            Content::Entries => {
+                let crc: u32 = crc32fast::hash(entries);
+                Message::SnapshotChunk { partition, attempt, number, as_of, crc, entries, dedup }
+            }
+            Content::Manifest(Fingerprint::Version) => {
+                Message::Manifest { partition, attempt, number, as_of, entries }
+            }
+            Content::Manifest(Fingerprint::Digest) => {
+                Message::DigestManifest { partition, attempt, number, as_of, entries }
+            }
+            Content::Outline => Message::Outline { partition, attempt, number, as_of, outline: entries },
+        }
+    }
 }
 
 impl Source {
@@ -194,6 +237,7 @@ impl Source {
     pub fn is_at_end(&self) -> bool {
         self.reader.is_at_end()
             && self.has_dedup
+            && self.unoutlined.is_empty()
             && self.manifest_sender.as_ref().is_none_or(ManifestSender::is_at_end)
     }
 
@@ -206,11 +250,37 @@ impl Source {
         }
     }
 
-    /// Queues the entries that the learner lacks, given their key hashes.
-    pub fn handle_missing_keys(&mut self, hashes: &[u8]) {
-        self.manifest_sender
-            .iter_mut()
-            .for_each(|manifest_sender| manifest_sender.handle_missing_keys(hashes));
+    /// Handles the learner's answer to the chunk `number`, and queues what the learner lacks. `hashes` are those of the keys.
+    pub fn handle_answer(&mut self, number: u32, hashes: &[u8]) {
+        match (self.outlined.remove(&number), &mut self.manifest_sender) {
+            (Some(part), _) => self.reader.large.extend((!hashes.is_empty()).then_some(part)),
+            (None, Some(manifest_sender)) => manifest_sender.handle_missing_keys(hashes),
+            (None, None) => {}
+        }
+    }
+
+    /// Describes the next part of a large entry that the learner lacks, as the chunk `number`.
+    fn next_outline(&mut self, shard: &Shard, arena: &Arena, number: u32, bytes_max: usize) -> Option<Chunk> {
+        let mut rest: Unread = self.unoutlined.pop()?;
+        // If the entry has been deleted or replaced since, the replication log carries that change.
+        let entry = shard.get(arena, KeyRef::new(rest.map, &rest.key))?;
+        let elements = entry.value.large_collection();
+        if elements.is_none() && entry.value.whole_string().is_none() {
+            self.reader.large.push(rest);
+            return None;
+        }
+        if rest.from.is_empty() {
+            rest.last = elements.and_then(|elements| elements.last_sort_key());
+        }
+        let Outlined { outline, range, bytes, next } = describe(&entry, &rest.from, bytes_max)?;
+        let (from, last) = range.unzip();
+        self.outlined.insert(
+            number,
+            Unread { map: rest.map, key: rest.key.clone(), from: from.unwrap_or_default(), last },
+        );
+        let next: Option<SortKey> = next.filter(|next| rest.last.as_ref().is_none_or(|last| next <= last));
+        self.unoutlined.extend(next.map(|from| Unread { from, ..rest }));
+        Some(Chunk { content: Content::Outline, entries: outline, dedup: Vec::new(), bytes: bytes / 8 })
     }
 
     /// Entries read so far.
@@ -227,20 +297,29 @@ impl Source {
         }
     }
 
-    /// Reads about `bytes_max` bytes; `None` if there was nothing to read.
+    /// Reads about `bytes_max` bytes as the chunk `number`, for a cluster of this level. Returns `None` if there was nothing
+    /// to read in this step.
     pub fn next(
         &mut self,
         replica: &mut Replica,
         arena: &Arena,
-        fingerprint: Fingerprint,
+        level: Level,
+        number: u32,
         bytes_max: usize,
     ) -> Option<Chunk> {
+        let (fingerprint, outline_bytes) = (Fingerprint::at(level), CHUNKS_PER_OUTLINE * bytes_max);
+        if !self.unoutlined.is_empty() {
+            return self.next_outline(&replica.shard, arena, number, outline_bytes);
+        }
         let mut entries = Vec::with_capacity(bytes_max + 4096);
         if let Some(manifest_sender) = &mut self.manifest_sender {
             while entries.len() < bytes_max
                 && let Some(hash) = manifest_sender.next_missing_key()
             {
                 replica.shard.with_hash(arena, hash, |entry| match entry.value.is_large_collection() {
+                    _ if level >= Level::OUTLINES && entry.value.len() >= outline_bytes => {
+                        self.unoutlined.push(Unread::of(entry.map, entry.key.into()))
+                    }
                     true => self.reader.add(entry.map, entry.key.into()),
                     false => record::encode(&whole(entry), &mut entries),
                 });
@@ -252,7 +331,12 @@ impl Source {
                     manifest_sender.next(&replica.shard, arena, fingerprint, 8 * bytes_max);
                 if !manifest.is_empty() {
                     let bytes = manifest.len().max(bytes / 8);
-                    return Some(Chunk { entries, dedup: Vec::new(), manifest, bytes });
+                    return Some(Chunk {
+                        content: Content::Manifest(fingerprint),
+                        entries: manifest,
+                        dedup: Vec::new(),
+                        bytes,
+                    });
                 }
             }
         }
@@ -262,7 +346,7 @@ impl Source {
                 replica.dedup.encode(&mut dedup);
             }
             let bytes = dedup.len();
-            return (bytes > 0).then(|| Chunk { entries, dedup, manifest: Vec::new(), bytes });
+            return (bytes > 0).then(|| Chunk { content: Content::Entries, entries, dedup, bytes });
         }
         self.reader.elements_left = Some(ELEMENTS_PER_CHUNK);
         if entries.is_empty() {
@@ -270,7 +354,7 @@ impl Source {
         }
         let bytes_min = if self.reader.elements_left == Some(0) { bytes_max / SHORT_CHUNKS_MAX } else { 0 };
         let bytes = entries.len().max(bytes_min);
-        (bytes > 0).then(|| Chunk { entries, dedup: Vec::new(), manifest: Vec::new(), bytes })
+        (bytes > 0).then(|| Chunk { content: Content::Entries, entries, dedup: Vec::new(), bytes })
     }
 }
 
@@ -292,7 +376,7 @@ mod tests {
         let effect = Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
         replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
         let (mut source, mut counts) = (Source::default(), Vec::new());
-        while let Some(chunk) = source.next(&mut replica, &arena, Fingerprint::Digest, 16 << 10) {
+        while let Some(chunk) = source.next(&mut replica, &arena, Level::NEWEST, 0, 16 << 10) {
             if let Ok(Effect::Change { changes, .. }) = record::decode(&mut &chunk.entries[..]) {
                 counts.push(packed::elements(changes).count());
             }
@@ -315,7 +399,7 @@ mod tests {
                 let effect =
                     Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
                 replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
-                source.next(&mut replica, &arena, Fingerprint::Digest, 1 << 10);
+                source.next(&mut replica, &arena, Level::NEWEST, 0, 1 << 10);
                 source.is_at_end()
             });
             assert!(ends, "{kind:?}");

@@ -1,9 +1,8 @@
 //! The learner's side of a snapshot: builds a new (*staging*) replica from the primary's chunks and from the records
 //! that arrive meanwhile.
 
-use super::base::{Fingerprint, Manifest};
 use super::overridden::Overridden;
-use super::source::Reader;
+use super::source::{Content, Reader};
 use crate::context::LaneState;
 use crate::journal::Item;
 use crate::message::{AppendError, Message, Records, SnapshotVerdict};
@@ -42,8 +41,10 @@ pub struct Staging {
     pub(super) adopted: Vec<u64>,
     /// How many of `adopted` were moved in earlier attempts. Those hashes come first, and are sorted.
     adopted_earlier: usize,
-    /// Whether a chunk has been applied.
-    pub(super) has_chunks: bool,
+    /// Whether any entries of the snapshot have been stored.
+    pub(in crate::partition) has_chunks: bool,
+    /// The size of the whole replica, once memory has been reserved for it in this attempt.
+    pub(super) reserved_bytes: Option<u64>,
     /// True if some entries could not be returned to the old replica, because they had been changed or deleted.
     pub(super) has_lost: bool,
     /// Whether the journal has the records received.
@@ -56,8 +57,7 @@ struct EarlyChunk {
     as_of: Sequence,
     entries: Vec<u8>,
     dedup: Vec<u8>,
-    /// Set if `entries` is a manifest, instead of whole entries.
-    fingerprint: Option<Fingerprint>,
+    content: Content,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +134,7 @@ impl Partition {
         if let Some(staging) = &mut self.staging {
             (staging.replica.epoch, staging.primary, staging.attempt) = (self.epoch, primary, attempt);
             staging.early.clear();
-            staging.early_bytes = 0;
+            (staging.early_bytes, staging.reserved_bytes) = (0, None);
             staging.adopted.sort_unstable();
             staging.adopted_earlier = staging.adopted.len();
         } else if let Some(replica) = &mut self.replica {
@@ -196,7 +196,7 @@ impl Partition {
             staging.take_chunk(lane, self.id, number, entries, dedup);
             return;
         }
-        staging.keep_early(lane, number, as_of, entries, dedup, None);
+        staging.keep_early(lane, number, as_of, entries, dedup, Content::Entries);
     }
 
     /// Handles the end of the snapshot: compares the entry count and digest with the primary's, and replies with a
@@ -240,11 +240,14 @@ impl Partition {
         let equal = staging.replica.shard.len() as u64 == count && staging.replica.shard.digest() == digest;
         if !equal && !lane.view.config.mutation.is(Mutant::CompleteTooEarly) {
             self.replica.iter_mut().for_each(|base| base.is_inconsistent = true);
+            staging.has_chunks = false;
+            lane.memory.drop_leftovers(|partition, _| partition == id);
             self.give_up_records(lane, Sequence::MAX);
             reply(lane, SnapshotVerdict::Different);
             return;
         }
         staging.replica.hlc.observe(clock);
+        lane.memory.drop_leftovers(|partition, _| partition == id);
         // Only now that its replacement is complete may the old replica be dropped.
         if let Some(staging) = self.staging.take() {
             let until =
@@ -306,7 +309,7 @@ impl Staging {
         is_current
     }
 
-    /// Buffers a chunk or a manifest until the records up to `as_of` have arrived.
+    /// Buffers a chunk until the records up to `as_of` have arrived.
     pub(super) fn keep_early(
         &mut self,
         lane: &mut LaneState,
@@ -314,7 +317,7 @@ impl Staging {
         as_of: Sequence,
         entries: &[u8],
         dedup: &[u8],
-        fingerprint: Option<Fingerprint>,
+        content: Content,
     ) {
         let bytes = entries.len() + dedup.len();
         let bytes_max = lane.view.config.snapshot_window_bytes + lane.view.config.records_bytes_max();
@@ -324,7 +327,7 @@ impl Staging {
         }
         self.early_bytes += bytes;
         let (entries, dedup) = (entries.to_vec(), dedup.to_vec());
-        self.early.push_back(EarlyChunk { number, as_of, entries, dedup, fingerprint });
+        self.early.push_back(EarlyChunk { number, as_of, entries, dedup, content });
     }
 
     /// Applies a chunk whose records have all arrived, and acknowledges it.
@@ -354,6 +357,26 @@ impl Staging {
         lane.outbox.send(self.primary, &ack);
     }
 
+    /// Handles a chunk of any content whose records have all arrived. `base` is the learner's old replica.
+    pub(super) fn take(
+        &mut self,
+        lane: &mut LaneState,
+        base: Option<&mut Replica>,
+        partition: PartitionId,
+        number: u32,
+        (content, bytes): (Content, &[u8]),
+        dedup: &[u8],
+    ) {
+        let base: Option<&mut Replica> = base.filter(|base| base.is_base(lane.view.table.level));
+        match content {
+            Content::Entries => self.take_chunk(lane, partition, number, bytes, dedup),
+            Content::Manifest(fingerprint) => {
+                self.take_manifest(lane, base, partition, number, fingerprint, bytes)
+            }
+            Content::Outline => self.take_outline(lane, base.as_deref(), partition, number, bytes),
+        }
+    }
+
     /// Applies the buffered chunks for which all earlier records have now arrived.
     pub(in crate::partition) fn take_early_chunks(
         &mut self,
@@ -363,13 +386,8 @@ impl Staging {
     ) {
         while let Some(early) = self.early.pop_front_if(|early| early.as_of <= self.replica.last) {
             self.early_bytes -= early.entries.len() + early.dedup.len();
-            match early.fingerprint {
-                Some(fingerprint) => {
-                    let manifest = Manifest { fingerprint, entries: &early.entries };
-                    self.take_manifest(lane, base.as_deref_mut(), partition, early.number, manifest)
-                }
-                None => self.take_chunk(lane, partition, early.number, &early.entries, &early.dedup),
-            }
+            let EarlyChunk { number, entries, dedup, content, .. } = early;
+            self.take(lane, base.as_deref_mut(), partition, number, (content, &entries), &dedup);
         }
     }
 
@@ -584,6 +602,7 @@ impl Staging {
 mod tests {
     use super::*;
     use crate::config::EngineConfig;
+    use crate::partition::snapshot::Fingerprint;
     use bytes::Bytes;
     use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
     use ringdove_core::ids::ClientId;

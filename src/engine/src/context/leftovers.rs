@@ -1,0 +1,50 @@
+//! The unfinished replicas of snapshots that were interrupted.
+//!
+//! A learner that loses its link is removed, and is usually added again soon. Its next snapshot takes the entries and
+//! elements whose digests match from these *leftovers* (`partition/snapshot/base.rs`). Leftovers never count as a copy of
+//! their partition, and are not in the journal.
+
+use ringdove_core::ids::PartitionId;
+use ringdove_store::Shard;
+use std::collections::BTreeMap;
+
+/// How long leftovers are kept for a partition that this node is not receiving.
+const KEPT_US: u64 = 60_000_000;
+/// The most interrupted snapshots whose data is kept for one partition.
+const SHARDS_MAX: usize = 4;
+
+/// The leftovers of one lane. Every shard that leaves this type has to be freed.
+#[derive(Default)]
+pub struct Leftovers(BTreeMap<PartitionId, (u64, Vec<Shard>)>);
+
+impl Leftovers {
+    /// Adds the entries of an interrupted snapshot. Returns the smallest shard of the partition if there are too many.
+    pub fn add(&mut self, partition: PartitionId, shard: Shard, now_us: u64) -> Option<Shard> {
+        let (until_us, shards) = self.0.entry(partition).or_default();
+        *until_us = now_us + KEPT_US;
+        shards.push(shard);
+        shards.sort_by_key(|shard| std::cmp::Reverse(shard.bytes()));
+        (shards.len() > SHARDS_MAX).then(|| shards.pop()).flatten()
+    }
+
+    /// The leftovers of a partition.
+    pub fn of(&self, partition: PartitionId) -> &[Shard] {
+        self.0.get(&partition).map_or(&[], |(_, shards)| shards)
+    }
+
+    /// Like [`Leftovers::of`], for taking entries out.
+    pub fn of_mut(&mut self, partition: PartitionId) -> &mut [Shard] {
+        self.0.get_mut(&partition).map_or(&mut [], |(_, shards)| shards)
+    }
+
+    /// Whether there are no leftovers.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes the leftovers that `which` selects, given their partition and the time until which they are kept.
+    pub(super) fn take(&mut self, mut which: impl FnMut(PartitionId, u64) -> bool) -> Vec<Shard> {
+        let taken = self.0.extract_if(.., |&partition, (until_us, _)| which(partition, *until_us));
+        taken.flat_map(|(_, (_, shards))| shards).collect()
+    }
+}

@@ -1,0 +1,111 @@
+//! Reserves a learner's memory before its snapshot begins.
+//!
+//! The controller plans with sizes that are a second old, and several primaries may send to one node. The learner therefore
+//! has the last word (`interface/intake.rs`). A learner without room is *starved*: it receives only new writes, as a stand-in
+//! does, so that deletes still work. Its primary keeps asking, and tells the controller, which looks for another node.
+
+use crate::context::LaneState;
+use crate::controller::Report;
+use crate::message::Message;
+use crate::partition::{Partition, Replica};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_store::Shard;
+
+/// A primary repeats its request after this time.
+const REPEAT_US: u64 = 500_000;
+
+/// What a primary knows about the memory of a learner in one attempt.
+#[derive(Debug, Default)]
+pub struct Room {
+    asks_at_us: u64,
+    /// The learner's latest answer.
+    answer: Option<bool>,
+}
+
+impl Room {
+    /// Whether the learner has refused the snapshot.
+    pub fn is_refused(&self) -> bool {
+        self.answer == Some(false)
+    }
+
+    /// Whether the snapshot of `replica` may be sent to `learner`. If not, asks the learner when that is due.
+    pub(super) fn obtain(
+        &mut self,
+        lane: &mut LaneState,
+        learner: NodeId,
+        partition: PartitionId,
+        attempt: u64,
+        replica: &Replica,
+    ) -> bool {
+        let is_unlimited: bool = lane.peers.get(learner).is_some_and(|peer| peer.has_no_memory_limit);
+        if is_unlimited || lane.view.table.level < Level::PLACEMENT_BY_BYTES {
+            self.answer = Some(true);
+        } else if self.answer != Some(true) && lane.view.now.mono_us >= self.asks_at_us {
+            self.asks_at_us = lane.view.now.mono_us + REPEAT_US;
+            lane.outbox.send(learner, &Message::Reserve { partition, attempt, bytes: replica.shard.bytes() });
+        }
+        self.answer == Some(true)
+    }
+}
+
+impl Partition {
+    /// Handles a learner's answer to the request for memory.
+    pub fn reserved(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64, has_room: bool) {
+        let Some((primary, mut cx, index)) = self.sending_to(lane, from, attempt) else {
+            return lane.stats.refused.unasked += 1;
+        };
+        let Some(sending) =
+            primary.followers[index].copying().filter(|sending| sending.room.answer != Some(true))
+        else {
+            return;
+        };
+        let is_first: bool = sending.room.answer.replace(has_room).is_none();
+        if has_room {
+            return primary.pump(&mut cx, index);
+        }
+        cx.lane.stats.snapshots_without_room += u64::from(is_first);
+        cx.lane.outbox.report(Report::NoRoom { partition: cx.id, epoch: cx.epoch, node: from });
+    }
+
+    /// The bytes by which a snapshot of `bytes` will grow this node's memory until it ends.
+    pub(crate) fn growth_for(&self, lane: &LaneState, bytes: u64) -> u64 {
+        let Some(staging) = &self.staging else { return 0 };
+        let lent = self.replica.iter().filter(|base| base.lends_entries()).map(|base| &base.shard);
+        let present = lent.chain(lane.memory.leftovers.of(self.id)).chain([&staging.replica.shard]);
+        bytes.saturating_sub(present.map(Shard::bytes).sum())
+    }
+
+    /// The memory that is freed when this learner's snapshot ends, and that [`Partition::growth_for`] has not deducted.
+    pub(crate) fn replaced_bytes(&self) -> u64 {
+        self.replica.as_ref().filter(|base| !base.lends_entries()).map_or(0, |base| base.shard.bytes())
+    }
+
+    /// The size of the snapshot for which this learner has reserved memory.
+    pub(crate) fn reservation(&self) -> Option<u64> {
+        self.staging.as_ref().filter(|staging| self.follows(staging.primary()))?.reserved_bytes
+    }
+
+    /// Answers the primary's request for memory, and returns whether a reservation was added. A complete replica needs none.
+    pub(crate) fn reserve(
+        &mut self,
+        lane: &mut LaneState,
+        from: NodeId,
+        attempt: u64,
+        bytes: u64,
+        fits: bool,
+    ) -> bool {
+        let (partition, promised) = (self.id, self.promised);
+        let answer = |has_room: bool| Message::Reserved { partition, attempt, has_room };
+        let Some(staging) = &mut self.staging else {
+            self.skip_chunk(lane, from, attempt, &answer(true));
+            return false;
+        };
+        if !staging.is_sent_by(lane, from, attempt, promised) {
+            return false;
+        }
+        let is_new: bool = fits && staging.reserved_bytes.is_none();
+        staging.reserved_bytes = staging.reserved_bytes.or(fits.then_some(bytes));
+        lane.outbox.send(from, &answer(staging.reserved_bytes.is_some()));
+        is_new
+    }
+}

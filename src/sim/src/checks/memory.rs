@@ -1,0 +1,41 @@
+//! Invariant (n): no snapshot takes a node far over its memory limit.
+
+use super::Finding;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_store::EvictionPolicy;
+use std::collections::BTreeMap;
+
+/// The snapshot bytes that each node had received at its last check.
+#[derive(Debug, Default)]
+pub(super) struct Memory(BTreeMap<NodeId, u64>);
+
+impl Memory {
+    /// Checks a node that cannot evict, if it has just received a part of a snapshot.
+    pub(super) fn check(&mut self, cluster: &Cluster, node: NodeId) -> Finding {
+        let engine = cluster.engine(node);
+        let bytes_max: u64 = engine.config().bytes_max;
+        if bytes_max == 0
+            || engine.config().eviction != EvictionPolicy::NoEviction
+            || engine.table().level < Level::PLACEMENT_BY_BYTES
+        {
+            return Ok(());
+        }
+        let received: u64 = engine.stats().snapshot_bytes_received;
+        if self.0.insert(node, received).unwrap_or(0) == received {
+            return Ok(());
+        }
+        // An old replica remains until its successor is complete.
+        let replaced =
+            engine.partitions().iter().filter(|it| it.staging.is_some()).filter_map(|it| it.replica.as_ref());
+        let bytes: u64 =
+            engine.bytes_used().saturating_sub(replaced.map(|old| old.shard.bytes()).max().unwrap_or(0));
+        // Clients keep writing until their primaries learn that the node is full.
+        match bytes > bytes_max + bytes_max / 2 {
+            true => Err(format!(
+                "{node} receives a snapshot although it holds {bytes} bytes, with a limit of {bytes_max}"
+            )),
+            false => Ok(()),
+        }
+    }
+}

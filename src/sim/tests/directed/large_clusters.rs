@@ -1,0 +1,190 @@
+//! Tests of clusters whose members rely on the leader's attestations.
+
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, call, formed_with, submit_call, whole};
+
+/// A settled cluster with two partitions for each node. Returns the leader, and the members that are no voters.
+fn settled(count: usize, mutation: Mutation) -> (Cluster, NodeId, Vec<NodeId>) {
+    let partitions = (2 * count as u16).next_power_of_two();
+    let settings = ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, mut nodes) =
+        formed_with(1, EngineConfig { mutation, ..EngineConfig::default() }, settings, count);
+    cluster.run(5 * SECOND_US);
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    let log = cluster.latest_log().unwrap();
+    nodes.retain(|node| !log.voters.contains(node));
+    let leader = log.leader.unwrap();
+    (cluster, leader, nodes)
+}
+
+fn write_keys(cluster: &mut Cluster, node: NodeId, count: u64) {
+    for number in 0..count {
+        assert_eq!(call(cluster, node, number, &[b"SET", format!("k{number}").as_bytes(), b"v"]), b"+OK\r\n");
+    }
+}
+
+fn subscribers(cluster: &Cluster, node: NodeId, channel: &str) -> u64 {
+    let publication = Publication { sharded: false, channel: channel.as_bytes(), payload: b"" };
+    cluster.engine(node).count_subscribers(cluster.now_at(node), &publication)
+}
+
+#[test]
+fn an_idle_member_sends_the_same_in_any_cluster() {
+    let sent_per_s = |count: usize| {
+        let (mut cluster, _, members) = settled(count, Mutation::default());
+        write_keys(&mut cluster, members[0], 200);
+        cluster.run(5 * SECOND_US);
+        cluster.network.sent.clear();
+        cluster.run(5 * SECOND_US);
+        members.iter().map(|node| cluster.network.sent[node]).sum::<u64>() / members.len() as u64 / 5
+    };
+    let (few, many) = (sent_per_s(16), sent_per_s(32));
+    assert!(many <= few + few / 5 && many < 45, "{few} and {many} frames per second");
+}
+
+#[test]
+fn every_member_learns_the_load_of_every_other() {
+    let (mut cluster, _, members) = settled(20, Mutation::default());
+    write_keys(&mut cluster, members[0], 200);
+    cluster.run(3 * SECOND_US);
+    for node in members {
+        let engine = cluster.engine(node);
+        let others: u64 = engine.peers().iter().map(|(_, peer)| peer.load.keys).sum();
+        assert_eq!((others + engine.load().keys, engine.databases()[0].0.keys), (200, 200));
+        assert_eq!(engine.stop_obstacles(), Vec::<String>::new());
+    }
+}
+
+#[test]
+fn the_members_keep_their_majority_without_a_leader() {
+    let (mut cluster, leader, members) = settled(20, Mutation::default());
+    let voters = cluster.latest_log().unwrap().voters.clone();
+    voters
+        .iter()
+        .filter(|&&voter| voter != leader)
+        .take(2)
+        .chain([&leader])
+        .for_each(|&voter| cluster.crash(voter));
+    let has_lapsed = |cluster: &Cluster| members.iter().any(|&node| !cluster.engine(node).sees_majority());
+    assert!(!cluster.run_until(10 * SECOND_US, has_lapsed));
+}
+
+/// The minority has the leader and most voters, so it even keeps a working Raft group.
+#[test]
+fn the_minority_of_a_split_stops_within_a_lease() {
+    let serves_on = |mutation: Mutation| {
+        let (mut cluster, _, members) = settled(16, mutation);
+        let mut minority = cluster.latest_log().unwrap().voters.clone();
+        minority.push(members[0]);
+        sever(&mut cluster, &minority, &members[1..]);
+        cluster.run(3 * SECOND_US / 2);
+        minority.iter().any(|&node| cluster.engine(node).sees_majority())
+    };
+    assert!(!serves_on(Mutation::default()));
+    assert!(serves_on(Mutation::of(Mutant::AttestWithoutMajority)));
+}
+
+#[test]
+fn a_message_goes_only_to_the_nodes_with_subscribers() {
+    let (mut cluster, _, members) = settled(16, Mutation::default());
+    assert!(cluster.live().into_iter().all(|node| subscribers(&cluster, node, "news") == 0));
+    cluster.input(members[1], |engine, _| engine.registry_mut().subscribe(10, Kind::Channel, b"news"));
+    cluster.run(2 * SECOND_US);
+    for (channel, frames) in [("other", 0), ("news", 1)] {
+        cluster.network.sent.clear();
+        submit_call(&mut cluster, members[0], RequestId { sink: 1, number: 1 }, &["PUBLISH", channel, "x"]);
+        assert_eq!(cluster.network.sent.values().sum::<u64>(), frames);
+    }
+}
+
+/// The publisher misses the change, and still holds a lease that the leader has shared.
+#[test]
+fn a_subscription_waits_for_the_shared_leases() {
+    let is_counted = |mutation: Mutation| {
+        let (mut cluster, _, members) = settled(16, mutation);
+        cluster.network.cut(members[0], members[1]);
+        let waits = cluster.input(members[0], |engine, now| {
+            engine.registry_mut().subscribe(10, Kind::Channel, b"news");
+            engine.share_subscriptions(now, RequestId { sink: 10, number: 1 })
+        });
+        while waits && cluster.replies.pop().is_none() {
+            cluster.step(u64::MAX);
+        }
+        subscribers(&cluster, members[1], "news") > 0
+    };
+    assert!(is_counted(Mutation::default()));
+    assert!(!is_counted(Mutation::of(Mutant::ShareLeaseUnrecorded)));
+}
+
+/// Only the publisher's node notices that the link has ended.
+#[test]
+fn a_subscriber_is_warned_of_messages_that_a_resting_link_has_lost() {
+    let (mut cluster, _, members) = settled(16, Mutation::default());
+    cluster.input(members[1], |engine, _| engine.registry_mut().subscribe(10, Kind::Channel, b"news"));
+    cluster.run(SECOND_US);
+    sever(&mut cluster, &members[..1], &members[1..2]);
+    submit_call(&mut cluster, members[0], RequestId { sink: 1, number: 1 }, &["PUBLISH", "news", "x"]);
+    assert!(
+        cluster.run_until(3 * SECOND_US / 2, |cluster| !cluster.replies.is_empty()),
+        "the node is not found silent"
+    );
+    cluster.run(2 * SECOND_US);
+    cluster.network.heal();
+    assert!(cluster.run_until(SECOND_US, |cluster| cluster.warned.contains(&(members[1], 10))));
+}
+
+#[test]
+fn a_cluster_settles_after_all_nodes_were_slow() {
+    let (mut cluster, _, members) = settled(20, Mutation::default());
+    write_keys(&mut cluster, members[0], 100);
+    for round in 0..10 {
+        for (node, at) in cluster.live().into_iter().zip(0..) {
+            cluster.pause(node, (at + round) % 7 * 500_000);
+        }
+        cluster.run(2 * SECOND_US);
+    }
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    write_keys(&mut cluster, members[0], 100);
+}
+
+fn survives_a_join_and_a_death(count: usize) {
+    let (mut cluster, _, members) = settled(count, Mutation::default());
+    write_keys(&mut cluster, members[0], 100);
+    let (completed, share) =
+        (cluster.committed.completed, (2 * cluster.settings().partitions as u64).div_ceil(count as u64));
+    let joiner = cluster.start();
+    cluster.run(3 * SECOND_US);
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    assert!((1..=share).contains(&(cluster.committed.completed - completed)));
+    cluster.crash(members[1]);
+    let killed_us = cluster.now().mono_us;
+    let has_failed_over = |cluster: &Cluster| {
+        cluster.agreed().unwrap().partitions.iter().all(|held| held.primary != members[1])
+    };
+    assert!(cluster.run_until(6 * SECOND_US, has_failed_over));
+    for number in 0..100 {
+        assert_eq!(
+            call(&mut cluster, joiner, number, &[b"GET", format!("k{number}").as_bytes()]),
+            b"$1\r\nv\r\n"
+        );
+    }
+    assert!(cluster.run_until(killed_us + 30 * SECOND_US - cluster.now().mono_us, whole));
+}
+
+#[test]
+fn thirty_nodes_survive_a_join_and_a_death() {
+    survives_a_join_and_a_death(30);
+}
+
+#[test]
+#[ignore = "it takes a minute; CI runs it"]
+fn two_hundred_nodes_survive_a_join_and_a_death() {
+    survives_a_join_and_a_death(200);
+}

@@ -1,0 +1,159 @@
+//! Tests the placement of replicas on nodes with limited and unequal memory.
+
+use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::checks::crowded_zone;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, whole};
+use ringdove_store::EvictionPolicy;
+
+const LIMIT: u64 = 4 << 20;
+
+/// Starts `count` nodes, whose limits are these percentages of `LIMIT`.
+fn started(
+    config: EngineConfig,
+    replicas: u8,
+    zones: &'static str,
+    percents: &'static [u64],
+    count: usize,
+) -> (Cluster, Vec<NodeId>) {
+    let settings = ClusterSettings { partitions: 128, replicas, min_copies: 2, survival: Survival::Auto };
+    let mut cluster =
+        Cluster::new(1, NetworkConfig::default(), EngineConfig { bytes_max: LIMIT, ..config }, settings);
+    (cluster.zones, cluster.memory_percents) = (zones, percents);
+    let nodes = (0..count).map(|_| cluster.start()).collect();
+    settle(&mut cluster);
+    (cluster, nodes)
+}
+
+/// The memory of each live node in percent of its limit.
+fn fills(cluster: &Cluster) -> Vec<u64> {
+    let engines = cluster.live().into_iter().map(|node| cluster.engine(node));
+    engines.map(|engine| 100 * engine.bytes_used() / engine.config().bytes_max).collect()
+}
+
+/// Lets the replicas move, and returns the highest percentage of a limit that was in use meanwhile.
+fn watch(cluster: &mut Cluster, seconds: u64) -> u64 {
+    let mut fullest = 0;
+    cluster.run_until(seconds * SECOND_US, |cluster| {
+        fullest = fills(cluster).into_iter().fold(fullest, u64::max);
+        false
+    });
+    fullest
+}
+
+fn settle(cluster: &mut Cluster) -> u64 {
+    let fullest = watch(cluster, 10);
+    assert!(cluster.run_until(10 * SECOND_US, whole), "{:?}", fills(cluster));
+    fullest
+}
+
+/// Writes up to `count` values of 2,000 bytes, and returns how many were accepted before the first refusal.
+fn fill(cluster: &mut Cluster, node: NodeId, prefix: &str, count: u64) -> u64 {
+    let is_accepted = |&number: &u64| {
+        call(cluster, node, number, &[b"SET", format!("{prefix}{number}").as_bytes(), &[0; 2_000]])
+            == b"+OK\r\n"
+    };
+    (0..count).take_while(is_accepted).count() as u64
+}
+
+fn keys(cluster: &Cluster) -> u64 {
+    cluster.live().into_iter().map(|node| cluster.engine(node).load().keys).sum()
+}
+
+#[test]
+fn nodes_of_different_sizes_fill_evenly() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[100, 200, 100, 50, 200], 5);
+    assert_eq!(fill(&mut cluster, nodes[0], "k", 3_000), 3_000);
+    let fills = fills(&cluster);
+    assert!(fills.iter().all(|fill| (38..58).contains(fill)), "{fills:?}");
+}
+
+#[test]
+fn a_small_node_joins_without_refused_writes_or_evictions() {
+    for eviction in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
+        let (mut cluster, nodes) =
+            started(EngineConfig { eviction, ..EngineConfig::default() }, 2, "", &[200, 200, 200, 12], 3);
+        assert_eq!(fill(&mut cluster, nodes[0], "k", 2_000), 2_000);
+        let small = cluster.start();
+        assert!(settle(&mut cluster) < 75);
+        assert!(cluster.engine(small).bytes_used() > 0);
+        assert_eq!((keys(&cluster), fill(&mut cluster, small, "new", 100)), (2_000, 100));
+    }
+}
+
+/// The operator's weights ask for more than the node can hold.
+#[test]
+fn a_move_that_does_not_fit_is_skipped_until_memory_is_added() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[200, 200, 200, 12], 3);
+    fill(&mut cluster, nodes[0], "k", 2_000);
+    let small =
+        cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(3) });
+    assert!(settle(&mut cluster) < 75);
+    let (completed, held) = (cluster.committed.completed, cluster.engine(small).held());
+    cluster.run(20 * SECOND_US);
+    assert_eq!(cluster.committed.completed, completed);
+    cluster.add_memory(20);
+    settle(&mut cluster);
+    assert!(held < 20 && cluster.engine(small).held() >= 63, "{held}");
+}
+
+#[test]
+fn a_death_does_not_overfill_its_zone() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 3, "aabbcc", &[100], 6);
+    let written = fill(&mut cluster, nodes[0], "k", 10_000);
+    cluster.crash(nodes[5]);
+    assert!(settle(&mut cluster) <= 105, "{:?}", fills(&cluster));
+    assert!(keys(&cluster) == written && crowded_zone(&cluster, &[]).is_some());
+    cluster.start_on(crate::disks::node_spec(5));
+    settle(&mut cluster);
+    settle(&mut cluster);
+    assert!(fills(&cluster).iter().all(|&fill| fill < 95), "{:?}", fills(&cluster));
+}
+
+#[test]
+fn a_replica_without_room_waits_and_deletes_still_work() {
+    for mutation in [Mutation::default(), Mutation::of(Mutant::ReserveWithoutRoom)] {
+        let (mut cluster, nodes) =
+            started(EngineConfig { mutation, ..EngineConfig::default() }, 2, "", &[200, 200, 50], 3);
+        let written = fill(&mut cluster, nodes[0], "k", 10_000);
+        cluster.crash(nodes[1]);
+        let fullest = watch(&mut cluster, 15);
+        if mutation != Mutation::default() {
+            return assert!(fullest > 200);
+        }
+        assert!(fullest <= 105 && !whole(&cluster), "{fullest}");
+        assert!(cluster.engine(nodes[0]).stats().snapshots_without_room > 0);
+        for number in 300..written {
+            assert_eq!(
+                call(&mut cluster, nodes[0], number, &[b"DEL", format!("k{number}").as_bytes()]),
+                b":1\r\n"
+            );
+        }
+        settle(&mut cluster);
+        assert_eq!(keys(&cluster), 300);
+    }
+}
+
+#[test]
+fn large_partitions_move_apart_and_stay_there() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[100], 6);
+    let table = cluster.agreed().unwrap().clone();
+    let partition_of = |tag: &String| table.partition_of(Slot::of(tag.as_bytes()));
+    let mut tags: Vec<String> = (0..100).map(|number| format!("{{{number}}}")).collect();
+    tags.retain(|tag| table.partitions[partition_of(tag).index()].holds(nodes[1]));
+    tags.sort_by_key(partition_of);
+    tags.dedup_by_key(|tag| partition_of(tag));
+    for count in [500, 850] {
+        tags[..3].iter().for_each(|tag| assert_eq!(fill(&mut cluster, nodes[0], tag, count), count));
+        assert!(settle(&mut cluster) < 85);
+    }
+    assert!(fills(&cluster).iter().all(|fill| (38..50).contains(fill)), "{:?}", fills(&cluster));
+    let completed = cluster.committed.completed;
+    cluster.depose_leader();
+    settle(&mut cluster);
+    assert_eq!(cluster.committed.completed, completed);
+}
