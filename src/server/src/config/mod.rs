@@ -95,7 +95,8 @@ pub struct NodeConfig {
     pub zone: Option<String>,
     /// The settings of a cluster that this node forms. A joining node takes those of its cluster instead.
     pub cluster: ClusterSettings,
-    /// The node's share of partitions relative to other members, from 1 to 10,000. A weight of 0 makes the node a
+    /// The node's share of partitions relative to other members, from 1 to 10,000. While all members have the same
+    /// weight and a memory limit, their shares follow those limits. A weight of 0 makes the node a
     /// witness, which votes but holds no partitions.
     pub weight: u16,
     /// Where Redis clients connect.

@@ -194,7 +194,8 @@ settings! {
         /// members, and as `majority` from then on [default: auto]
         #[arg(long, value_name = "RULE", help_heading = "Cluster")]
         survival: Survival,
-        /// This node's share of the partitions relative to other members, from 1 to 10000 [default: 100]
+        /// This node's share of the partitions relative to other members, from 1 to 10000. While all members have the same
+        /// weight and a --max-memory, their shares follow those limits [default: 100]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         weight: Bounded<1, 10_000>,
         /// Make this node a witness, which votes but holds no partitions. A witness lets a cluster with two data nodes

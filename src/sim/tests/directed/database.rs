@@ -64,6 +64,7 @@ fn a_database_too_large_for_other_nodes_refuses_writes() {
     };
     assert!(refusal.starts_with("-OOM database 3 has outgrown its node"), "{refusal}");
     assert!((300..450).contains(&written), "{written} keys");
+    cluster.run(SECOND_US / 2);
     let told = cluster.engine(spare).databases();
     let (load, node) = told.iter().find(|(load, _)| load.number == 3).expect("told by its primary");
     assert_eq!((*node, load.keys, load.is_tight()), (Some(holders.primary), written, true));

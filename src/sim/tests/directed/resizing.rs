@@ -10,6 +10,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_engine::node::bootstrap::Reason;
 use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::Step;
 use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::OperationCounts;
@@ -123,11 +124,11 @@ fn a_voter_that_misses_the_agreement_follows_after_its_restart() {
         let own = incarnation(&cluster, new[0]);
         let voter = usize::from(cluster.engine(new[1]).is_leading());
         start(&mut cluster, 0, 0..3);
-        assert!(
-            cluster.run_until(15 * SECOND_US, |cluster| new
-                .iter()
-                .any(|&node| incarnation(cluster, node) != own))
-        );
+        let end_us = cluster.now().mono_us + 15 * SECOND_US;
+        // The member that leaves first tells the other at once, so stop at the very event.
+        while new.iter().all(|&node| incarnation(&cluster, node) == own) {
+            assert_ne!(cluster.step(end_us), Step::Idle);
+        }
         missed += usize::from(incarnation(&cluster, new[voter]) == own);
         cluster.crash(new[voter]);
         let again = start(&mut cluster, 1 + voter as u16, 0..3);

@@ -346,7 +346,7 @@ impl Source {
                 replica.dedup.encode(&mut dedup);
             }
             let bytes = dedup.len();
-            return (bytes > 0).then(|| Chunk { content: Content::Entries, entries, dedup, bytes });
+            return (bytes > 0).then_some(Chunk { content: Content::Entries, entries, dedup, bytes });
         }
         self.reader.elements_left = Some(ELEMENTS_PER_CHUNK);
         if entries.is_empty() {
