@@ -596,12 +596,18 @@ impl Table {
         usize::from(self.settings.min_copies.min(self.settings.replicas))
     }
 
-    /// Whether a partition lacks in-sync replicas on members that stay. A further replica would otherwise only improve the
-    /// balance.
-    pub fn needs_replica(&self, assignment: &Assignment) -> bool {
-        let stays =
-            |node: &&NodeId| self.members.get(node).is_some_and(|member| member.status == MemberStatus::Up);
-        assignment.isr.iter().filter(stays).count() < usize::from(self.settings.replicas)
+    /// Whether a replica on `node` is needed, and does not merely improve the balance. It is needed if the partition lacks
+    /// in-sync replicas on members that stay. With `counts_zones`, replicas that share a zone count as one if `node` is elsewhere.
+    pub fn needs_replica(&self, assignment: &Assignment, node: NodeId, counts_zones: bool) -> bool {
+        let holders = assignment.isr.iter().filter_map(|node| self.members.get(node));
+        let mut zones: Vec<Option<&str>> =
+            holders.filter(|it| it.status == MemberStatus::Up).map(|it| it.zone.as_deref()).collect();
+        let own: Option<&str> = self.members.get(&node).and_then(|member| member.zone.as_deref());
+        if counts_zones && !zones.contains(&own) {
+            zones.sort_unstable();
+            zones.dedup_by(|zone, other| zone.is_some() && zone == other);
+        }
+        zones.len() < usize::from(self.settings.replicas)
     }
 
     /// Whether any partition was ever assigned.

@@ -423,12 +423,16 @@ impl Engine {
 
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.
     pub fn wants_flush(&self) -> bool {
-        self.node.wants_flush() || self.lanes.active_lanes().any(|lane| lane.state.wants_flush())
+        self.node.wants_flush()
+            || self.lanes.active_lanes().any(|lane| lane.state.wants_flush())
+            || self.has_unnoticed_requests()
     }
 
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
-        self.notice_requests(now);
+        if self.has_unnoticed_requests() {
+            self.schedule.stir(now);
+        }
         self.routine_input(now, |engine| {
             engine.node.share_topics();
             engine.lanes.active().for_each(|id| engine.lane(id).into_iter().for_each(Lane::flush));

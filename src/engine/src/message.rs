@@ -670,7 +670,7 @@ pub struct Batch {
 pub struct Load {
     /// The number of entries in the partitions of which the node is the primary.
     pub keys: u64,
-    /// Bytes used by the node's entries, in all of its replicas.
+    /// Bytes used by the node's entries, in all of its replicas, or reserved for the replicas that it is receiving.
     pub bytes: u64,
     /// The number of operations since the node started.
     pub operations: u64,

@@ -273,14 +273,14 @@ impl NodeView {
         bytes_max - bytes_max / self.reserved_part
     }
 
-    /// How many bytes a node with the limit `bytes_max` may hold once it has received a replica.
+    /// How many bytes a node with the limit `bytes_max` may hold once it has received a replica, without evicting.
     ///
     /// A move for balance leaves room for writes, and stays below the level at which eviction begins. A replica that
     /// `is_needed` may use the reserve for a lost node. A margin allows for the partitions that do not fit exactly.
     pub fn replica_bytes_max(&self, bytes_max: u64, is_needed: bool) -> u64 {
         match is_needed {
             _ if bytes_max == 0 => u64::MAX,
-            true if self.config.eviction.evicts_any_key() => u64::MAX,
+
             true => bytes_max + bytes_max / 32,
             false => self.bytes_writable(bytes_max).saturating_sub(bytes_max / 16),
         }

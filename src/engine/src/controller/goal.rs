@@ -63,6 +63,17 @@ impl Goal {
             .for_each(|owner| *owner = other);
     }
 
+    /// Calls off the handovers for balance between replicas that are already in sync.
+    pub(super) fn keep_primaries(&mut self, table: &Table) {
+        for (owners, held) in self.sets.iter_mut().zip(&table.partitions) {
+            if let Some(index) = owners.iter().position(|&owner| owner == held.primary)
+                && held.isr.contains(&owners[0])
+            {
+                owners.swap(0, index);
+            }
+        }
+    }
+
     /// Whether `other`, in the place of `node`, would share a zone with another owner of the partition.
     pub(super) fn shares_zone(&self, partition: PartitionId, node: NodeId, other: NodeId) -> bool {
         let zone_of = |node: NodeId| {

@@ -378,7 +378,15 @@ impl LeaderState {
         let awaits_return =
             self.awaited_until_us(now, config, observed).is_some_and(|until_us| now.mono_us < until_us);
         let may_move = |table: &Table| self.copying.take(now, table);
-        attach(config, &self.goal, &self.pauses, &observed.returned, awaits_return, may_move, &mut draft);
+        attach(
+            config,
+            &self.goal,
+            (&self.pauses, &self.fitting),
+            &observed.returned,
+            awaits_return,
+            may_move,
+            &mut draft,
+        );
         self.retire(now, observed, &mut draft);
         self.requests.remove_members(|node| node == config.me || !observed.is_suspect(node), &mut draft);
         // A rolling restart also reduces the cluster to two members for a moment, so wait `FORGET_DOWN_US` before

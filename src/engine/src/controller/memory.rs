@@ -5,7 +5,8 @@
 //!
 //! - A move for balance that does not fit is skipped.
 //! - A missing replica goes to another node, if necessary in a zone that already has one.
-//! - If no node has room, the learner stays, and receives only new writes (`partition/snapshot/room.rs`).
+//! - If no node has room, the learner stays. It evicts entries if it may, and otherwise receives only new writes
+//!   (`partition/snapshot/room.rs`). Nodes that evict are always full, so they never give up a zone for room.
 //!
 //! Such a compromise is reconsidered from time to time, because memory may have become free.
 
@@ -35,6 +36,8 @@ pub struct NodeMemory {
     pub for_balance: u64,
     /// The most that it may use after it has received a missing replica.
     pub for_needed: u64,
+    /// Whether it may evict any key. Such a node is usually full, and makes room for a replica that is needed.
+    pub evicts: bool,
 }
 
 /// The memory of the members that have reported it.
@@ -80,6 +83,11 @@ impl Fitting {
         self.refusals.insert((partition, node), now.mono_us + REVIEW_US).is_none()
     }
 
+    /// Whether `node` has recently refused the snapshot of a partition.
+    pub(super) fn has_refused(&self, partition: PartitionId, node: NodeId) -> bool {
+        self.refusals.contains_key(&(partition, node))
+    }
+
     /// Whether the goal should be computed again, because it has contained a compromise for long enough.
     pub(super) fn take_review_due(&mut self, now: Now) -> bool {
         self.review_us.take_if(|at_us| now.mono_us >= *at_us && !self.exchange.is_running()).is_some()
@@ -117,18 +125,26 @@ impl Fitting {
                 true => !held.isr.contains(node),
                 false => !held.holds(**node) && !is_back(**node),
             };
-            let order = |&node: &NodeId| (!table.needs_replica(held), Reverse(plan.size(id)), id, node);
+            let order = |&node: &NodeId| {
+                (!table.needs_replica(held, node, plan.evicts(node)), Reverse(plan.size(id)), id, node)
+            };
             arrivals.extend(goal.of(id).iter().filter(is_new).map(order));
         }
         arrivals.sort_unstable();
+        let mut is_compromised: bool = false;
         for (is_for_balance, _, id, node) in arrivals {
             let mut chosen: Option<NodeId> = Some(node);
             if !plan.fits(id, node, !is_for_balance) {
-                chosen = plan.substitute(id, &table.partitions[id.index()], node, goal);
+                chosen = plan.substitute(id, node, !is_for_balance, goal);
                 chosen.into_iter().for_each(|other| goal.substitute(id, node, other));
-                self.review_us.get_or_insert(now.mono_us + REVIEW_US);
+                is_compromised = true;
             }
             chosen.into_iter().for_each(|node| plan.add(id, node));
+        }
+        if is_compromised {
+            self.review_us.get_or_insert(now.mono_us + REVIEW_US);
+            // The primaries were balanced for replicas that will not exist, so each review would hand over other partitions.
+            goal.keep_primaries(table);
         }
     }
 }
@@ -178,6 +194,10 @@ impl<'a> Plan<'a> {
         self.memories.get(&node).map(|memory| memory.bytes_max).filter(|&bytes| bytes > 0)
     }
 
+    fn evicts(&self, node: NodeId) -> bool {
+        self.memories.get(&node).is_some_and(|memory| memory.evicts)
+    }
+
     fn has_refused(&self, partition: PartitionId, node: NodeId) -> bool {
         self.refusals.contains_key(&(partition, node))
     }
@@ -213,12 +233,18 @@ impl<'a> Plan<'a> {
     fn substitute(
         &self,
         partition: PartitionId,
-        held: &Assignment,
         node: NodeId,
+        is_needed: bool,
         goal: &Goal,
     ) -> Option<NodeId> {
-        let others =
-            || goal.candidates().iter().map(|it| it.node).filter(|other| !goal.of(partition).contains(other));
+        let held: &Assignment = &self.table.partitions[partition.index()];
+        let keeps_zone: bool = is_needed && self.evicts(node) && !goal.shares_zone(partition, node, node);
+        let others = || {
+            goal.candidates().iter().map(|it| it.node).filter(|&other| {
+                !(goal.of(partition).contains(&other)
+                    || (keeps_zone && goal.shares_zone(partition, node, other)))
+            })
+        };
         let holds = |other: &NodeId| {
             held.isr.contains(other) || (held.holds(*other) && !self.has_refused(partition, *other))
         };

@@ -5,6 +5,7 @@
 use super::ControllerConfig;
 use super::draft::Draft;
 use super::goal::Goal;
+use super::memory::Fitting;
 use super::observed::Observed;
 use super::requests::{Pauses, is_served};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
@@ -78,7 +79,7 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
 pub(super) fn attach(
     config: &ControllerConfig,
     goal: &Goal,
-    pauses: &Pauses,
+    (pauses, fitting): (&Pauses, &Fitting),
     returned: &BTreeMap<NodeId, NodeId>,
     awaits_return: bool,
     mut may_move: impl FnMut(&Table) -> bool,
@@ -93,7 +94,10 @@ pub(super) fn attach(
         if !is_served(&draft.table, assignment) {
             continue;
         }
-        for &learner in &assignment.learners {
+        // A learner without room receives no snapshot, and is no substitute for another learner.
+        let is_starved = |learner: &&NodeId| fitting.has_refused(partition, **learner);
+        let starved: usize = assignment.learners.iter().filter(is_starved).count();
+        for &learner in assignment.learners.iter().filter(|learner| !is_starved(learner)) {
             *receiving.entry(learner).or_default() += 1;
             *sending.entry(assignment.primary).or_default() += 1;
         }
@@ -119,7 +123,7 @@ pub(super) fn attach(
             // learners were only added to receive writes in its absence.
             let is_back =
                 assignment.eligible.iter().any(|eligible| returned.get(&eligible.node) == Some(&node));
-            missing.push((live + index >= wanted && !is_back, complete, partition, node));
+            missing.push((live + index >= wanted + starved && !is_back, complete, partition, node));
         }
     }
     missing.sort_unstable();

@@ -1,15 +1,19 @@
 //! Decides whether this node has room for a snapshot, and tells the controller about sizes and memory limits.
 //!
 //! **Invariant:** a snapshot begins only if the node's entries, all snapshots that have begun, and the new one together stay
-//! within [`NodeView::replica_bytes_max`](crate::context::NodeView::replica_bytes_max). An old replica is kept until its
-//! successor is complete, so a full node could never replace one. The node therefore goes beyond that limit for one such
-//! replica at a time.
+//! within [`NodeView::replica_bytes_max`](crate::context::NodeView::replica_bytes_max). A replica that is needed may also use the memory that
+//! eviction can free. An old replica is kept until its successor is complete, so a full node could never replace one. The node
+//! therefore goes beyond that limit for one such replica at a time.
+//!
+//! A node that cannot evict counts the reserved memory as used, so that the writes of clients do not take it.
 
 use super::Engine;
 use crate::controller::Report;
 use crate::partition::Partition;
+use crate::partition::snapshot::Growth;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_store::EvictionPolicy;
 
 /// The reservations are added up at most this often, because that takes a pass over the partitions.
 const COUNT_US: u64 = 20_000;
@@ -26,10 +30,12 @@ const WARN_US: u64 = 60_000_000;
 #[derive(Default)]
 pub(super) struct Intake {
     counts_at_us: u64,
-    /// The memory that the node will use when the snapshots that have begun are complete.
-    promised_bytes: u64,
-    /// Whether any snapshot has begun.
-    is_receiving: bool,
+    /// The memory of the node's entries at the last count.
+    used_bytes: u64,
+    /// The part of that memory which eviction could free.
+    evictable_bytes: u64,
+    /// The sum over the snapshots that have begun.
+    growth: Growth,
     warns_at_us: u64,
 }
 
@@ -44,7 +50,7 @@ pub(super) struct ReportedSizes {
 }
 
 impl Engine {
-    /// Handles a primary's request to reserve `bytes` for a snapshot. The primary repeats a request that a busy lane misses.
+    /// Handles a primary's request to reserve `bytes` for a snapshot. The primary repeats a request that gets no answer.
     pub(super) fn reserve(&mut self, from: NodeId, id: PartitionId, attempt: u64, bytes: u64) {
         self.count_reservations();
         let (view, intake) = (&self.node.view, &self.intake);
@@ -54,21 +60,21 @@ impl Engine {
             return self.node.stats.refused.partition += u64::from(!self.lanes.is_busy(id));
         };
         let (bytes_max, now_us) = (view.config.bytes_max, view.now.mono_us);
-        let is_needed: bool = view.table.needs_replica(held);
-        let growth: u64 = partition.growth_for(lane, bytes);
-        let credit: u64 = if intake.is_receiving { 0 } else { partition.replaced_bytes() };
-        let excess: u64 =
-            (intake.promised_bytes + growth).saturating_sub(view.replica_bytes_max(bytes_max, is_needed));
-        let evictable = || if is_needed { self.lanes.sum(|lane| lane.evictable_bytes(|_| true)) } else { 0 };
-        let fits: bool = bytes_max == 0
-            || excess <= credit
-            || (is_needed && growth <= credit)
-            || excess <= evictable()
+        let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
+        let (own, limit) = (partition.growth_for(lane, bytes), view.replica_bytes_max(bytes_max, is_needed));
+        let all = Growth { added: intake.growth.added + own.added, freed: intake.growth.freed + own.freed };
+        let peak: u64 = intake.used_bytes + all.added;
+        let fits: bool = peak.saturating_sub(all.freed + if is_needed { intake.evictable_bytes } else { 0 })
+            <= limit
+            || (is_needed && own.added <= own.freed)
             || view.config.mutation.is(Mutant::ReserveWithoutRoom);
+        if fits && peak > limit && intake.growth.freed > 0 && partition.reservation().is_none() {
+            // Wait until the earlier old replicas have been freed.
+            return;
+        }
         if self.enter(id).is_some_and(|(partition, lane)| partition.reserve(lane, from, attempt, bytes, fits))
         {
-            self.intake.promised_bytes += growth;
-            self.intake.is_receiving = true;
+            self.intake.growth = all;
         } else if !fits && is_needed && now_us >= self.intake.warns_at_us {
             self.intake.warns_at_us = now_us + WARN_US;
             tracing::warn!(
@@ -81,18 +87,32 @@ impl Engine {
 
     fn count_reservations(&mut self) {
         let now_us: u64 = self.node.view.now.mono_us;
-        if now_us < self.intake.counts_at_us || self.lanes.has_busy() && self.intake.is_receiving {
+        if now_us < self.intake.counts_at_us || (self.lanes.has_busy() && self.intake.growth.added > 0) {
             return;
         }
-        let (mut promised_bytes, mut is_receiving) = (self.lanes.bytes_used(), false);
+        let mut growth = Growth::default();
         for lane in self.lanes.lanes() {
-            let growth =
+            let of =
                 |partition: &Partition| Some(partition.growth_for(&lane.state, partition.reservation()?));
-            for bytes in lane.partitions().iter().filter_map(growth) {
-                (promised_bytes, is_receiving) = (promised_bytes + bytes, true);
+            for Growth { added, freed } in lane.partitions().iter().filter_map(of) {
+                growth = Growth { added: growth.added + added, freed: growth.freed + freed };
             }
         }
-        self.intake = Intake { counts_at_us: now_us + COUNT_US, promised_bytes, is_receiving, ..self.intake };
+        let (used_bytes, evictable_bytes) =
+            (self.lanes.bytes_used(), self.lanes.sum(|lane| lane.evictable_bytes(|_| true)));
+        self.intake =
+            Intake { counts_at_us: now_us + COUNT_US, used_bytes, evictable_bytes, growth, ..self.intake };
+    }
+
+    /// Updates and returns the memory that is kept from clients for the snapshots that have begun.
+    pub(super) fn update_reserved_bytes(&mut self) -> u64 {
+        if self.intake.growth.added > 0 {
+            self.count_reservations();
+        }
+        let (Growth { added, freed }, evicts) =
+            (self.intake.growth, self.config().eviction != EvictionPolicy::NoEviction);
+        self.lanes.incoming_bytes = if evicts { 0 } else { added.saturating_sub(freed) };
+        self.lanes.incoming_bytes
     }
 
     /// Tells the controller the members' memory, and the sizes of the partitions of which this node is the primary.

@@ -207,6 +207,10 @@ impl Engine {
             Err(AckFault::UnexpectedAnswer) => return self.node.stats.refused.unasked += 1,
             Ok(marks) => marks,
         };
+        if ack.table_version > self.node.view.table.version && self.node.contact.is_large() {
+            // A resting peer sends no heartbeat that would announce its table.
+            self.node.queues.pull_table(from);
+        }
         prefetch(&self.lanes, &marks);
         for &mark in &marks {
             if ack.refused.iter().any(|(partition, _)| *partition == mark.partition) {

@@ -46,14 +46,11 @@ impl Engine {
             + if self.schedule.is_idle { self.config().peers.heartbeat_us } else { TICK_US }
     }
 
-    /// Ends the idleness if a client has started timers, which it can do without an input.
+    /// Whether the node counts as idle, although a request has started timers without ending the idleness.
     #[inline]
-    pub(super) fn notice_requests(&mut self, now: Now) {
-        if self.schedule.is_idle
+    pub(super) fn has_unnoticed_requests(&self) -> bool {
+        self.schedule.is_idle
             && !(self.node.has_no_requests() && self.lanes.active_lanes().all(|lane| lane.is_idle()))
-        {
-            self.schedule.stir(now);
-        }
     }
 
     /// Runs the timers that are due.
@@ -176,6 +173,7 @@ impl Engine {
             && now_us >= self.schedule.stirred_us + STIRRED_US
             && self.node.is_idle(now_us + self.config().peers.heartbeat_us);
         let stats = self.view().stats();
-        self.node.update_load(&all, used, &stats);
+        let reserved: u64 = self.update_reserved_bytes();
+        self.node.update_load(&all, used + reserved, &stats);
     }
 }

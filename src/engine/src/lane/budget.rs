@@ -25,7 +25,8 @@ impl Lanes {
 
     /// Tells each lane how much memory the others use, and how much of the remaining room is reserved for them.
     pub(crate) fn divide_memory(&mut self) {
-        let (used, held, count) = (self.bytes_used(), self.bytes_held(), self.count() as u64);
+        let (used, held, count) =
+            (self.bytes_used() + self.incoming_bytes, self.bytes_held(), self.count() as u64);
         for Lane { state, .. } in self.lanes_mut() {
             let (view, memory) = (&state.view, &mut state.memory);
             let writable = view.bytes_writable(view.config.bytes_max) + memory.overdraft_bytes;
@@ -38,7 +39,7 @@ impl Lanes {
     /// Returns a lane that knows exactly how much memory the others use, and may take all the remaining room. Call
     /// [`Lanes::divide_memory`] after that lane has been used.
     pub(super) fn with_all_memory(&mut self, id: LaneId) -> Option<&mut Lane> {
-        let (used, held) = (self.bytes_used(), self.bytes_held());
+        let (used, held) = (self.bytes_used() + self.incoming_bytes, self.bytes_held());
         let lane = self.lane_mut(id)?;
         lane.state.memory.set_elsewhere(used, held);
         lane.state.memory.reserved_bytes = 0;

@@ -38,6 +38,8 @@ pub struct Lanes {
     slots: Vec<OnceCell<Box<Lane>>>,
     /// For each partition, its lane and its position in that lane.
     places: Vec<(LaneId, u16)>,
+    /// The memory that is reserved for snapshots, and that writes must therefore count as used.
+    pub(crate) incoming_bytes: u64,
     store: Option<Arc<dyn LaneStore>>,
     /// The lanes that are in their slots.
     held: Cell<LaneSet>,
@@ -59,6 +61,7 @@ impl Lanes {
         Lanes {
             slots: (0..config.lanes as u64).map(lane).collect(),
             places: Vec::new(),
+            incoming_bytes: 0,
             store: None,
             held: Cell::new(all),
             touched: all,

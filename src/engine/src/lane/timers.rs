@@ -219,7 +219,7 @@ impl Lane {
         let mut survey = Survey { is_sending: state.snapshots.is_sending(), ..Survey::default() };
         *next_due_s = u32::MAX;
         if !state.memory.leftovers.is_empty() {
-            // Leftovers must not make this node look full, or other primaries would evict entries for it.
+            // Unused leftovers must not make this node look full, or other primaries would evict entries for it.
             let (view, used) = (&state.view, state.memory.bytes_used());
             let is_tight: bool =
                 view.config.bytes_max > 0 && used > view.replica_bytes_max(view.config.bytes_max, false);
@@ -227,7 +227,7 @@ impl Lane {
                 let partition: &Partition = &partitions[id.index() / view.config.lanes];
                 let has_replica: bool =
                     partition.replica.as_ref().is_some_and(|it| it.is_current(partition.epoch));
-                is_tight || (partition.staging.is_none() && (has_replica || view.now.mono_us >= until_us))
+                partition.staging.is_none() && (is_tight || has_replica || view.now.mono_us >= until_us)
             });
         }
         for partition in partitions.iter_mut() {

@@ -39,8 +39,8 @@ pub struct Attestation {
 /// What the leader knows about one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
-    /// Whether the member has answered the leader within the time of a lease.
-    pub answers: bool,
+    /// How long ago the member has answered the leader, if that was within the time of a lease.
+    pub answered_ms_ago: Option<u16>,
     /// The leader's lease on the member's topics, if the receiver may use it.
     pub topics: Option<TopicsLease>,
 }

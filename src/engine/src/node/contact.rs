@@ -111,7 +111,7 @@ impl Node {
         let (now_us, attested) = (self.view.now.mono_us, &self.peers.attested);
         self.contact.is_large
             && now_us < attested.majority_until_us
-            && attested.answering.binary_search(&node).is_ok()
+            && now_us < self.peers.responded_us(node) + self.view.config.peers.lease_us
             && self.peers.linked(node)
             && !self.peers.is_silent(node, now_us, self.view.config.peers.lease_us / 2)
     }
@@ -141,7 +141,7 @@ impl Node {
             if table.members.contains_key(&me) && !self.quorum.can_decide(&self.view) {
                 table.members.keys().copied().collect()
             } else if is_large && !is_attested {
-                self.nearest_majority()
+                self.members_to_ask()
             } else {
                 BTreeSet::new()
             };
@@ -163,24 +163,22 @@ impl Node {
         });
     }
 
-    /// The members next to this node in the order of ids, up to a majority that is not silent.
-    fn nearest_majority(&self) -> BTreeSet<NodeId> {
+    /// The members next to this node in the order of ids that form a majority, or all members if too many of those are silent.
+    fn members_to_ask(&self) -> BTreeSet<NodeId> {
         let (members, now_us) = (&self.contact.members, self.view.now.mono_us);
         let (at, count) = (members.partition_point(|&node| node < self.view.me), members.len());
-        let mut missing: usize = count / 2 + SPARE_MEMBERS;
-        let mut nearest: BTreeSet<NodeId> = BTreeSet::new();
-        for node in (1..=count / 2)
+        let nearest: BTreeSet<NodeId> = (1..=count / 2)
             .flat_map(|step| [at + step, at + count - step])
             .map(|index| members[index % count])
-        {
-            let may_answer: bool = self.peers.linked(node)
-                && !self.peers.is_silent(node, now_us, self.view.config.peers.lease_us / 3);
-            missing -= usize::from(nearest.insert(node) && may_answer);
-            if missing == 0 {
-                break;
-            }
+            .filter(|&node| self.peers.linked(node))
+            .take(count / 2 + SPARE_MEMBERS)
+            .collect();
+        let is_silent =
+            |node: &&NodeId| self.peers.is_silent(**node, now_us, self.view.config.peers.lease_us / 3);
+        match nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
+            true => members.iter().copied().collect(),
+            false => nearest,
         }
-        nearest
     }
 
     /// Queues the heartbeats that are due, with the requests that share their packets.
@@ -201,6 +199,7 @@ impl Node {
 
     /// Answers a member's request for an attestation, if this node leads and has a majority.
     pub(crate) fn attest(&mut self, to: NodeId, asked_us: u64) {
+        self.view.update_majority(&self.peers);
         let Node { view, peers, contact, .. } = &*self;
         let majority_us: u64 = match view.config.mutation.is(Mutant::AttestWithoutMajority) {
             true => view.config.peers.lease_us,
@@ -216,7 +215,10 @@ impl Node {
         let mut versions: Vec<TableVersion> = contact.members.iter().map(version_of).collect();
         let (_, &mut agreed, _) = versions.select_nth_unstable((contact.members.len() - 1) / 2);
         let report = |&node: &NodeId| MemberReport {
-            answers: self.answers(node),
+            answered_ms_ago: self.answers(node).then(|| match node == view.me {
+                true => 0,
+                false => (view.now.mono_us - peers.answered_us(node)).div_ceil(1_000) as u16,
+            }),
             topics: self.pubsub.sharing.lease_for(view, node, to),
         };
         let attestation = Attestation {
@@ -247,8 +249,11 @@ impl Node {
         (attested.latest, attested.agreed) = (attested.latest.max(latest), attested.agreed.max(agreed));
         if members == self.contact.digest {
             let reported = || self.contact.members.iter().copied().zip(reports);
-            attested.answering =
-                reported().filter(|(_, report)| report.answers).map(|(node, _)| node).collect();
+            for (node, report) in reported() {
+                let answered_us: Option<u64> =
+                    report.answered_ms_ago.and_then(|ms| asked_us.checked_sub(u64::from(ms) * 1_000));
+                self.peers.vouch(node, answered_us.unwrap_or(0));
+            }
             let leases = reported().filter_map(|(node, report)| Some((node, report.topics?)));
             self.pubsub.sharing.accept_shared(&mut self.view, asked_us, leases);
         }

@@ -188,7 +188,8 @@ impl Node {
     pub(crate) fn tick_quorum(&mut self, now: Now) {
         self.peers.is_quorate =
             !self.voting.is_leader() || self.voting.raft_voters().have_majority(|voter| self.answers(voter));
-        self.peers.is_changing_voters = self.voting.is_changing(&self.view);
+        let leads: bool = self.voting.is_leader() && self.peers.is_quorate;
+        self.peers.set_raft_state(leads, self.voting.is_changing(&self.view));
         self.quorum.record_leader(now, self.has_working_leader());
         self.quorum.record_contact(&self.view, self.hears_working_leader());
     }

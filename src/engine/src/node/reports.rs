@@ -40,7 +40,12 @@ impl Node {
         };
         let (for_balance, for_needed) =
             (view.replica_bytes_max(bytes_max, false), view.replica_bytes_max(bytes_max, true));
-        self.controller.set_memory(view.now, node, NodeMemory { bytes, bytes_max, for_balance, for_needed });
+        let evicts: bool = view.config.eviction.evicts_any_key();
+        self.controller.set_memory(
+            view.now,
+            node,
+            NodeMemory { bytes, bytes_max, for_balance, for_needed, evicts },
+        );
     }
 
     /// Sends a message to the Raft leader if that is linked, and otherwise to a few relays.

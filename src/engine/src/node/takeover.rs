@@ -277,7 +277,7 @@ impl Node {
                 false => next.filter_map(|(_, peer)| peer.began_by_us).max(),
             };
             // A member that died before this node joined can't have removed this node's replicas.
-            let since_us = self.peers.answered_us(node).max(self.joining.entered_us());
+            let since_us = self.peers.responded_us(node).max(self.joining.entered_us());
             began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
         };
         // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged

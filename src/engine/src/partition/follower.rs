@@ -84,6 +84,10 @@ impl Partition {
         if let Some(staging) = &mut self.staging
             && staging.replica.epoch == self.epoch
         {
+            if staging.starts_over {
+                self.drop_staging(lane);
+                return Err(AppendError::Unknown);
+            }
             let before = staging.replica.last;
             let taken = staging.records(lane, message);
             let is_kept = staging.is_journaled && !lane.view.config.mutation.is(Mutant::ForgetReceived);

@@ -46,6 +46,7 @@ pub mod staging;
 mod string_tests;
 
 pub use base::Fingerprint;
+pub(crate) use room::Growth;
 pub use sender::SnapshotSender;
 pub use source::Content;
 pub(super) use source::Reader;

@@ -1,7 +1,7 @@
 //! When each peer gets a heartbeat, and since when a peer is silent.
 //!
 //! The node gives each peer a *pace* (`node/contact.rs`). A peer without one is *resting*: it only gets a heartbeat when
-//! the node's load has changed. A peer is therefore silent from an unanswered heartbeat on, and not because its link is
+//! the node's load or its part in Raft has changed. A peer is therefore silent from an unanswered heartbeat on, and not because its link is
 //! idle.
 //!
 //! A node that receives a heartbeat sends its own along with the acknowledgement, and then leaves the next turn to the
@@ -39,6 +39,8 @@ pub(super) struct Heartbeats {
     told: u64,
     /// Whether the last heartbeat listed any databases.
     has_told_databases: bool,
+    /// When the peer is known to have answered the Raft leader.
+    vouched_us: u64,
 }
 
 impl Heartbeats {
@@ -55,6 +57,8 @@ pub(super) struct News {
     pub version: u64,
     /// The load at the latest change, without the uptime.
     load: Load,
+    /// Whether this node has announced itself as the Raft leader since the latest change.
+    leads: bool,
     /// The heartbeats to resting peers have used their allowance up to this time.
     visited_until_us: u64,
 }
@@ -68,8 +72,6 @@ pub struct Attested {
     pub latest: TableVersion,
     /// The latest table version that a majority of the members has.
     pub agreed: TableVersion,
-    /// The members that answer the leader, in ascending order.
-    pub answering: Vec<NodeId>,
 }
 
 impl Peer {
@@ -91,6 +93,18 @@ impl Peers {
         now_us >= since_us + for_us
     }
 
+    /// Records that `node` has answered the Raft leader at `at_us`.
+    pub fn vouch(&mut self, node: NodeId, at_us: u64) {
+        if let Some(Peer { heartbeats, .. }) = self.peers.get_mut(&node) {
+            heartbeats.vouched_us = heartbeats.vouched_us.max(at_us);
+        }
+    }
+
+    /// When `node` has last answered this node or the Raft leader.
+    pub fn responded_us(&self, node: NodeId) -> u64 {
+        self.peers.get(&node).map_or(0, |peer| peer.answered_us.max(peer.heartbeats.vouched_us))
+    }
+
     /// Sets the time between the heartbeats to each linked peer; `None` lets the peer rest. A peer does not rest before
     /// it has answered the last heartbeat.
     pub fn set_paces(&mut self, mut period_us: impl FnMut(NodeId) -> Option<u64>) {
@@ -98,6 +112,13 @@ impl Peers {
             let is_owed: bool = peer.answered_us < peer.heartbeats.sent_us;
             peer.heartbeats.period_us = period_us(node).or(is_owed.then_some(REST_US));
         }
+    }
+
+    /// Sets what the heartbeats say about this node's part in Raft. A resting peer learns of a change as soon as it asks.
+    pub fn set_raft_state(&mut self, leads: bool, is_changing_voters: bool) {
+        self.news.version +=
+            u64::from((leads, is_changing_voters) != (self.news.leads, self.is_changing_voters));
+        (self.news.leads, self.is_changing_voters) = (leads, is_changing_voters);
     }
 
     /// Sends a heartbeat with the next flush: its ack reports the version of the peer's partition table.

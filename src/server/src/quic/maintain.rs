@@ -19,11 +19,17 @@ pub(super) struct Maintained {
     addr: Cell<SocketAddr>,
     wake: Notify,
     task: OnceCell<AbortHandle>,
+    was_linked: Cell<bool>,
 }
 
 impl Maintained {
     pub(super) fn addr(&self) -> SocketAddr {
         self.addr.get()
+    }
+
+    /// Whether a link to the peer has been up.
+    pub(super) fn was_linked(&self) -> bool {
+        self.was_linked.get()
     }
 
     pub(super) fn set_addr(&self, addr: SocketAddr) {
@@ -45,8 +51,12 @@ impl Maintained {
 }
 
 pub(super) fn start(shared: Rc<Shared>, peer: NodeId, addr: SocketAddr) -> Rc<Maintained> {
-    let maintained =
-        Rc::new(Maintained { addr: Cell::new(addr), wake: Notify::new(), task: OnceCell::new() });
+    let maintained = Rc::new(Maintained {
+        addr: Cell::new(addr),
+        wake: Notify::new(),
+        task: OnceCell::new(),
+        was_linked: Cell::new(false),
+    });
     let task = spawn_local(run(shared, peer, maintained.clone()));
     let _first = maintained.task.set(task.abort_handle());
     maintained
@@ -57,6 +67,7 @@ async fn run(shared: Rc<Shared>, peer: NodeId, maintained: Rc<Maintained>) {
     while !shared.is_closed() {
         if shared.current(peer).is_some() {
             failures = 0;
+            maintained.was_linked.set(true);
             maintained.wake.notified().await;
             continue;
         }

@@ -547,39 +547,53 @@ impl Shared {
         }
     }
 
-    /// Opens a connection with the timeouts that suit the other node's build.
-    async fn open(&self, addr: SocketAddr, expects: Option<NodeId>) -> Result<Opened, DialError> {
-        let open = async |config: quinn::ClientConfig| {
-            let ours = Introduction { serial: self.next_serial(), ..self.introduction(expects) };
-            handshake::open(&self.endpoint, config, addr, &ours, self.config.dial_timeout).await
-        };
-        let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
-        let first: Opened = open(config.clone()).await?;
-        if Level(first.hello.protocol_max) >= Level::RESTING_LINKS {
-            return Ok(first);
-        }
-        // An earlier build notices a dead link only by the idle timeout, which the dialling side has to choose in advance.
-        let idle_timeout: Duration = self.config.silence_max;
-        config.transport_config(transport::transport_config(Timeouts {
-            idle_timeout,
-            keep_alive: idle_timeout / 5,
-        }));
-        handshake::close(
-            &first.connection,
-            CloseCode::Duplicate,
-            "dialling again with a shorter idle timeout",
-        );
-        open(config).await
-    }
-
-    /// Dials, and brings the link up.
+    /// Dials, and brings up a link with the timeouts that suit the other node's build.
     async fn dial_now(
         self: &Rc<Self>,
         addr: SocketAddr,
         expects: Option<NodeId>,
     ) -> Result<NodeId, DialError> {
+        let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
+        let (mut connection, mut hello, mut serial) = self.open(config.clone(), addr, expects).await?;
+        let (peer, has_resting_links) = (hello.node, Level(hello.protocol_max) >= Level::RESTING_LINKS);
+        let was_linked: bool =
+            self.maintained.borrow().get(&peer).is_some_and(|maintained| maintained.was_linked());
+        if has_resting_links && expects.is_none() && was_linked && self.current(peer).is_none() {
+            // Only a dial that names the peer tells it that the earlier link has ended.
+            handshake::close(&connection, CloseCode::Duplicate, "dialling again by name");
+            (connection, hello, serial) = self.open(config.clone(), hello.quic, Some(peer)).await?;
+        }
+        self.bring_up(connection.clone(), hello, true, serial);
+        if has_resting_links {
+            return Ok(peer);
+        }
+        // An earlier build notices a dead link only by the idle timeout, which the dialling side has to choose in advance.
+        // A second link therefore replaces the first one.
+        let idle_timeout: Duration = self.config.silence_max;
+        config.transport_config(transport::transport_config(Timeouts {
+            idle_timeout,
+            keep_alive: idle_timeout / 5,
+        }));
+        let second = self.open(config, addr, expects).await;
+        if !second.as_ref().is_ok_and(|(_, hello, _)| hello.node == peer) {
+            handshake::close(&connection, CloseCode::Silent, "cannot dial again with a shorter idle timeout");
+        }
+        let (connection, hello, serial) = second?;
+        let peer: NodeId = hello.node;
+        self.bring_up(connection, hello, true, serial);
+        Ok(peer)
+    }
+
+    /// Opens a connection to an acceptable node. Returns the connection, the node's hello and the serial number.
+    async fn open(
+        &self,
+        config: quinn::ClientConfig,
+        addr: SocketAddr,
+        expects: Option<NodeId>,
+    ) -> Result<(quinn::Connection, Hello, u64), DialError> {
         let handler = self.handler().ok_or(DialError::Closed)?;
-        let dialled = self.open(addr, expects).await;
+        let ours = Introduction { serial: self.next_serial(), ..self.introduction(expects) };
+        let dialled = handshake::open(&self.endpoint, config, addr, &ours, self.config.dial_timeout).await;
         let Opened { connection, hello, cluster, serial, mut send, .. } = match dialled {
             Ok(opened) => opened,
             Err(error) => {
@@ -614,8 +628,7 @@ impl Shared {
             return Err(DialError::Refused(reason));
         }
         self.counters.count(|c| c.links_dialled += 1);
-        self.bring_up(connection, hello, true, serial);
-        Ok(peer)
+        Ok((connection, hello, serial))
     }
 
     /// Registers a link and starts its tasks.
@@ -641,10 +654,14 @@ impl Shared {
         let preferred = dialled_by_us == (self.config.node < peer);
         let now_us: u64 = self.now_us();
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial), now_us));
-        // A peer only dials without a link. It has therefore given up a link that is too old to have crossed this one.
+        // A peer dials this node by name only without a link. It has therefore given up a link that is too old to have
+        // crossed this one.
         let is_abandoned =
             |old: &Rc<Link>| now_us >= old.up_us + self.config.silence_max.as_micros() as u64 * 4 / 5;
-        if !dialled_by_us && Level(link.hello.protocol_max) >= Level::RESTING_LINKS {
+        if !dialled_by_us
+            && link.hello.expects.is_some()
+            && Level(link.hello.protocol_max) >= Level::RESTING_LINKS
+        {
             let earlier: Vec<Rc<Link>> = self.peers.borrow().get(&peer).cloned().unwrap_or_default();
             earlier.into_iter().filter(is_abandoned).for_each(|old| self.give_up(&old));
         }

@@ -76,6 +76,15 @@ fn the_members_keep_their_majority_without_a_leader() {
     assert!(!cluster.run_until(10 * SECOND_US, has_lapsed));
 }
 
+#[test]
+fn the_majority_keeps_serving_when_the_leader_dies_with_many_members() {
+    let (mut cluster, leader, members) = settled(40, Mutation::default());
+    let (dead, alive) = members.split_at(17);
+    dead.iter().chain([&leader]).for_each(|&node| cluster.pause(node, 60 * SECOND_US));
+    let has_lapsed = |cluster: &Cluster| alive.iter().any(|&node| !cluster.engine(node).sees_majority());
+    assert!(!cluster.run_until(3 * SECOND_US, has_lapsed));
+}
+
 /// The minority has the leader and most voters, so it even keeps a working Raft group.
 #[test]
 fn the_minority_of_a_split_stops_within_a_lease() {
@@ -121,6 +130,26 @@ fn a_subscription_waits_for_the_shared_leases() {
     };
     assert!(is_counted(Mutation::default()));
     assert!(!is_counted(Mutation::of(Mutant::ShareLeaseUnrecorded)));
+}
+
+#[test]
+fn an_unreachable_member_delays_subscriptions_for_one_lease_only() {
+    let (mut cluster, _, members) = settled(16, Mutation::default());
+    sever(&mut cluster, &members[..1], &members[1..2]);
+    let mut waited_us = 0;
+    for (number, channel) in (1..).zip([b"a", b"b", b"c"]) {
+        cluster.run(4 * SECOND_US);
+        let began_us = cluster.now().mono_us;
+        let waits = cluster.input(members[0], |engine, now| {
+            engine.registry_mut().subscribe(10, Kind::Channel, channel);
+            engine.share_subscriptions(now, RequestId { sink: 10, number })
+        });
+        while waits && cluster.replies.pop().is_none() {
+            cluster.step(u64::MAX);
+        }
+        waited_us = cluster.now().mono_us - began_us;
+    }
+    assert!(waited_us < SECOND_US / 10, "{waited_us}");
 }
 
 /// Only the publisher's node notices that the link has ended.

@@ -93,9 +93,9 @@ fn a_move_that_does_not_fit_is_skipped_until_memory_is_added() {
     let small =
         cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(3) });
     assert!(settle(&mut cluster) < 75);
-    let (completed, held) = (cluster.committed.completed, cluster.engine(small).held());
+    let (version, held) = (cluster.agreed().unwrap().version, cluster.engine(small).held());
     cluster.run(20 * SECOND_US);
-    assert_eq!(cluster.committed.completed, completed);
+    assert_eq!(cluster.agreed().unwrap().version, version);
     cluster.add_memory(20);
     settle(&mut cluster);
     assert!(held < 20 && cluster.engine(small).held() >= 63, "{held}");
@@ -156,4 +156,66 @@ fn large_partitions_move_apart_and_stay_there() {
     cluster.depose_leader();
     settle(&mut cluster);
     assert_eq!(cluster.committed.completed, completed);
+}
+
+#[test]
+fn a_new_node_takes_the_replicas_that_have_no_room() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[200, 200, 50, 400], 3);
+    let written = fill(&mut cluster, nodes[0], "k", 10_000);
+    cluster.crash(nodes[1]);
+    cluster.run(10 * SECOND_US);
+    assert!(!whole(&cluster));
+    cluster.start();
+    assert!(settle(&mut cluster) <= 105);
+    assert_eq!(keys(&cluster), written);
+}
+
+/// Equal shares would give the small node several times its limit.
+#[test]
+fn a_missing_replica_evicts_nothing_while_another_node_has_room() {
+    let config = EngineConfig { eviction: EvictionPolicy::AllKeysLru, ..EngineConfig::default() };
+    let (mut cluster, nodes) = started(config, 2, "", &[200, 200, 200, 200, 25], 4);
+    fill(&mut cluster, nodes[0], "k", 2_000);
+    cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(4) });
+    settle(&mut cluster);
+    cluster.crash(nodes[1]);
+    settle(&mut cluster);
+    assert_eq!(keys(&cluster), 2_000);
+}
+
+#[test]
+fn a_learner_without_room_forgets_deleted_keys() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[200, 200, 50], 3);
+    fill(&mut cluster, nodes[0], "k", 2_000);
+    cluster.crash(nodes[1]);
+    cluster.run(10 * SECOND_US);
+    let table = cluster.agreed().unwrap().clone();
+    let partition_of = |tag: &String| table.partition_of(Slot::of(tag.as_bytes())).index();
+    let mut tags = (0..100).map(|number| format!("{{{number}}}"));
+    let tag = tags.find(|tag| table.partitions[partition_of(tag)].learners == [nodes[2]]).unwrap();
+    let attached = |cluster: &Cluster| {
+        cluster.engine(nodes[2]).partitions()[partition_of(&tag)].staging.as_ref().unwrap().after()
+    };
+    let before = attached(&cluster);
+
+    for number in 0..600 {
+        let key = format!("{tag}{number}");
+        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
+        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"DEL", key.as_bytes()]), b":1\r\n");
+    }
+    assert!(attached(&cluster) > before);
+    cluster.add_memory(4);
+    settle(&mut cluster);
+    assert_eq!(keys(&cluster), 2_000);
+}
+
+/// Every value has changed, so nothing of the old replicas can be reused.
+#[test]
+fn a_full_node_replaces_its_old_replicas_one_at_a_time() {
+    let (mut cluster, nodes) = started(EngineConfig::default(), 3, "", &[100], 3);
+    let written = fill(&mut cluster, nodes[0], "k", 1_700);
+    cluster.pause(nodes[2], 40 * SECOND_US);
+    cluster.run(8 * SECOND_US);
+    assert_eq!(fill(&mut cluster, nodes[0], "k", written), written);
+    assert!(watch(&mut cluster, 30).max(settle(&mut cluster)) <= 105);
 }

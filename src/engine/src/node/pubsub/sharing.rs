@@ -61,6 +61,8 @@ struct Holder {
     leased_until_us: u64,
     /// The holder is not sent all topics again before this time.
     resends_at_us: u64,
+    /// Whether the holder had no link at a change, and has not asked since. It cannot use a shared lease.
+    is_behind: bool,
 }
 
 /// Another node of whose topics this node has a copy. The copy itself is in the node's view.
@@ -113,6 +115,7 @@ impl TopicSharing {
         }
         // A holder that is left out finds the gap when it asks for its next lease.
         let counts = registry.topics().encode(&changed);
+        self.holders.iter_mut().for_each(|(&node, holder)| holder.is_behind |= !peers.linked(node));
         if counts.len().max(registry.topics().bytes()) <= TOPICS_BYTES_MAX {
             let message = Message::Topics(self.update(registry, after, &counts));
             for (&node, holder) in &self.holders {
@@ -197,8 +200,12 @@ impl TopicSharing {
             return;
         };
         let is_shareable: bool = sharers.is_some();
+        holder.is_behind = false;
         for node in sharers.into_iter().flatten().chain([to]) {
-            self.holders.entry(node).or_default().leased_until_us = now_us + COPY_LEASE_US;
+            let holder: &mut Holder = self.holders.entry(node).or_default();
+            if !holder.is_behind {
+                holder.leased_until_us = now_us + COPY_LEASE_US;
+            }
         }
         let update =
             TopicsUpdate { asked_us: Some(asked_us), is_shareable, ..self.update(registry, after, &counts) };
@@ -354,7 +361,11 @@ impl TopicSharing {
     ) {
         let now_us = view.now.mono_us;
         self.confirm(queues, now_us);
-        self.holders.retain(|&node, holder| now_us < holder.leased_until_us || peers.linked(node));
+        self.holders.retain(|&node, holder| {
+            now_us < holder.leased_until_us
+                || peers.linked(node)
+                || (holder.is_behind && view.table.is_live(node))
+        });
         for (node, _) in self.sources.extract_if(.., |&node, _| peers.get(node).is_none()) {
             view.edit_subscribers().copies.remove(&node);
         }

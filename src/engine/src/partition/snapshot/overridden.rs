@@ -26,6 +26,11 @@ impl Overridden {
         Overridden { kind, names: HashSet::new(), deleted_ranges: BTreeMap::new() }
     }
 
+    /// The number of remembered names and ranges.
+    pub(super) fn count(&self) -> usize {
+        self.names.len() + self.deleted_ranges.len()
+    }
+
     /// Records the elements that a change or a range delete has overridden.
     pub(super) fn note(&mut self, effect: &Effect<'_>) {
         match *effect {

@@ -3,6 +3,9 @@
 //! The controller plans with sizes that are a second old, and several primaries may send to one node. The learner therefore
 //! has the last word (`interface/intake.rs`). A learner without room is *starved*: it receives only new writes, as a stand-in
 //! does, so that deletes still work. Its primary keeps asking, and tells the controller, which looks for another node.
+//!
+//! A learner remembers every key that is deleted before its snapshot ends. A starved learner may wait for long, so it drops its
+//! records and attaches again when those keys take too much memory.
 
 use crate::context::LaneState;
 use crate::controller::Report;
@@ -11,8 +14,23 @@ use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_store::Shard;
 
-/// A primary repeats its request after this time.
-const REPEAT_US: u64 = 500_000;
+/// A primary repeats an unanswered request after this time.
+const REPEAT_US: u64 = 100_000;
+/// A primary asks again this long after a refusal.
+const REFUSED_US: u64 = 1_000_000;
+/// A starved learner remembers the deleted keys of all its partitions in about this fraction of its memory limit.
+const OVERRIDES_PART: u64 = 8;
+/// It may use this much for each partition, however low the limit is.
+const OVERRIDES_BYTES_MIN: u64 = 16 << 10;
+
+/// The memory that a snapshot needs on its learner.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Growth {
+    /// The bytes that are still to be stored.
+    pub added: u64,
+    /// The size of the old replica and the leftovers, which are freed at the end.
+    pub freed: u64,
+}
 
 /// What a primary knows about the memory of a learner in one attempt.
 #[derive(Debug, Default)]
@@ -23,11 +41,6 @@ pub struct Room {
 }
 
 impl Room {
-    /// Whether the learner has refused the snapshot.
-    pub fn is_refused(&self) -> bool {
-        self.answer == Some(false)
-    }
-
     /// Whether the snapshot of `replica` may be sent to `learner`. If not, asks the learner when that is due.
     pub(super) fn obtain(
         &mut self,
@@ -63,21 +76,19 @@ impl Partition {
         if has_room {
             return primary.pump(&mut cx, index);
         }
+        sending.room.asks_at_us = cx.lane.view.now.mono_us + REFUSED_US;
         cx.lane.stats.snapshots_without_room += u64::from(is_first);
         cx.lane.outbox.report(Report::NoRoom { partition: cx.id, epoch: cx.epoch, node: from });
     }
 
-    /// The bytes by which a snapshot of `bytes` will grow this node's memory until it ends.
-    pub(crate) fn growth_for(&self, lane: &LaneState, bytes: u64) -> u64 {
-        let Some(staging) = &self.staging else { return 0 };
-        let lent = self.replica.iter().filter(|base| base.lends_entries()).map(|base| &base.shard);
-        let present = lent.chain(lane.memory.leftovers.of(self.id)).chain([&staging.replica.shard]);
-        bytes.saturating_sub(present.map(Shard::bytes).sum())
-    }
-
-    /// The memory that is freed when this learner's snapshot ends, and that [`Partition::growth_for`] has not deducted.
-    pub(crate) fn replaced_bytes(&self) -> u64 {
-        self.replica.as_ref().filter(|base| !base.lends_entries()).map_or(0, |base| base.shard.bytes())
+    /// The memory that this learner still needs for a snapshot of `bytes`.
+    pub(crate) fn growth_for(&self, lane: &LaneState, bytes: u64) -> Growth {
+        let Some(staging) = &self.staging else { return Growth::default() };
+        let leftovers: u64 = lane.memory.leftovers.of(self.id).iter().map(Shard::bytes).sum();
+        Growth {
+            added: bytes.saturating_sub(staging.replica.shard.bytes()),
+            freed: leftovers + self.replica.as_ref().map_or(0, |old| old.shard.bytes()),
+        }
     }
 
     /// The size of the snapshot for which this learner has reserved memory.
@@ -105,6 +116,10 @@ impl Partition {
         }
         let is_new: bool = fits && staging.reserved_bytes.is_none();
         staging.reserved_bytes = staging.reserved_bytes.or(fits.then_some(bytes));
+        let share: u64 =
+            lane.view.config.bytes_max / OVERRIDES_PART / lane.view.table.partitions.len().max(1) as u64;
+        staging.starts_over =
+            staging.reserved_bytes.is_none() && staging.overrides_bytes() > share.max(OVERRIDES_BYTES_MIN);
         lane.outbox.send(from, &answer(staging.reserved_bytes.is_some()));
         is_new
     }

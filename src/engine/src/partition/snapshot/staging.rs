@@ -45,6 +45,8 @@ pub struct Staging {
     pub(in crate::partition) has_chunks: bool,
     /// The size of the whole replica, once memory has been reserved for it in this attempt.
     pub(super) reserved_bytes: Option<u64>,
+    /// Whether this replica is dropped when the next records arrive, whose refusal makes the primary begin again.
+    pub(in crate::partition) starts_over: bool,
     /// True if some entries could not be returned to the old replica, because they had been changed or deleted.
     pub(super) has_lost: bool,
     /// Whether the journal has the records received.
@@ -464,6 +466,13 @@ impl Staging {
         }
         replica.last.0 += u64::from(message.count);
         Ok(())
+    }
+
+    /// Estimates the memory of the remembered deletes and expiry changes.
+    pub(super) fn overrides_bytes(&self) -> u64 {
+        const ITEM_BYTES: usize = 100;
+        ((self.overrides.len() + self.removed.values().map(Overridden::count).sum::<usize>()) * ITEM_BYTES)
+            as u64
     }
 
     /// The sequence at which the learner attached.
