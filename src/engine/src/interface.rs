@@ -431,7 +431,7 @@ impl Engine {
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
         if self.has_unnoticed_requests() {
-            self.schedule.stir(now);
+            self.schedule.hurry(now);
         }
         self.routine_input(now, |engine| {
             engine.node.share_topics();

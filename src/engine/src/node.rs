@@ -44,6 +44,7 @@ mod rivals;
 mod routing;
 mod settings;
 mod shutdown;
+pub mod strain;
 mod succession;
 mod surveys;
 mod tables;
@@ -256,7 +257,14 @@ impl Node {
 
     /// Sends the queued requests for partition tables, if they are due.
     pub(crate) fn send_pulls(&mut self) {
-        let Some(nodes) = self.queues.take_due_pulls(self.view.now.mono_us) else { return };
+        let Some(nodes) = self.queues.take_due_pulls(self.view.now.mono_us, self.contact.slowdown()) else {
+            return;
+        };
+        let mut nodes: Vec<NodeId> = nodes.into_iter().collect();
+        if self.contact.is_crowd() {
+            nodes = self.choose_relays(nodes);
+            nodes.truncate(1);
+        }
         for node in nodes {
             let (incarnation, version) = match self.view.table.incarnation {
                 Incarnation(0) => self.joining.known_table_of(&self.peers, node),

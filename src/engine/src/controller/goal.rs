@@ -16,9 +16,6 @@ pub(super) struct Goal {
     candidates: Vec<Candidate>,
     replicas: u8,
     sets: Vec<Vec<NodeId>>,
-    /// The replaced owners that had a zone to themselves while their replacements do not, each with its position
-    /// among the owners.
-    displaced: BTreeMap<(PartitionId, NodeId), usize>,
 }
 
 impl Goal {
@@ -40,7 +37,7 @@ impl Goal {
             table.partitions.iter().map(|assignment| holders(assignment, returned)).collect();
         self.sets = desired(&candidates, table.partitions.len(), replicas.into(), &previous);
         self.replicas = replicas;
-        self.displaced.clear();
+
         self.candidates = candidates;
         true
     }
@@ -86,12 +83,10 @@ impl Goal {
         })
     }
 
-    /// Makes `node` an owner of a partition again if its replacement shares a zone with another owner.
-    pub(super) fn restore(&mut self, partition: PartitionId, node: NodeId) {
-        if let Some(position) = self.displaced.remove(&(partition, node))
-            && !self.of(partition).contains(&node)
-        {
-            self.sets[partition.index()][position] = node;
+    /// Makes the next update recompute the owners if two owners of the partition share a zone.
+    pub(super) fn reconsider_zones(&mut self, partition: PartitionId) {
+        if self.of(partition).iter().any(|&owner| self.shares_zone(partition, owner, owner)) {
+            self.invalidate();
         }
     }
 
@@ -131,11 +126,9 @@ impl Goal {
                 (zone_taken(candidate), !assignment.isr.contains(&candidate.node), wanted(candidate))
             });
         let Some(best) = best else { return false };
-        let was_apart: bool = self.candidates.iter().any(|it| it.node == node && !zone_taken(it));
-        let (best, is_crowded) = (best.node, was_apart && zone_taken(best));
+        let best: NodeId = best.node;
         if let Some(position) = set.iter().position(|&owner| owner == node) {
             self.sets[partition.index()][position] = best;
-            self.displaced.extend(is_crowded.then_some(((partition, node), position)));
         }
         true
     }

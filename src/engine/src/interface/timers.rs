@@ -1,7 +1,7 @@
 //! The tick, which runs the timers, and the slow tick, which does periodic work a few times per second.
 //!
 //! An *idle* node ticks only when its heartbeats are due. Every input ends the idleness, except for the routine traffic
-//! between idle nodes.
+//! between idle nodes. A node with many links also ticks less often while only the cluster's membership keeps it busy.
 
 use super::Engine;
 use crate::lane::Survey;
@@ -25,6 +25,10 @@ pub(super) struct TickSchedule {
     last_slow_us: u64,
     /// Whether the node has no work that is due before its next heartbeats.
     pub(super) is_idle: bool,
+    /// The time between ticks while the node has many links, but no work for clients or partitions.
+    quiet_us: Option<u64>,
+    /// When the last tick expected the next one.
+    planned_us: Option<u64>,
     /// When the last input arrived that was no routine.
     stirred_us: u64,
 }
@@ -35,6 +39,12 @@ impl TickSchedule {
     pub(super) fn stir(&mut self, now: Now) {
         (self.is_idle, self.stirred_us) = (false, now.mono_us);
     }
+
+    /// Returns to the usual time between ticks, because a request has started timers.
+    pub(super) fn hurry(&mut self, now: Now) {
+        self.stir(now);
+        self.quiet_us = None;
+    }
 }
 
 impl Engine {
@@ -42,20 +52,21 @@ impl Engine {
     /// time forward.
     #[inline]
     pub fn next_wake_us(&self) -> u64 {
-        self.schedule.last_tick_us
-            + if self.schedule.is_idle { self.config().peers.heartbeat_us } else { TICK_US }
+        let TickSchedule { last_tick_us, is_idle, quiet_us, .. } = self.schedule;
+        last_tick_us + if is_idle { self.config().peers.heartbeat_us } else { quiet_us.unwrap_or(TICK_US) }
     }
 
-    /// Whether the node counts as idle, although a request has started timers without ending the idleness.
+    /// Whether the node ticks rarely, although a request has started timers.
     #[inline]
     pub(super) fn has_unnoticed_requests(&self) -> bool {
-        self.schedule.is_idle
+        (self.schedule.is_idle || self.schedule.quiet_us.is_some())
             && !(self.node.has_no_requests() && self.lanes.active_lanes().all(|lane| lane.is_idle()))
     }
 
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
         self.schedule.last_tick_us = now.mono_us;
+        self.node.contact.strain.record_tick(self.schedule.planned_us.unwrap_or(now.mono_us), now.mono_us);
         self.routine_input(now, |engine| {
             let node = &mut engine.node;
             // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
@@ -89,10 +100,15 @@ impl Engine {
             engine.update_lanes();
             engine.lanes.tick_expiry(&engine.node.view);
             let horizon_us: u64 = engine.next_wake_us() - TICK_US / 2;
-            engine.node.peers.schedule_heartbeats(now.mono_us, horizon_us);
+            engine.node.peers.schedule_heartbeats(
+                now.mono_us,
+                horizon_us,
+                engine.node.contact.news_slowdown(),
+            );
             engine.node.send_heartbeats();
             engine.node.tick_topics();
         });
+        self.schedule.planned_us = Some(self.next_wake_us());
     }
 
     fn tick_slow(&mut self, now: Now) {
@@ -172,6 +188,13 @@ impl Engine {
         self.schedule.is_idle = !all.wants_tick
             && now_us >= self.schedule.stirred_us + STIRRED_US
             && self.node.is_idle(now_us + self.config().peers.heartbeat_us);
+        let is_quiet: bool = self.node.contact.is_crowd()
+            && !all.wants_tick
+            && self.node.has_no_requests()
+            && !self.node.voting.is_leader();
+        let quiet_us: u64 =
+            (SLOW_TICK_US * self.node.contact.slowdown()).min(self.config().peers.heartbeat_us);
+        self.schedule.quiet_us = is_quiet.then_some(quiet_us);
         let stats = self.view().stats();
         let reserved: u64 = self.update_reserved_bytes();
         self.node.update_load(&all, used + reserved, &stats);

@@ -12,6 +12,8 @@ const SCORE_MAX: u64 = 4;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LocalHealth {
     score: u64,
+    /// The factor by which the node has slowed down its background work.
+    pub(super) slowdown: u64,
 }
 
 impl LocalHealth {
@@ -26,9 +28,9 @@ impl LocalHealth {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// Lengthens a timeout by 50% for every point of the score.
+    /// Lengthens a timeout by 50% for every point of the score, or by half the slowdown if that is more.
     pub(super) fn stretch_us(self, timeout_us: u64) -> u64 {
-        timeout_us.saturating_add(timeout_us.saturating_mul(self.score) / 2)
+        timeout_us.saturating_mul((2 + self.score).max(self.slowdown)) / 2
     }
 }
 

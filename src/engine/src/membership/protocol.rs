@@ -227,6 +227,11 @@ impl Membership {
         }
     }
 
+    /// Lengthens the interval of gossip by `factor`, and the times of probes and suspicions by half of it.
+    pub fn set_slowdown(&mut self, factor: u64) {
+        self.health.slowdown = factor;
+    }
+
     /// Fires the timers that are due.
     pub fn tick(&mut self, now: Now) {
         while let Some((due_us, due)) = self.timers.pop_due(now.mono_us) {
@@ -559,10 +564,8 @@ impl Membership {
             Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
                 after_us = self.health.stretch_us(after_us);
             }
-            Timer::PeriodicAnnounce(_)
-            | Timer::PeriodicAnnounceDown(_)
-            | Timer::PeriodicGossip(_)
-            | Timer::RemoveDown(_) => {}
+            Timer::PeriodicGossip(_) => after_us *= self.health.slowdown.max(1),
+            Timer::PeriodicAnnounce(_) | Timer::PeriodicAnnounceDown(_) | Timer::RemoveDown(_) => {}
         }
         self.timers.submit(now.mono_us.saturating_add(after_us), Due::Foca(timer));
     }

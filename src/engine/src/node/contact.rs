@@ -15,6 +15,7 @@
 
 use super::Node;
 use super::catalog::latest_version;
+use super::strain::{CROWD, Strain};
 use super::voter::recorded_voters;
 use crate::message::{Attestation, MemberReport, MembersDigest, Message};
 use crate::peers::Attested;
@@ -26,10 +27,12 @@ use std::sync::Arc;
 
 /// A node that asks many members sends a heartbeat about this often, unless a lease would be too short for that.
 const POLL_US: u64 = 15_000;
-/// With this many links, a node that is not a live member and its peers exchange heartbeats only occasionally.
-const CROWD: usize = 16;
-/// The time between such heartbeats.
+/// In a crowd, the time between the heartbeats from and to nodes that are not live members.
 const OCCASIONAL_US: u64 = 3_000_000;
+/// In a crowd that does not serve yet, gossip and requests to join are this many times slower.
+const FORMING_FACTOR: u64 = 2;
+/// In a crowd, the reports of a changed load are this many times slower.
+const NEWS_FACTOR: u64 = 4;
 /// A member asks this many members more than a majority needs.
 const SPARE_MEMBERS: usize = 2;
 
@@ -47,12 +50,30 @@ pub(crate) struct Contact {
     primaries: BTreeSet<NodeId>,
     /// Whether this node has many links, and is not a live member.
     is_outsider: bool,
+    /// Whether this node has many links.
+    is_crowd: bool,
+    pub(crate) strain: Strain,
 }
 
 impl Contact {
     /// Whether this node is a live member of a cluster that uses attestations.
     pub(crate) fn is_large(&self) -> bool {
         self.is_large
+    }
+
+    /// Whether this node has many links.
+    pub(crate) fn is_crowd(&self) -> bool {
+        self.is_crowd
+    }
+
+    /// The factor by which this node's background work is slower than usual.
+    pub(crate) fn slowdown(&self) -> u64 {
+        if self.is_crowd { self.strain.factor() } else { 1 }
+    }
+
+    /// Like [`Contact::slowdown`], for the reports of a changed load, which go from every node to every other.
+    pub(crate) fn news_slowdown(&self) -> u64 {
+        if self.is_crowd { NEWS_FACTOR * self.strain.factor() } else { 1 }
     }
 
     /// Whether this node needs a lease from `node` to serve reads.
@@ -95,14 +116,18 @@ impl Node {
             digest: MembersDigest::of(table),
             lessors,
             primaries,
-            is_outsider: false,
+            ..std::mem::take(&mut self.contact)
         };
         self.update_paces();
     }
 
     /// Whether this node may leave it to the Raft leader to stay in contact with a majority.
     pub(crate) fn is_attested(&self) -> bool {
-        let due_us: u64 = self.view.now.mono_us + self.view.config.peers.lease_us / 2;
+        let (now_us, lease_us) = (self.view.now.mono_us, self.view.config.peers.lease_us);
+        // A leader that is merely slow would get no faster if all members began to ask each other.
+        let is_heard: bool =
+            self.peers.leader.is_some_and(|leader| !self.peers.is_silent(leader, now_us, lease_us / 2));
+        let due_us: u64 = now_us + if is_heard { lease_us / 3 } else { lease_us / 2 };
         self.contact.is_large && due_us < self.peers.attested.majority_until_us
     }
 
@@ -121,12 +146,22 @@ impl Node {
         self.answers(node) || self.is_vouched_for(node)
     }
 
+    /// Like [`Contact::slowdown`], for gossip and requests to join.
+    pub(super) fn discovery_slowdown(&self) -> u64 {
+        match self.contact.is_crowd && !self.view.table.has_begun() {
+            true => self.contact.slowdown() * FORMING_FACTOR,
+            // Failures must still be detected in time.
+            false => self.contact.slowdown().min(FORMING_FACTOR),
+        }
+    }
+
     /// Decides how often each peer gets a heartbeat.
     pub(crate) fn update_paces(&mut self) {
         let (me, table, config) = (self.view.me, &self.view.table, &self.view.config.peers);
         let links: usize = self.peers.iter().filter(|(_, peer)| peer.linked).count();
         let (is_large, is_crowd) = (self.contact.is_large, links >= CROWD);
-        self.contact.is_outsider = is_crowd && !table.is_live(me);
+        (self.contact.is_crowd, self.contact.is_outsider) = (is_crowd, is_crowd && !table.is_live(me));
+        self.membership.set_slowdown(self.discovery_slowdown());
         let regular: Option<u64> = Some(config.heartbeat_us);
         if self.voting.is_leader() || !(is_large || is_crowd) {
             return self.peers.set_paces(|_| regular);
@@ -134,29 +169,41 @@ impl Node {
         let (is_attested, voters) = (self.is_attested(), self.voting.voters(&self.view).all());
         let mut needed: BTreeSet<NodeId> = self.router.receivers().chain(self.surveys.awaited()).collect();
         needed.extend(self.membership.suspects().chain(self.peers.leader));
-        if voters.contains(&me) || (is_large && !is_attested) {
-            needed.extend(voters);
+        // Clients that wait need the majority at once. Otherwise, the voters should not be slowed down further.
+        let poll_factor: u64 = if self.has_no_requests() { self.contact.slowdown() } else { 1 };
+        let asks_voters: bool = is_large && !is_attested;
+        if voters.contains(&me) {
+            needed.extend(&voters);
         }
-        let polled: BTreeSet<NodeId> =
-            if table.members.contains_key(&me) && !self.quorum.can_decide(&self.view) {
-                table.members.keys().copied().collect()
-            } else if is_large && !is_attested {
-                self.members_to_ask()
-            } else {
-                BTreeSet::new()
-            };
+        let polled: BTreeSet<NodeId> = if is_crowd && !table.has_begun() {
+            BTreeSet::new()
+        } else if table.members.contains_key(&me) && !self.quorum.can_decide(&self.view) {
+            table.members.keys().copied().collect()
+        } else if is_large && !is_attested {
+            self.members_to_ask()
+        } else {
+            BTreeSet::new()
+        };
         let poll_us: u64 = (polled.len() as u64 * POLL_US).min(config.lease_us / 2).max(config.heartbeat_us);
+        let slowdown: u64 = self.contact.slowdown();
+
+        let renewal_us: u64 = config.heartbeat_us * if is_crowd && is_large { 2 } else { 1 };
         let (lessors, is_live) = (&self.contact.lessors, table.is_live(me));
         self.peers.set_paces(|node| {
             let are_live: bool = is_live && table.is_live(node);
-            if needed.contains(&node) || lessors.contains(&node) || (are_live && !is_large) {
+            if needed.contains(&node) || (are_live && !is_large) {
                 regular
+            } else if asks_voters && voters.contains(&node) {
+                let period_us: u64 = config.heartbeat_us * poll_factor;
+                Some(if lessors.contains(&node) { period_us.min(renewal_us) } else { period_us })
+            } else if lessors.contains(&node) {
+                Some(renewal_us)
             } else if polled.contains(&node) {
-                Some(poll_us)
+                Some(poll_us * poll_factor)
             } else if are_live {
                 None
             } else if is_crowd {
-                Some(OCCASIONAL_US)
+                Some(OCCASIONAL_US * slowdown)
             } else {
                 regular
             }

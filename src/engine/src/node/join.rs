@@ -520,7 +520,8 @@ impl Node {
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer
     /// in this one.
     pub(crate) fn report_foreign_members(&mut self, now: Now) {
-        let is_long = |since_us: u64| now.mono_us >= since_us + FOREIGN_MEMBER_US;
+        let patience_us: u64 = FOREIGN_MEMBER_US * self.discovery_slowdown().max(self.contact.slowdown());
+        let is_long = |since_us: u64| now.mono_us >= since_us + patience_us;
         for &node in self.view.table.members.keys() {
             if let Some(peer) = self.peers.get(node) {
                 self.controller.strayed(now, node, peer.linked && peer.foreign_since_us.is_some_and(is_long));
@@ -531,7 +532,10 @@ impl Node {
     /// Returns the cluster to send a join request to, if a request is due, and records that the cluster was asked.
     fn next_join_request(&mut self, now: Now) -> Option<Incarnation> {
         let (now_us, last_us) = (now.mono_us, self.joining.last_join_us);
-        if now_us < last_us.saturating_add(JOIN_REPEAT_US) && last_us != 0 {
+        if now_us
+            < last_us.saturating_add((JOIN_REPEAT_US * self.discovery_slowdown()).min(JOIN_TIMEOUT_US / 2))
+            && last_us != 0
+        {
             return None;
         }
         let is_binding = |(asked, until_us): (Incarnation, u64)| {
@@ -618,6 +622,7 @@ impl Node {
     /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
     /// for leaving it.
     pub(crate) fn tick_provisional(&mut self, now: Now) -> Option<&'static str> {
+        let silence_us: u64 = FOUNDER_SILENCE_US * self.discovery_slowdown();
         let Node { view, peers, controller, queues, joining, voting, .. } = self;
         let (me, table) = (view.me, &view.table);
         if table.incarnation.0 == 0 {
@@ -671,7 +676,7 @@ impl Node {
             None => table.members.keys().all(|&node| node == me || has_switched(node)),
         };
         let heard_us = founder.map_or(0, |founder| peers.answered_us(founder)).max(joining.entered_us);
-        let is_over = founder_switched || now.mono_us >= heard_us + FOUNDER_SILENCE_US;
+        let is_over = founder_switched || now.mono_us >= heard_us + silence_us;
         is_over.then_some("the founder left before the cluster began to serve")
     }
 }

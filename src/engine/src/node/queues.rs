@@ -101,8 +101,8 @@ impl WorkQueues {
 
     /// Takes the nodes to ask for their partition table, at most once per `PULL_REPEAT_US`.
     #[inline]
-    pub(crate) fn take_due_pulls(&mut self, now_us: u64) -> Option<BTreeSet<NodeId>> {
-        if self.pulls.is_empty() || now_us < self.last_pull_us + PULL_REPEAT_US {
+    pub(crate) fn take_due_pulls(&mut self, now_us: u64, slowdown: u64) -> Option<BTreeSet<NodeId>> {
+        if self.pulls.is_empty() || now_us < self.last_pull_us + PULL_REPEAT_US * slowdown {
             return None;
         }
         self.last_pull_us = now_us;

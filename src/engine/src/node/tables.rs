@@ -250,8 +250,13 @@ impl Node {
         if self.view.table.incarnation.0 == 0 {
             self.joining.record_first_table(&self.view, table);
             // Join the members' gossip, because until now this node may have gossiped with another cluster.
-            for member in table.members.values().filter(|member| self.peers.linked(member.node)) {
-                let id = GossipId { node: member.node, generation: 0, quic: member.quic };
+            let mut linked: Vec<NodeId> =
+                table.members.keys().copied().filter(|&node| self.peers.linked(node)).collect();
+            if self.contact.is_crowd() {
+                linked = self.choose_relays(linked);
+            }
+            for node in linked {
+                let id = GossipId { node, generation: 0, quic: table.members[&node].quic };
                 self.membership.join(self.view.now, id);
             }
         }

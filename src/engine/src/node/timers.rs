@@ -48,7 +48,8 @@ impl Node {
         for node in linked.collect::<SmallVec<[NodeId; 16]>>() {
             let answered_us = peers.answered_us(node);
             self.controller.answered(node, answered_us);
-            if now.mono_us >= answered_us + LATELY_US {
+            // In a crowd, the regular heartbeats have to suffice.
+            if now.mono_us >= answered_us + LATELY_US && !self.contact.is_crowd() {
                 peers.send_heartbeat_now(node);
             }
         }

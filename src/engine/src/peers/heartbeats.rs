@@ -134,7 +134,8 @@ impl Peers {
     }
 
     /// Schedules the heartbeats that would be overdue at `horizon_us`, and tells some resting peers of a changed load.
-    pub fn schedule_heartbeats(&mut self, now_us: u64, horizon_us: u64) {
+    /// Those visits are `slowdown` times rarer than usual.
+    pub fn schedule_heartbeats(&mut self, now_us: u64, horizon_us: u64, slowdown: u64) {
         let Peers { peers, news, due, .. } = self;
         let load = Load { uptime_s: 0, ..self.load };
         news.version += u64::from(std::mem::replace(&mut news.load, load) != load);
@@ -151,9 +152,11 @@ impl Peers {
             }
         }
         uninformed.sort_unstable();
-        news.visited_until_us = news.visited_until_us.max(now_us.saturating_sub(self.config.heartbeat_us));
-        uninformed.truncate((now_us.saturating_sub(news.visited_until_us) / VISIT_US) as usize);
-        news.visited_until_us += uninformed.len() as u64 * VISIT_US;
+        let visit_us: u64 = VISIT_US * slowdown;
+        news.visited_until_us =
+            news.visited_until_us.max(now_us.saturating_sub(self.config.heartbeat_us.max(visit_us)));
+        uninformed.truncate((now_us.saturating_sub(news.visited_until_us) / visit_us) as usize);
+        news.visited_until_us += uninformed.len() as u64 * visit_us;
         uninformed.into_iter().for_each(|(_, node)| self.send_heartbeat_now(node));
     }
 

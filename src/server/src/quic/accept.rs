@@ -54,6 +54,19 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
     let addr = incoming.remote_address();
     let opened = {
         let _in_progress = Counted::one_of(&shared.handshakes);
+        // A node that is short of processor time would finish none of its handshakes if it began them all.
+        let _turn = match shared.is_strained() {
+            false => None,
+            true => {
+                match tokio::time::timeout(shared.config.dial_timeout / 3, shared.accepts.acquire()).await {
+                    Ok(turn) => turn.ok(),
+                    Err(_) => {
+                        shared.note_refusal(RefusalKind::Busy, addr, &"handshakes");
+                        return incoming.ignore();
+                    }
+                }
+            }
+        };
         let handshake_result = run_handshake(&shared, incoming);
         match tokio::time::timeout(shared.config.dial_timeout, handshake_result).await {
             Ok(Ok(opened)) => opened,

@@ -35,6 +35,7 @@ const TIMEOUTS: Timeouts =
 /// The number of handshakes that this node begins at once, so that many nodes which start together stay responsive.
 const DIALS_MAX: usize = 4;
 /// A handshake stops counting towards [`DIALS_MAX`] after this time, because its address may never answer.
+/// That does not apply while the node is short of processor time.
 const DIAL_TURN: Duration = Duration::from_millis(500);
 
 /// A future that stays on this thread.
@@ -187,6 +188,12 @@ pub(super) struct Shared {
     pub(super) endpoint: Endpoint,
     dial_config: RefCell<quinn::ClientConfig>,
     dials: Semaphore,
+    /// The turns of the incoming handshakes while the node is short of processor time.
+    pub(super) accepts: Semaphore,
+    /// How late the mesh's timers are.
+    pub(super) strain: Cell<ringdove_engine::node::strain::Strain>,
+    /// Whether the node has ever had many links.
+    pub(super) was_crowd: Cell<bool>,
     pub(super) awaited: RefCell<Vec<Awaited>>,
     incarnation: Cell<Incarnation>,
     /// `None` once closed.
@@ -235,6 +242,9 @@ impl Mesh {
             endpoint,
             dial_config: RefCell::new(dial),
             dials: Semaphore::new(DIALS_MAX),
+            accepts: Semaphore::new(DIALS_MAX),
+            strain: Cell::default(),
+            was_crowd: Cell::default(),
             awaited: RefCell::default(),
             incarnation: Cell::new(Incarnation(0)),
             handler: RefCell::new(Some(handler)),
@@ -513,6 +523,11 @@ impl Shared {
         self.peers.borrow().get(&peer)?.first().cloned()
     }
 
+    /// The number of linked peers.
+    pub(super) fn peer_count(&self) -> usize {
+        self.peers.borrow().len()
+    }
+
     pub(super) fn links(&self) -> Vec<Rc<Link>> {
         self.peers.borrow().values().flatten().cloned().collect()
     }
@@ -540,6 +555,7 @@ impl Shared {
         let mut dialled = std::pin::pin!(self.dial_now(addr, expects));
         match tokio::time::timeout(DIAL_TURN, &mut dialled).await {
             Ok(result) => result,
+            Err(_) if self.is_strained() => dialled.await,
             Err(_) => {
                 drop(turn);
                 dialled.await
