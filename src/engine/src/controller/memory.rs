@@ -34,7 +34,7 @@ pub struct NodeMemory {
     pub bytes_max: u64,
     /// The most that it may use after a move for balance.
     pub for_balance: u64,
-    /// The most that it may use after it has received a missing replica.
+    /// The most that it may use, without evicting, after it has received a missing replica.
     pub for_needed: u64,
     /// Whether it may evict any key. Such a node is usually full, and makes room for a replica that is needed.
     pub evicts: bool,

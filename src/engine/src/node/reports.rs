@@ -41,6 +41,8 @@ impl Node {
         let (for_balance, for_needed) =
             (view.replica_bytes_max(bytes_max, false), view.replica_bytes_max(bytes_max, true));
         let evicts: bool = view.config.eviction.evicts_any_key();
+        // Such a node would evict keys to restore its reserve, so another node with room is the better choice.
+        let for_needed: u64 = if evicts { for_balance } else { for_needed };
         self.controller.set_memory(
             view.now,
             node,

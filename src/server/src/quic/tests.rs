@@ -369,8 +369,13 @@ fn an_idle_link_stays_up_until_its_peer_dials_again() {
         a.up(B).await;
         tokio::time::sleep(Duration::from_millis(700)).await;
         assert!(a.has_event().is_none());
-        // Frames may have been lost with the first link, so the node has to learn of the change.
-        let _second = open(a.addr, Role::Node, &Introduction::of(node_hello())).await.unwrap();
+        // A dial to a seed says nothing about the other links.
+        let _seed = open(a.addr, Role::Node, &Introduction::of(node_hello())).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        assert!(a.has_event().is_none());
+        // Frames may have been lost with the earlier links, so the node has to learn of the change.
+        let hello = Hello { expects: Some(A), ..node_hello() };
+        let _second = open(a.addr, Role::Node, &Introduction::of(hello)).await.unwrap();
         assert_eq!(a.down(B).await, DownReason::TimedOut);
         a.up(B).await;
         assert_eq!(a.mesh.connections(B), 1);

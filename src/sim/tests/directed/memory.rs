@@ -178,6 +178,7 @@ fn a_missing_replica_evicts_nothing_while_another_node_has_room() {
     fill(&mut cluster, nodes[0], "k", 2_000);
     cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(4) });
     settle(&mut cluster);
+    assert_eq!(keys(&cluster), 2_000);
     cluster.crash(nodes[1]);
     settle(&mut cluster);
     assert_eq!(keys(&cluster), 2_000);

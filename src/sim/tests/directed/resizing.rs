@@ -123,7 +123,9 @@ fn a_voter_that_misses_the_agreement_follows_after_its_restart() {
         let (mut cluster, new) = second_cluster(seed, 3, true);
         let own = incarnation(&cluster, new[0]);
         let voter = usize::from(cluster.engine(new[1]).is_leading());
-        start(&mut cluster, 0, 0..3);
+        let old = start(&mut cluster, 0, 0..3);
+        // The member that meets the other cluster first is also the first to leave.
+        cluster.network.cut(old, new[(voter + seed as usize) % 2]);
         let end_us = cluster.now().mono_us + 15 * SECOND_US;
         // The member that leaves first tells the other at once, so stop at the very event.
         while new.iter().all(|&node| incarnation(&cluster, node) == own) {
