@@ -83,10 +83,16 @@ impl Goal {
         })
     }
 
-    /// Makes the next update recompute the owners if two owners of the partition share a zone.
-    pub(super) fn reconsider_zones(&mut self, partition: PartitionId) {
-        if self.of(partition).iter().any(|&owner| self.shares_zone(partition, owner, owner)) {
-            self.invalidate();
+    /// Makes `node` an owner of a partition in the place of a backup that shares a zone, if no owner is in the zone of `node`.
+    pub(super) fn restore(&mut self, partition: PartitionId, node: NodeId) {
+        let is_candidate: bool = self.candidates.iter().any(|candidate| candidate.node == node);
+        let mut backups = self.of(partition).iter().copied().skip(1).rev();
+        if let Some(crowded) = backups.find(|&owner| self.shares_zone(partition, owner, owner))
+            && is_candidate
+            && !self.of(partition).contains(&node)
+            && !self.shares_zone(partition, crowded, node)
+        {
+            self.substitute(partition, crowded, node);
         }
     }
 

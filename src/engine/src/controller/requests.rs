@@ -335,7 +335,7 @@ impl Pauses {
     /// Ends the pauses that are over, and gives their nodes the places back that their zones need.
     pub(super) fn expire(&mut self, now: Now, goal: &mut Goal) {
         let ended = self.until_us.extract_if(.., |_, until_us| now.mono_us >= *until_us);
-        ended.for_each(|((partition, _), _)| goal.reconsider_zones(partition));
+        ended.for_each(|((partition, node), _)| goal.restore(partition, node));
     }
 
     pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
