@@ -15,20 +15,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 15] = [
+const KNOWN_SEEDS: [(Mutant, u64); 10] = [
     (Mutant::RepeatOvertaken, 122),
-    (Mutant::IgnoreLease, 13),
-    (Mutant::PromoteLowest, 15),
-    (Mutant::TakeSilenceForDeath, 14),
-    (Mutant::ReturnWithOldTable, 14),
-    (Mutant::ForgetDecisionEarly, 13),
+    (Mutant::ForgetDecisionEarly, 8),
     (Mutant::CountStaleAcks, 65),
     (Mutant::RaiseUnasked, 102),
     (Mutant::RelyOnLeavers, 8),
-    (Mutant::CountMembersForVoters, 15),
     (Mutant::ScriptOnOldTable, 11),
     (Mutant::ReplyUnsynced, 106),
-    (Mutant::KeepEmptyCluster, 13),
+    (Mutant::KeepEmptyCluster, 21),
     (Mutant::GiveWayWithData, 13),
     (Mutant::StandInForgets, 29),
 ];

@@ -6,8 +6,9 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::cluster::Cluster;
+use ringdove_sim::cluster::{Cluster, SimSeeds};
 use ringdove_sim::faults::sever;
+use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, formed_with, submit_call, whole};
 
 /// A settled cluster with two partitions for each node. Returns the leader, and the members that are no voters.
@@ -183,19 +184,35 @@ fn a_cluster_settles_after_all_nodes_were_slow() {
     write_keys(&mut cluster, members[0], 100);
 }
 
-fn survives_a_join_and_a_death(count: usize) {
-    let (mut cluster, _, members) = settled(count, Mutation::default());
+/// Waits until the cluster is whole. That check takes long in a large cluster, so it runs only twice a second.
+fn becomes_whole(cluster: &mut Cluster) -> bool {
+    (0..60).any(|_| {
+        cluster.run(SECOND_US / 2);
+        whole(cluster)
+    })
+}
+
+fn survives_a_join_and_a_death(count: u16) {
+    let partitions = count.next_power_of_two();
+    let settings = ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let mut cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), settings);
+    let seeds = || SimSeeds { machines: (0..count).collect(), ..SimSeeds::default() };
+    let mut members: Vec<NodeId> =
+        (0..count).map(|machine| cluster.start_seeded(crate::disks::node_spec(machine), seeds())).collect();
+    cluster.run(3 * SECOND_US);
+    assert!(becomes_whole(&mut cluster));
+    assert_eq!(cluster.agreed().unwrap().members.len(), members.len());
+    members.retain(|node| !cluster.latest_log().unwrap().voters.contains(node));
     write_keys(&mut cluster, members[0], 100);
     let (completed, share) =
         (cluster.committed.completed, (2 * cluster.settings().partitions as u64).div_ceil(count as u64));
     let joiner = cluster.start();
-    cluster.run(3 * SECOND_US);
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.run(2 * SECOND_US);
+    assert!(becomes_whole(&mut cluster));
     assert!((1..=share).contains(&(cluster.committed.completed - completed)));
     cluster.crash(members[1]);
-    let killed_us = cluster.now().mono_us;
     let has_failed_over = |cluster: &Cluster| {
-        cluster.agreed().unwrap().partitions.iter().all(|held| held.primary != members[1])
+        cluster.engine(joiner).table().partitions.iter().all(|held| held.primary != members[1])
     };
     assert!(cluster.run_until(6 * SECOND_US, has_failed_over));
     for number in 0..100 {
@@ -204,7 +221,7 @@ fn survives_a_join_and_a_death(count: usize) {
             b"$1\r\nv\r\n"
         );
     }
-    assert!(cluster.run_until(killed_us + 30 * SECOND_US - cluster.now().mono_us, whole));
+    assert!(becomes_whole(&mut cluster));
 }
 
 #[test]
