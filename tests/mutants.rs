@@ -15,11 +15,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 10] = [
+const KNOWN_SEEDS: [(Mutant, u64); 11] = [
     (Mutant::RepeatOvertaken, 224),
     (Mutant::ForgetDecisionEarly, 8),
     (Mutant::CountStaleAcks, 1_215),
     (Mutant::RaiseUnasked, 108),
+    (Mutant::PromoteLowest, 26),
     (Mutant::RelyOnLeavers, 8),
     (Mutant::ScriptOnOldTable, 11),
     (Mutant::ReplyUnsynced, 64),
