@@ -155,6 +155,8 @@ pub struct PeerConfig {
     pub heartbeat_us: u64,
     /// In a cluster of up to this many live members, every member sends heartbeats to every other.
     pub small_cluster_max: usize,
+    /// A node with this many links is in a *crowd*, and limits its background work.
+    pub crowd_links: usize,
     /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
     /// earlier build.
     pub level_max: Level,
@@ -172,6 +174,7 @@ impl Default for PeerConfig {
             lease_margin_us: 50_000,
             heartbeat_us: 300_000,
             small_cluster_max: 5,
+            crowd_links: 16,
             level_max: Level::NEWEST,
         }
     }

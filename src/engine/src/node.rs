@@ -44,7 +44,7 @@ mod rivals;
 mod routing;
 mod settings;
 mod shutdown;
-pub mod strain;
+mod strain;
 mod succession;
 mod surveys;
 mod tables;
@@ -262,8 +262,7 @@ impl Node {
         };
         let mut nodes: Vec<NodeId> = nodes.into_iter().collect();
         if self.contact.is_crowd() {
-            nodes = self.choose_relays(nodes);
-            nodes.truncate(1);
+            nodes = self.choose_among(nodes, 1);
         }
         for node in nodes {
             let (incarnation, version) = match self.view.table.incarnation {

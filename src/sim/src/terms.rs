@@ -219,6 +219,9 @@ impl Terms {
             self.engine.peers.small_cluster_max = 2;
         }
         self.memory_percents = [&[100][..], &[100, 200, 150], &[200, 200, 50, 100]][random.below(3) as usize];
+        if self.engine.peers.small_cluster_max == 2 && random.per_million(400_000) {
+            self.engine.peers.crowd_links = 3;
+        }
     }
 
     /// Draws the parameters of a process on `machine`.

@@ -4,6 +4,7 @@
 use super::goal::Goal;
 use super::message::Order;
 use super::pace::Pace;
+use super::probation::Probations;
 use super::{ControllerConfig, ControllerOutput, RESEND_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{Assignment, MemberStatus, Table};
@@ -73,7 +74,7 @@ impl Handovers {
         config: &ControllerConfig,
         table: &Table,
         goal: &Goal,
-        stopping: &BTreeSet<NodeId>,
+        (stopping, probations): (&BTreeSet<NodeId>, &Probations),
         outputs: &mut VecDeque<ControllerOutput>,
     ) {
         let now_us = now.mono_us;
@@ -102,7 +103,9 @@ impl Handovers {
                 if open && let Some(to) = successor(table, goal, partition, stopping) {
                     let status = table.members.get(&assignment.primary).map(|member| member.status);
                     let stays = !stopping.contains(&assignment.primary) && status == Some(MemberStatus::Up);
-                    wanted.push((stays, partition, assignment.epoch, to));
+                    if !(stays && probations.holds(now, to)) {
+                        wanted.push((stays, partition, assignment.epoch, to));
+                    }
                 }
             }
             wanted.sort_unstable();

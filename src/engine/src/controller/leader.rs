@@ -10,6 +10,7 @@ use super::memory::Fitting;
 use super::message::{Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
+use super::probation::Probations;
 use super::reconcile::{assign, attach, complete_replicas, prune, retire, trim};
 use super::recovery::OfflineRecovery;
 use super::requests::{Pauses, Requests, Urgency};
@@ -61,6 +62,7 @@ pub(super) struct LeaderState {
     /// The stopping members that are waiting for [`Order::Stop`].
     unconfirmed: BTreeSet<NodeId>,
     pauses: Pauses,
+    probations: Probations,
     copying: Pace,
     /// Partitions with surplus in-sync replicas, and since when. A surplus replica is only removed once all remaining
     /// owners have answered a message sent after that time. A node that has just died still counts as live, so an
@@ -99,6 +101,7 @@ impl LeaderState {
             stopping: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
             pauses: Pauses::default(),
+            probations: Probations::default(),
             copying: Pace::default(),
             surplus_us: BTreeMap::new(),
             shrunk_us: None,
@@ -118,6 +121,9 @@ impl LeaderState {
         self.since_us.retain(|node, _| members.contains_key(node));
         for (&node, member) in members {
             let since = self.since_us.entry(node).or_insert((member.status, now.mono_us));
+            if since.0 == MemberStatus::Down && member.status == MemberStatus::Up {
+                self.probations.note_return(now, node);
+            }
             if since.0 != member.status {
                 *since = (member.status, now.mono_us);
             }
@@ -287,7 +293,14 @@ impl LeaderState {
             self.seals.follow(now, &self.table, outputs);
             self.swaps.follow(now, &self.table, outputs);
             self.recovery.follow(now, config, &self.table, observed, outputs);
-            self.handovers.follow(now, config, &self.table, &self.goal, &self.stopping, outputs);
+            self.handovers.follow(
+                now,
+                config,
+                &self.table,
+                &self.goal,
+                (&self.stopping, &self.probations),
+                outputs,
+            );
             self.alarm_us = self.next_alarm_us(now, config, observed);
         }
     }
@@ -322,7 +335,7 @@ impl LeaderState {
     /// 10. Change the catalog.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
-        self.pauses.expire(now, &mut self.goal);
+        self.pauses.expire(now, &self.table, &mut self.goal);
         self.update_member_statuses(now, config.me, observed, &mut draft);
         let may_run = |node: NodeId| !observed.returned.contains_key(&node) || observed.has_link(node);
         self.requests.joins.retain(|&node, member| {
@@ -377,7 +390,14 @@ impl LeaderState {
         trim(&self.goal, have_all_answered, &mut draft);
         let awaits_return =
             self.awaited_until_us(now, config, observed).is_some_and(|until_us| now.mono_us < until_us);
-        let may_move = |table: &Table| self.copying.take(now, table);
+        let may_move = |table: &Table, held: &Assignment, to: NodeId| {
+            let is_leaving =
+                |node: NodeId| table.members.get(&node).is_some_and(|it| it.status == MemberStatus::Leaving);
+            // The probation of a member that this entry marks as up has not begun yet.
+            let has_returned: bool = self.table.members.contains_key(&to) && !self.table.is_live(to);
+            let is_stable: bool = !has_returned && !self.probations.holds(now, to);
+            (is_stable || held.ack_set().any(is_leaving)) && self.copying.take(now, table)
+        };
         attach(
             config,
             &self.goal,
@@ -509,6 +529,7 @@ impl LeaderState {
             .chain(self.handovers.alarms_us())
             .chain(self.pauses.alarms_us())
             .chain(self.copying.alarm_us())
+            .chain(self.probations.alarms_us())
             .chain(self.fitting.alarm_us())
             .chain(self.awaited_until_us(now, config, observed))
             .chain(self.shrunk_us.map(|since_us| since_us + FORGET_DOWN_US))

@@ -40,6 +40,7 @@ mod message;
 mod observed;
 mod pace;
 pub mod placement;
+mod probation;
 mod reconcile;
 mod recovery;
 mod removal;

@@ -82,7 +82,7 @@ pub(super) fn attach(
     (pauses, fitting): (&Pauses, &Fitting),
     returned: &BTreeMap<NodeId, NodeId>,
     awaits_return: bool,
-    mut may_move: impl FnMut(&Table) -> bool,
+    mut may_move: impl FnMut(&Table, &Assignment, NodeId) -> bool,
     draft: &mut Draft,
 ) {
     // The replicas that each primary needs and wants. Computing these numbers takes a pass over all members.
@@ -133,7 +133,11 @@ pub(super) fn attach(
         let busy = |counts: &BTreeMap<NodeId, usize>, node| {
             counts.get(&node).is_some_and(|&count| count >= config.migrations_per_node_max)
         };
-        if for_balance && (busy(&receiving, node) || busy(&sending, primary) || !may_move(&draft.table)) {
+        if for_balance
+            && (busy(&receiving, node)
+                || busy(&sending, primary)
+                || !may_move(&draft.table, assignment, node))
+        {
             continue;
         }
         if draft.push(TableChange::AddLearner { partition, epoch, node }) {

@@ -305,6 +305,8 @@ fn differs(known: &Member, member: &Member) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
     until_us: BTreeMap<(PartitionId, NodeId), u64>,
+    /// The pauses that have ended while their partitions were still being rebuilt.
+    ended: BTreeSet<(PartitionId, NodeId)>,
 }
 
 impl Pauses {
@@ -332,10 +334,20 @@ impl Pauses {
         }
     }
 
-    /// Ends the pauses that are over, and gives their nodes the places back that their zones need.
-    pub(super) fn expire(&mut self, now: Now, goal: &mut Goal) {
-        let ended = self.until_us.extract_if(.., |_, until_us| now.mono_us >= *until_us);
-        ended.for_each(|((partition, node), _)| goal.restore(partition, node));
+    /// Ends the pauses that are over, and gives their nodes the places back that their zones need. A rebuild that has begun
+    /// in such a place finishes first.
+    pub(super) fn expire(&mut self, now: Now, table: &Table, goal: &mut Goal) {
+        self.ended.extend(
+            self.until_us.extract_if(.., |_, until_us| now.mono_us >= *until_us).map(|(pause, _)| pause),
+        );
+        self.ended.retain(|&(partition, node)| {
+            let is_rebuilding: bool =
+                table.assignment(partition).is_some_and(|held| !held.learners.is_empty());
+            if !is_rebuilding && !self.until_us.contains_key(&(partition, node)) {
+                goal.restore(partition, node);
+            }
+            is_rebuilding
+        });
     }
 
     pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {

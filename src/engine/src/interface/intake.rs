@@ -62,7 +62,7 @@ impl Engine {
         let (bytes_max, now_us) = (view.config.bytes_max, view.now.mono_us);
         let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
         let (own, limit) = (partition.growth_for(lane, bytes), view.replica_bytes_max(bytes_max, is_needed));
-        let all = Growth { added: intake.growth.added + own.added, freed: intake.growth.freed + own.freed };
+        let all: Growth = intake.growth.plus(own);
         let peak: u64 = intake.used_bytes + all.added;
         let fits: bool = peak.saturating_sub(all.freed + if is_needed { intake.evictable_bytes } else { 0 })
             <= limit
@@ -94,9 +94,7 @@ impl Engine {
         for lane in self.lanes.lanes() {
             let of =
                 |partition: &Partition| Some(partition.growth_for(&lane.state, partition.reservation()?));
-            for Growth { added, freed } in lane.partitions().iter().filter_map(of) {
-                growth = Growth { added: growth.added + added, freed: growth.freed + freed };
-            }
+            growth = lane.partitions().iter().filter_map(of).fold(growth, Growth::plus);
         }
         let (used_bytes, evictable_bytes) =
             (self.lanes.bytes_used(), self.lanes.sum(|lane| lane.evictable_bytes(|_| true)));

@@ -66,7 +66,10 @@ impl Engine {
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
         self.schedule.last_tick_us = now.mono_us;
-        self.node.contact.strain.record_tick(self.schedule.planned_us.unwrap_or(now.mono_us), now.mono_us);
+        // A tick that an input has brought forward says nothing about delays.
+        if let Some(planned_us) = self.schedule.planned_us.filter(|&planned_us| planned_us <= now.mono_us) {
+            self.node.contact.strain.record_tick(planned_us, now.mono_us);
+        }
         self.routine_input(now, |engine| {
             let node = &mut engine.node;
             // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.

@@ -55,6 +55,10 @@ impl<'a> EngineView<'a> {
     pub fn settled_incarnation(&self) -> Incarnation {
         self.node.joining.settled_incarnation(&self.node.view)
     }
+    /// Whether this node has had many links, and has had too little processor time for a while.
+    pub fn is_strained(&self) -> bool {
+        self.node.contact.is_strained()
+    }
     /// The other nodes.
     pub fn peers(&self) -> &'a Peers {
         &self.node.peers

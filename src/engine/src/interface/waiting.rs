@@ -68,6 +68,7 @@ impl Engine {
             let reply = Refusal::of(op.may_have_run, reason).reply(&self.node.view, request_id, op.partition);
             self.node.stats.expired_patience += 1;
             self.node.stats.in_doubt += u64::from(op.may_have_run);
+            self.node.contact.note_refusal(self.node.view.now.mono_us);
             out.extend_from_slice(&reply);
             return Submitted::Failed(reply.outcome());
         }

@@ -15,14 +15,14 @@
 
 use super::Node;
 use super::catalog::latest_version;
-use super::strain::{CROWD, Strain};
+use super::strain::Strain;
 use super::voter::recorded_voters;
 use crate::message::{Attestation, MemberReport, MembersDigest, Message};
 use crate::peers::Attested;
 use ringdove_core::ids::{Level, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A node that asks many members sends a heartbeat about this often, unless a lease would be too short for that.
@@ -33,12 +33,18 @@ const OCCASIONAL_US: u64 = 3_000_000;
 const FORMING_FACTOR: u64 = 2;
 /// In a crowd, the reports of a changed load are this many times slower.
 const NEWS_FACTOR: u64 = 4;
+/// A refused request counts as a reason to ask other nodes for this long, because its client will probably repeat it.
+const WANTED_US: u64 = 3_000_000;
+/// A node counts as strained if its [`Strain::factor`] exceeds this.
+const STRAINED_FACTOR: u64 = 4;
 /// A member asks this many members more than a majority needs.
 const SPARE_MEMBERS: usize = 2;
 
 /// What the partition table says about this node's need for other nodes.
 #[derive(Default)]
 pub(crate) struct Contact {
+    /// Whether this node is a live member.
+    is_live: bool,
     /// Whether this node is a live member of a cluster that uses attestations.
     is_large: bool,
     /// The live members, in ascending order.
@@ -48,10 +54,15 @@ pub(crate) struct Contact {
     lessors: BTreeSet<NodeId>,
     /// The primaries of this node's replicas.
     primaries: BTreeSet<NodeId>,
-    /// Whether this node has many links, and is not a live member.
-    is_outsider: bool,
+
     /// Whether this node has many links.
     is_crowd: bool,
+    /// Whether this node has ever had many links. An overloaded node may have lost them.
+    was_crowd: bool,
+    /// Until when this node asks each primary for which it has refused to relay.
+    wanted_us: BTreeMap<NodeId, u64>,
+    /// Until when the commands that this node has refused count as waiting.
+    refused_until_us: u64,
     pub(crate) strain: Strain,
 }
 
@@ -81,9 +92,24 @@ impl Contact {
         self.lessors.contains(&node)
     }
 
+    /// Whether this node has had many links, and has had too little processor time for a while.
+    pub(crate) fn is_strained(&self) -> bool {
+        self.was_crowd && self.strain.factor() > STRAINED_FACTOR
+    }
+
+    /// Records that this node has refused to relay an operation, because `primary` has not answered lately.
+    pub(super) fn note_wanted(&mut self, primary: NodeId, now_us: u64) {
+        self.wanted_us.insert(primary, now_us + WANTED_US);
+    }
+
+    /// Records that this node has refused a command instead of letting it wait.
+    pub(crate) fn note_refusal(&mut self, now_us: u64) {
+        self.refused_until_us = now_us + WANTED_US;
+    }
+
     /// Whether this node has many links, and is not a live member.
     pub(super) fn is_outsider(&self) -> bool {
-        self.is_outsider
+        self.is_crowd && !self.is_live
     }
 
     /// The live members, and their digest.
@@ -111,6 +137,7 @@ impl Node {
         let primaries =
             table.partitions.iter().filter(|held| held.holds(me)).map(|held| held.primary).collect();
         self.contact = Contact {
+            is_live: table.is_live(me),
             is_large,
             members,
             digest: MembersDigest::of(table),
@@ -155,59 +182,65 @@ impl Node {
         }
     }
 
-    /// Decides how often each peer gets a heartbeat.
+    /// Decides how often each peer gets a heartbeat: as often as the most urgent reason demands.
     pub(crate) fn update_paces(&mut self) {
-        let (me, table, config) = (self.view.me, &self.view.table, &self.view.config.peers);
         let links: usize = self.peers.iter().filter(|(_, peer)| peer.linked).count();
-        let (is_large, is_crowd) = (self.contact.is_large, links >= CROWD);
-        (self.contact.is_crowd, self.contact.is_outsider) = (is_crowd, is_crowd && !table.is_live(me));
+        self.contact.is_crowd = links >= self.view.config.peers.crowd_links;
+        self.contact.was_crowd |= self.contact.is_crowd;
+        self.contact.wanted_us.retain(|_, until_us| self.view.now.mono_us < *until_us);
         self.membership.set_slowdown(self.discovery_slowdown());
-        let regular: Option<u64> = Some(config.heartbeat_us);
+        let (table, regular_us) = (&self.view.table, self.view.config.peers.heartbeat_us);
+        let Contact { is_live, is_large, is_crowd, .. } = self.contact;
         if self.voting.is_leader() || !(is_large || is_crowd) {
-            return self.peers.set_paces(|_| regular);
+            return self.peers.set_paces(|_| Some(regular_us));
         }
-        let (is_attested, voters) = (self.is_attested(), self.voting.voters(&self.view).all());
-        let mut needed: BTreeSet<NodeId> = self.router.receivers().chain(self.surveys.awaited()).collect();
-        needed.extend(self.membership.suspects().chain(self.peers.leader));
-        // Clients that wait need the majority at once. Otherwise, the voters should not be slowed down further.
-        let poll_factor: u64 = if self.has_no_requests() { self.contact.slowdown() } else { 1 };
-        let asks_voters: bool = is_large && !is_attested;
-        if voters.contains(&me) {
-            needed.extend(&voters);
+        let mut paces: BTreeMap<NodeId, u64> = BTreeMap::new();
+        self.list_needed_peers(|node, period_us| {
+            paces
+                .entry(node)
+                .and_modify(|known_us| *known_us = period_us.min(*known_us))
+                .or_insert(period_us);
+        });
+        let occasional_us: u64 = if is_crowd { OCCASIONAL_US * self.contact.slowdown() } else { regular_us };
+
+        self.peers.set_paces(|node| match is_live && table.is_live(node) {
+            true if !is_large => Some(regular_us),
+            true => paces.get(&node).copied(),
+            false => Some(paces.get(&node).copied().unwrap_or(occasional_us)),
+        });
+    }
+
+    /// Calls `need` for each reason to ask a peer, with the time between the heartbeats that this reason demands.
+    fn list_needed_peers(&self, mut need: impl FnMut(NodeId, u64)) {
+        let (me, table, config) = (self.view.me, &self.view.table, &self.view.config.peers);
+        let Contact { is_large, is_crowd, .. } = self.contact;
+        let awaited = self.router.receivers().chain(self.surveys.awaited()).chain(self.membership.suspects());
+        let wanted = self.contact.wanted_us.keys().copied();
+        awaited.chain(wanted).chain(self.peers.leader).for_each(|node| need(node, config.heartbeat_us));
+        let renewal_us: u64 = config.heartbeat_us * if is_crowd && is_large { 2 } else { 1 };
+        self.contact.lessors.iter().for_each(|&node| need(node, renewal_us));
+
+        // Clients that wait need the majority at once. Otherwise, the other members should not be slowed down further.
+        let is_urgent: bool =
+            !self.has_no_requests() || self.view.now.mono_us < self.contact.refused_until_us;
+        let poll_factor: u64 = if is_urgent { 1 } else { self.contact.slowdown() };
+        let (lacks_attestation, voters) =
+            (is_large && !self.is_attested(), self.voting.voters(&self.view).all());
+        if voters.contains(&me) || lacks_attestation {
+            let factor: u64 = if voters.contains(&me) { 1 } else { poll_factor };
+            voters.iter().for_each(|&node| need(node, config.heartbeat_us * factor));
         }
         let polled: BTreeSet<NodeId> = if is_crowd && !table.has_begun() {
-            BTreeSet::new()
+            return;
         } else if table.members.contains_key(&me) && !self.quorum.can_decide(&self.view) {
             table.members.keys().copied().collect()
-        } else if is_large && !is_attested {
+        } else if lacks_attestation {
             self.members_to_ask()
         } else {
-            BTreeSet::new()
+            return;
         };
         let poll_us: u64 = (polled.len() as u64 * POLL_US).min(config.lease_us / 2).max(config.heartbeat_us);
-        let slowdown: u64 = self.contact.slowdown();
-
-        let renewal_us: u64 = config.heartbeat_us * if is_crowd && is_large { 2 } else { 1 };
-        let (lessors, is_live) = (&self.contact.lessors, table.is_live(me));
-        self.peers.set_paces(|node| {
-            let are_live: bool = is_live && table.is_live(node);
-            if needed.contains(&node) || (are_live && !is_large) {
-                regular
-            } else if asks_voters && voters.contains(&node) {
-                let period_us: u64 = config.heartbeat_us * poll_factor;
-                Some(if lessors.contains(&node) { period_us.min(renewal_us) } else { period_us })
-            } else if lessors.contains(&node) {
-                Some(renewal_us)
-            } else if polled.contains(&node) {
-                Some(poll_us * poll_factor)
-            } else if are_live {
-                None
-            } else if is_crowd {
-                Some(OCCASIONAL_US * slowdown)
-            } else {
-                regular
-            }
-        });
+        polled.into_iter().for_each(|node| need(node, poll_us * poll_factor));
     }
 
     /// The members next to this node in the order of ids that form a majority, or all members if too many of those are silent.
@@ -246,13 +279,16 @@ impl Node {
 
     /// Answers a member's request for an attestation, if this node leads and has a majority.
     pub(crate) fn attest(&mut self, to: NodeId, asked_us: u64) {
+        if !self.voting.is_leader() || !self.contact.is_large || !self.view.table.is_live(to) {
+            return;
+        }
         self.view.update_majority(&self.peers);
         let Node { view, peers, contact, .. } = &*self;
         let majority_us: u64 = match view.config.mutation.is(Mutant::AttestWithoutMajority) {
             true => view.config.peers.lease_us,
             false => view.majority_until_us.saturating_sub(view.now.mono_us),
         };
-        if !self.voting.is_leader() || !contact.is_large || !view.table.is_live(to) || majority_us == 0 {
+        if majority_us == 0 {
             return;
         }
         let version_of = |&node: &NodeId| match peers.get(node) {

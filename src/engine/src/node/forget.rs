@@ -44,7 +44,14 @@ impl Node {
         let is_same = |node: &NodeId| table.voter_of(*node) == table.voter_of(member);
         let processes: Vec<NodeId> = table.members.keys().copied().filter(is_same).collect();
         for &node in &processes {
-            if self.is_responsive(node) || self.directories.holder_of(&self.peers, node).is_some() {
+            // In a large cluster, a member that is down is asked only occasionally.
+            let (now_us, lease_us) = (self.view.now.mono_us, self.view.config.peers.lease_us);
+            let is_linked: bool = self.peers.linked(node) && !self.peers.is_silent(node, now_us, lease_us);
+            if self.is_responsive(node)
+                || (is_linked && !table.is_live(node))
+                || self.directories.holder_of(&self.peers, node).is_some()
+            {
+                self.peers.send_heartbeat_now(node);
                 return Err(ForgetError::Live);
             }
             check_removal(&table, node, |node| self.is_responsive(node))?;

@@ -60,12 +60,17 @@ impl Node {
     }
 
     /// Chooses up to `RELAYS_MAX` of `nodes` at random, to relay a message to the leader.
-    pub(crate) fn choose_relays(&mut self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-        for chosen in 0..nodes.len().min(RELAYS_MAX) {
+    pub(crate) fn choose_relays(&mut self, nodes: Vec<NodeId>) -> Vec<NodeId> {
+        self.choose_among(nodes, RELAYS_MAX)
+    }
+
+    /// Chooses up to `count` of `nodes` at random.
+    pub(crate) fn choose_among(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
+        for chosen in 0..nodes.len().min(count) {
             let rest = nodes.len() - chosen;
             nodes.swap(chosen, chosen + self.process.random() as usize % rest);
         }
-        nodes.truncate(RELAYS_MAX);
+        nodes.truncate(count);
         nodes
     }
 }

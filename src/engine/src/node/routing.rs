@@ -159,6 +159,7 @@ impl Node {
         let answers = view.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US
             || self.is_vouched_for(primary);
         if !peers.linked(primary) || !answers || !view.table.is_live(primary) {
+            self.contact.note_wanted(primary, self.view.now.mono_us);
             return Some(WaitReason::NoPrimary);
         }
         if !peers.has_capacity(primary) {

@@ -6,8 +6,6 @@
 //!
 //! **Invariant:** the background work of a node shrinks for as long as its ticks are late.
 
-/// A node with this many links is in a *crowd*, and limits its background work.
-pub const CROWD: usize = 16;
 /// Ticks count as late if their average delay exceeds this. On an idle machine, it is about half as long.
 const LATE_US: u64 = 3_000;
 /// The factor falls by one after this time without late ticks.
@@ -19,7 +17,7 @@ const TICKS: u64 = 6;
 
 /// How late a timer's recent ticks were.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Strain {
+pub(crate) struct Strain {
     /// A moving average.
     delay_us: u64,
     /// The factor, less one.
@@ -29,7 +27,7 @@ pub struct Strain {
 
 impl Strain {
     /// Records a tick that was due at `due_us`.
-    pub fn record_tick(&mut self, due_us: u64, now_us: u64) {
+    pub(crate) fn record_tick(&mut self, due_us: u64, now_us: u64) {
         // One long pause is no overload.
         let delay_us: u64 = now_us.saturating_sub(due_us).min(3 * LATE_US);
         self.delay_us = (self.delay_us * (TICKS - 1) + delay_us) / TICKS;
@@ -41,7 +39,7 @@ impl Strain {
     }
 
     /// The factor by which the intervals of background work grow.
-    pub fn factor(self) -> u64 {
+    pub(crate) fn factor(self) -> u64 {
         self.level + 1
     }
 }

@@ -334,7 +334,7 @@ impl NodeCore {
     }
 
     /// Ticks the engine whenever it is due, and frees memory in between.
-    pub async fn run_ticker(self) {
+    pub async fn run_ticker(self, mesh: Mesh) {
         loop {
             let wake_us: u64 = {
                 let locked: &mut Locked = &mut self.lock(Purpose::Read).locked;
@@ -354,6 +354,7 @@ impl NodeCore {
             let has_hung_lane = self.with(|engine, now| {
                 self.sample_memory(engine.view().bytes_used());
                 engine.tick(now);
+                mesh.set_strained(engine.view().is_strained());
                 engine.view().has_hung_lane()
             });
             if has_hung_lane {

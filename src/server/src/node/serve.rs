@@ -218,7 +218,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
 
     let mut tasks = vec![
         tokio::task::spawn_local(core.clone().run_flusher(mesh.clone())),
-        tokio::task::spawn_local(core.clone().run_ticker()),
+        tokio::task::spawn_local(core.clone().run_ticker(mesh.clone())),
         tokio::task::spawn_local(core.clone().run_chunks()),
         tokio::task::spawn_local(core.clone().run_scripts()),
         tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),

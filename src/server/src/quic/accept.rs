@@ -51,11 +51,11 @@ fn admit(shared: &Shared, incoming: Incoming) -> Option<Incoming> {
 }
 
 async fn accept(shared: Rc<Shared>, incoming: Incoming) {
-    let addr = incoming.remote_address();
+    let (addr, began_us) = (incoming.remote_address(), shared.now_us());
     let opened = {
         let _in_progress = Counted::one_of(&shared.handshakes);
         // A node that is short of processor time would finish none of its handshakes if it began them all.
-        let _turn = match shared.is_strained() {
+        let turn = match shared.is_strained.get() {
             false => None,
             true => {
                 match tokio::time::timeout(shared.config.dial_timeout / 3, shared.accepts.acquire()).await {
@@ -67,8 +67,19 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
                 }
             }
         };
-        let handshake_result = run_handshake(&shared, incoming);
-        match tokio::time::timeout(shared.config.dial_timeout, handshake_result).await {
+        let mut handshake = std::pin::pin!(tokio::time::timeout(
+            shared.config.dial_timeout,
+            run_handshake(&shared, incoming)
+        ));
+        // A dialler that does not hear the answers must not keep the others out.
+        let result = match tokio::time::timeout(shared.config.dial_timeout / 2, &mut handshake).await {
+            Ok(result) => result,
+            Err(_) => {
+                drop(turn);
+                handshake.await
+            }
+        };
+        match result {
             Ok(Ok(opened)) => opened,
             Ok(Err(DownReason::Untrusted)) => {
                 shared.note_refusal(RefusalKind::UntrustedInbound, addr, &DownReason::Untrusted);
@@ -93,7 +104,7 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
         }
     };
     match opened.hello.role {
-        Role::Node => accept_node(shared, opened).await,
+        Role::Node => accept_node(shared, opened, began_us).await,
         Role::Client => accept_client(shared, opened).await,
     }
 }
@@ -133,7 +144,7 @@ fn why_closed(connection: &Connection) -> DownReason {
     }
 }
 
-async fn accept_node(shared: Rc<Shared>, opened: Opened) {
+async fn accept_node(shared: Rc<Shared>, opened: Opened, began_us: u64) {
     let Some(handler) = shared.handler() else {
         return;
     };
@@ -153,7 +164,7 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened) {
     }
     let _already_closed = send.finish();
     shared.counters.count(|c| c.links_accepted += 1);
-    shared.bring_up(connection, hello, false, serial);
+    shared.bring_up(connection, hello, Some(began_us), serial);
 }
 
 async fn accept_client(shared: Rc<Shared>, opened: Opened) {

@@ -11,7 +11,7 @@
 use super::link::Link;
 use super::mesh::Shared;
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
-use ringdove_engine::node::strain::{CROWD, Strain};
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,8 +19,6 @@ use std::time::Duration;
 const CHECKS: u32 = 10;
 /// A strained node waits for this many checks, because its peers are probably slow too.
 const STRAINED_CHECKS: u32 = 16;
-/// A node counts as strained if its [`Strain::factor`] exceeds this.
-const STRAIN_FACTOR_MAX: u64 = 4;
 
 /// A link on which something was sent.
 pub(super) struct Awaited {
@@ -32,16 +30,11 @@ pub(super) struct Awaited {
 }
 
 impl Shared {
-    /// Whether this node has many links, and has had too little processor time for a while.
-    pub(super) fn is_strained(&self) -> bool {
-        self.was_crowd.get() && self.strain.get().factor() > STRAIN_FACTOR_MAX
-    }
-
     /// Notes that something is being sent on `link`.
     #[inline]
     pub(super) fn await_answer(&self, link: &Rc<Link>) {
         if !link.is_awaited.replace(true) {
-            let checks: u32 = if self.is_strained() { STRAINED_CHECKS } else { CHECKS };
+            let checks: u32 = if self.is_strained.get() { STRAINED_CHECKS } else { CHECKS };
             // The peer may already have been silent since the last check.
             let silence: Duration = self.config.silence_max / CHECKS * (checks - 1);
             let deadline_us: u64 = self.now_us() + silence.as_micros() as u64;
@@ -69,10 +62,7 @@ pub(super) async fn watch(shared: Rc<Shared>) {
         tokio::time::sleep(Duration::from_micros(wait_us)).await;
         // If this process has not run for a while, the answers may be waiting unread.
         let now_us: u64 = shared.now_us();
-        let mut strain: Strain = shared.strain.get();
-        strain.record_tick(began_us + wait_us, now_us);
-        shared.strain.set(strain);
-        shared.was_crowd.set(shared.was_crowd.get() || shared.peer_count() >= CROWD);
+
         let is_late: bool = now_us > began_us + wait_us + period_us;
         let mut silent: Vec<Rc<Link>> = Vec::new();
         shared.awaited.borrow_mut().retain_mut(|Awaited { link, deadline_us, received_bytes }| {

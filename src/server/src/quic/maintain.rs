@@ -84,7 +84,7 @@ async fn run(shared: Rc<Shared>, peer: NodeId, maintained: Rc<Maintained>) {
             continue;
         }
         // Dial even if the address is the local node's own, because another node may answer there.
-        match shared.dial(addr, Some(peer)).await {
+        match shared.dial(addr, Some(peer), failures).await {
             Ok(_) => {}
             Err(DialError::Closed) => return,
             Err(error) => {

@@ -188,12 +188,12 @@ pub(super) struct Shared {
     pub(super) endpoint: Endpoint,
     dial_config: RefCell<quinn::ClientConfig>,
     dials: Semaphore,
+    /// Limits the dials of addresses that have failed repeatedly to half of the turns.
+    redials: Semaphore,
     /// The turns of the incoming handshakes while the node is short of processor time.
     pub(super) accepts: Semaphore,
-    /// How late the mesh's timers are.
-    pub(super) strain: Cell<ringdove_engine::node::strain::Strain>,
-    /// Whether the node has ever had many links.
-    pub(super) was_crowd: Cell<bool>,
+    /// See [`Mesh::set_strained`].
+    pub(super) is_strained: Cell<bool>,
     pub(super) awaited: RefCell<Vec<Awaited>>,
     incarnation: Cell<Incarnation>,
     /// `None` once closed.
@@ -242,9 +242,9 @@ impl Mesh {
             endpoint,
             dial_config: RefCell::new(dial),
             dials: Semaphore::new(DIALS_MAX),
+            redials: Semaphore::new(DIALS_MAX / 2),
             accepts: Semaphore::new(DIALS_MAX),
-            strain: Cell::default(),
-            was_crowd: Cell::default(),
+            is_strained: Cell::default(),
             awaited: RefCell::default(),
             incarnation: Cell::new(Incarnation(0)),
             handler: RefCell::new(Some(handler)),
@@ -283,6 +283,12 @@ impl Mesh {
         self.0.incarnation.set(incarnation);
     }
 
+    /// Tells the mesh whether the node is short of processor time. The mesh then limits its handshakes, and waits longer
+    /// on silent links.
+    pub fn set_strained(&self, is_strained: bool) {
+        self.0.is_strained.set(is_strained);
+    }
+
     /// Closes the links to nodes whose version is no longer compatible with the local node's cluster.
     pub fn end_outdated(&self) {
         let Some(handler) = self.0.handler() else { return };
@@ -312,7 +318,7 @@ impl Mesh {
             if shared.is_own(addr) {
                 return Err(DialError::Itself);
             }
-            shared.dial(addr, None).await
+            shared.dial(addr, None, 0).await
         }
     }
 
@@ -523,11 +529,6 @@ impl Shared {
         self.peers.borrow().get(&peer)?.first().cloned()
     }
 
-    /// The number of linked peers.
-    pub(super) fn peer_count(&self) -> usize {
-        self.peers.borrow().len()
-    }
-
     pub(super) fn links(&self) -> Vec<Rc<Link>> {
         self.peers.borrow().values().flatten().cloned().collect()
     }
@@ -543,19 +544,21 @@ impl Shared {
         self: &Rc<Self>,
         addr: SocketAddr,
         expects: Option<NodeId>,
+        failures: u32,
     ) -> Result<NodeId, DialError> {
         let linked = || expects.map_or_else(|| self.peer_at(addr), |peer| self.current(peer).map(|_| peer));
         if let Some(peer) = linked() {
             return Ok(peer);
         }
-        let turn = self.dials.acquire().await;
+        let redial = if failures > 1 { Some(self.redials.acquire().await) } else { None };
+        let turn = (self.dials.acquire().await, redial);
         if let Some(peer) = linked() {
             return Ok(peer);
         }
         let mut dialled = std::pin::pin!(self.dial_now(addr, expects));
         match tokio::time::timeout(DIAL_TURN, &mut dialled).await {
             Ok(result) => result,
-            Err(_) if self.is_strained() => dialled.await,
+            Err(_) if self.is_strained.get() => dialled.await,
             Err(_) => {
                 drop(turn);
                 dialled.await
@@ -579,7 +582,7 @@ impl Shared {
             handshake::close(&connection, CloseCode::Duplicate, "dialling again by name");
             (connection, hello, serial) = self.open(config.clone(), hello.quic, Some(peer)).await?;
         }
-        self.bring_up(connection.clone(), hello, true, serial);
+        self.bring_up(connection.clone(), hello, None, serial);
         if has_resting_links {
             return Ok(peer);
         }
@@ -596,7 +599,7 @@ impl Shared {
         }
         let (connection, hello, serial) = second?;
         let peer: NodeId = hello.node;
-        self.bring_up(connection, hello, true, serial);
+        self.bring_up(connection, hello, None, serial);
         Ok(peer)
     }
 
@@ -652,13 +655,16 @@ impl Shared {
     /// Two nodes may briefly have several links. Both sides must prefer the same one, or frames would be lost silently.
     /// They prefer a link dialled by the lower node id, and among the links of one dialler the highest serial number.
     /// Each side closes the redundant links that it dialled after a short delay, and both sides read them until then.
+    ///
+    /// `accepted_us` is when the peer's dial arrived, or `None` if this node has dialled.
     pub(super) fn bring_up(
         self: &Rc<Self>,
         connection: quinn::Connection,
         hello: Hello,
-        dialled_by_us: bool,
+        accepted_us: Option<u64>,
         serial: u64,
     ) {
+        let dialled_by_us: bool = accepted_us.is_none();
         let Some(handler) = self.handler() else {
             handshake::close(&connection, CloseCode::Shutdown, "shutting down");
             return;
@@ -672,12 +678,10 @@ impl Shared {
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial), now_us));
         // A peer dials this node by name only without a link. It has therefore given up a link that is too old to have
         // crossed this one.
-        let is_abandoned =
-            |old: &Rc<Link>| now_us >= old.up_us + self.config.silence_max.as_micros() as u64 * 4 / 5;
-        if !dialled_by_us
-            && link.hello.expects.is_some()
-            && Level(link.hello.protocol_max) >= Level::RESTING_LINKS
-        {
+        let is_abandoned = |old: &Rc<Link>| {
+            accepted_us >= Some(old.up_us + self.config.silence_max.as_micros() as u64 * 4 / 5)
+        };
+        if link.hello.expects.is_some() && Level(link.hello.protocol_max) >= Level::RESTING_LINKS {
             let earlier: Vec<Rc<Link>> = self.peers.borrow().get(&peer).cloned().unwrap_or_default();
             earlier.into_iter().filter(is_abandoned).for_each(|old| self.give_up(&old));
         }

@@ -234,3 +234,47 @@ fn thirty_nodes_survive_a_join_and_a_death() {
 fn two_hundred_nodes_survive_a_join_and_a_death() {
     survives_a_join_and_a_death(200);
 }
+
+#[test]
+fn a_member_that_keeps_failing_gets_its_share_only_once_it_is_stable() {
+    let (mut cluster, leader, members) = settled(8, Mutation::default());
+    let shaky = members[0];
+    let is_live = |cluster: &Cluster| cluster.engine(leader).table().is_live(shaky);
+    let is_primary = |cluster: &Cluster| {
+        cluster.engine(leader).table().partitions.iter().any(|held| held.primary == shaky)
+    };
+    let others: Vec<NodeId> = cluster.live().into_iter().filter(|&node| node != shaky).collect();
+    for wait_s in [0, 2, 4, 8] {
+        sever(&mut cluster, &[shaky], &others);
+        assert!(cluster.run_until(20 * SECOND_US, |cluster| !is_live(cluster)));
+        cluster.run(3 * SECOND_US);
+        cluster.network.heal();
+        assert!(cluster.run_until(20 * SECOND_US, is_live));
+        let returned_us = cluster.now().mono_us;
+        assert!(cluster.run_until(20 * SECOND_US, is_primary));
+        let waited_s = (cluster.now().mono_us - returned_us) / SECOND_US;
+        assert!((wait_s..=wait_s + wait_s / 4 + 1).contains(&waited_s), "{waited_s} s instead of {wait_s} s");
+    }
+    // A member that leaves does not wait for the probation.
+    sever(&mut cluster, &[shaky], &others);
+    assert!(cluster.run_until(20 * SECOND_US, |cluster| !is_live(cluster)));
+    cluster.run(3 * SECOND_US);
+    cluster.network.heal();
+    assert!(cluster.run_until(20 * SECOND_US, is_live));
+    cluster.leave(members[1]);
+    assert!(cluster.run_until(5 * SECOND_US, |cluster| !cluster.lives(members[1])));
+}
+
+#[test]
+fn only_the_members_of_a_large_cluster_are_strained_and_they_recover() {
+    for (count, expected) in [(8, false), (20, true)] {
+        let (mut cluster, _, members) = settled(count, Mutation::default());
+        for _ in 0..20 {
+            cluster.pause(members[0], 400_000);
+            cluster.run(401_000);
+        }
+        assert_eq!(cluster.engine(members[0]).is_strained(), expected);
+        assert!(!cluster.engine(members[1]).is_strained());
+        assert!(cluster.run_until(15 * SECOND_US, |cluster| !cluster.engine(members[0]).is_strained()));
+    }
+}

@@ -32,6 +32,13 @@ pub(crate) struct Growth {
     pub freed: u64,
 }
 
+impl Growth {
+    /// The growth of two snapshots together.
+    pub fn plus(self, other: Growth) -> Growth {
+        Growth { added: self.added + other.added, freed: self.freed + other.freed }
+    }
+}
+
 /// What a primary knows about the memory of a learner in one attempt.
 #[derive(Debug, Default)]
 pub struct Room {
