@@ -2,6 +2,8 @@
 //! and loom runs each test under the interleavings and memory orders that those types allow.
 #![allow(dead_code)]
 
+#[path = "../../src/server/src/handoff/backlog.rs"]
+mod backlog;
 #[path = "../../src/server/src/handoff/published.rs"]
 mod published;
 #[path = "../../src/server/src/handoff/slots.rs"]
@@ -169,5 +171,30 @@ fn a_read_of_an_unwritten_change_is_never_taken_for_committed() {
         let has_seen_write = shared.0.enter(0).is_some_and(|lane| lane.writes > 0);
         let is_committed = shared.0.flagged() == 0 && shared.1.load(Acquire);
         assert!(!(has_seen_write && is_committed));
+    });
+}
+
+/// Two threads each queue a frame under the node lock, and write the queue after releasing that lock.
+#[test]
+fn a_frame_is_written_in_its_order_before_its_thread_continues() {
+    loom::model(|| {
+        let shared = Arc::new((sync::Mutex::new(0), backlog::Backlog::default(), AtomicU64::new(0)));
+        let append = move || {
+            let (node, backlog, written) = &*shared;
+            let mut end = node.lock();
+            *end += 1;
+            let own: u64 = *end;
+            backlog.add(own);
+            drop(end);
+            let write = |frame: &mut u64| {
+                assert_eq!(written.swap(*frame, Relaxed) + 1, *frame);
+                Ok::<(), ()>(())
+            };
+            backlog.work_off(write).expect("no write fails");
+            assert!(written.load(Relaxed) >= own);
+        };
+        let other = thread::spawn(append.clone());
+        append();
+        other.join().expect("no panic");
     });
 }

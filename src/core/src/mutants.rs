@@ -215,6 +215,21 @@ pub enum Mutant {
     /// A learner reuses a part of a large value without comparing its digest. This mutant is for
     /// `src/sim/tests/directed/reuse.rs`.
     TrustOldRanges,
+    /// The engine uses a lane before the parcels in its inbox are opened. This mutant and the next six are for
+    /// `src/sim/tests/directed/inboxes.rs`.
+    OvertakeInbox,
+    /// Records that were queued before a seal are applied after it.
+    CheckWhenQueued,
+    /// A batch is acknowledged while its records are still in the inboxes.
+    AcknowledgeQueued,
+    /// A batch is acknowledged before an earlier one.
+    AcknowledgeOutOfOrder,
+    /// An acknowledgement leaves before the journal items of its records are written.
+    AcknowledgeUnwritten,
+    /// The lease of an acknowledgement is decided when its batch arrives.
+    LeaseWhenQueued,
+    /// Any number of batches may wait in the inboxes.
+    UnboundedInbox,
 }
 
 impl Mutant {

@@ -76,6 +76,9 @@ pub struct EngineConfig {
     /// Maximum delay between the first and the last lane that receives a new partition table. It is 0 if one thread
     /// installs the table in all lanes at once.
     pub lane_lag_us_max: u64,
+    /// Batches and acknowledgements of about this many records or more go to the inboxes of the lanes, for other threads to
+    /// handle. `None` if the engine handles them all. It has no effect unless the lanes are shared.
+    pub inbox_records_min: Option<usize>,
     /// Work of more steps than this (about a nanosecond each) runs in a job, so that it delays only its own lane.
     /// `u64::MAX` means that there are no jobs.
     pub short_steps_max: u64,
@@ -127,6 +130,7 @@ impl Default for EngineConfig {
             level_after_us: 30_000_000,
             lanes: 1,
             lane_lag_us_max: 0,
+            inbox_records_min: None,
             short_steps_max: u64::MAX,
             job_us_max: 50_000_000,
             mutation: Mutation::default(),

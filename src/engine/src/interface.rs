@@ -34,6 +34,7 @@ mod journal_state;
 mod links;
 mod messages;
 mod outages;
+mod parcels;
 mod prefetch;
 mod readiness;
 mod restart;
@@ -68,6 +69,7 @@ use jobs::Jobs;
 pub use journal::JournalHandle;
 use journal_state::JournalState;
 use outages::Outages;
+use parcels::Parcels;
 pub use restart::{Findings, ReadJournal, Replay, Resumed, Unusable};
 use ringdove_commands::op::{Op, Submitted, append_error};
 use ringdove_core::clients::ConnectionId;
@@ -110,6 +112,8 @@ pub struct Engine {
     peer_views: LaneViews,
     /// What the lanes in the driver's store have been told.
     sharing: Sharing,
+    /// The records that are being divided among the inboxes of the lanes.
+    parcels: Parcels,
     /// Long work that runs on other threads.
     jobs: Jobs,
     /// The sizes of the databases that this node is the primary of.
@@ -171,6 +175,7 @@ impl Engine {
             no_touch: Arc::default(),
             peer_views: LaneViews::default(),
             sharing: Sharing::default(),
+            parcels: Parcels::default(),
             jobs: Jobs::default(),
             databases: Databases::default(),
             intake: Intake::default(),
@@ -435,8 +440,16 @@ impl Engine {
         }
         self.routine_input(now, |engine| {
             engine.node.share_topics();
-            engine.lanes.active().for_each(|id| engine.lane(id).into_iter().for_each(Lane::flush));
+            engine.sync_views();
+            let Engine { node, lanes, peer_views, .. } = engine;
+            lanes.each_active(|_, lane| {
+                if !lane.is_flush_promised() {
+                    peer_views.teach(&node.view, &mut lane.state);
+                    lane.flush();
+                }
+            });
         });
+        self.acknowledge_applied();
         if self.node.peers.has_heartbeats_due() {
             self.node.send_heartbeats();
         }

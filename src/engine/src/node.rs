@@ -216,6 +216,7 @@ impl Node {
             self.report_activity(&std::mem::take(&mut outbox.activities));
         }
         let peers = &mut self.peers;
+        peers.take_receipts(&mut outbox.receipts);
         let mut work = outbox.collect(|node, to| peers.take_output(node, to));
         self.waiting.recall_earlier(work.to_retry.drain(..));
         self.waiting.add_steps(&mut work.steps);

@@ -22,6 +22,7 @@ pub mod builds;
 mod heartbeats;
 mod leases;
 mod outgoing;
+mod receipts;
 mod tables;
 mod views;
 
@@ -29,6 +30,7 @@ pub use batches::Mark;
 pub use heartbeats::Attested;
 pub use leases::Received;
 pub use outgoing::ToPeer;
+pub use receipts::{Receipt, Ticket};
 pub use views::{PeerView, PeerViews, Returns};
 
 use crate::config::PeerConfig;
@@ -91,6 +93,8 @@ pub struct Peer {
     held_back: usize,
     control: Vec<u8>,
     batches: Batches,
+    /// The peer's batches that are not acknowledged yet, in the order of their arrival.
+    unapplied: VecDeque<receipts::Unapplied>,
     /// Whether both nodes support [`Level::SHARED_LINKS`].
     has_all_streams: bool,
     /// When the peer last reported that it is in the middle of receiving records.
@@ -215,6 +219,8 @@ pub struct Peers {
     due: Vec<NodeId>,
     /// The peers with queued messages.
     pending: Vec<NodeId>,
+    /// The receipts that the lanes have returned since the last flush.
+    receipts: Vec<Receipt>,
     /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
     trusted_from_us: u64,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
@@ -516,7 +522,10 @@ impl Peers {
 
     /// Whether there are messages to flush or frames to poll.
     pub fn wants_flush(&self) -> bool {
-        !self.outgoing.is_empty() || !self.pending.is_empty() || self.has_heartbeats_due()
+        !self.outgoing.is_empty()
+            || !self.pending.is_empty()
+            || !self.receipts.is_empty()
+            || self.has_heartbeats_due()
     }
 
     /// The beginning of a heartbeat without a load.
@@ -770,6 +779,7 @@ impl Peer {
         self.control.clear();
         self.tables.large = None;
         self.batches.clear();
+        self.unapplied.clear();
         self.heartbeats.forget_link();
     }
 }

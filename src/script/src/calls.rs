@@ -3,7 +3,7 @@
 use crate::sandbox::Sandbox;
 use crate::watchdog::Cause;
 use crate::{number, values};
-use mlua::{LuaString, MultiValue, Result, Value};
+use mlua::{BString, LuaString, MultiValue, Result, Value};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::resp::Proto;
 use smallvec::SmallVec;
@@ -20,6 +20,11 @@ pub trait Host {
     /// An error aborts the script, and `pcall` cannot catch it.
     fn call(&mut self, args: &[&[u8]], proto: Proto, out: &mut Vec<u8>) -> std::result::Result<(), Refused>;
 
+    /// Whether the last command is one whose time does not depend on the stored data.
+    fn was_quick(&self) -> bool {
+        false
+    }
+
     /// Answers `redis.acl_check_cmd`.
     ///
     /// # Errors
@@ -32,8 +37,9 @@ pub trait Host {
 pub struct Refused;
 
 /// What `prelude/redis.lua` passes to `host`: the table `host` itself, which is cheapest to skip as a boolean, whether
-/// only the permission is checked, and the command.
-pub(crate) type Request = (bool, bool, MultiValue);
+/// only the permission is checked, and the command, either as up to six short strings or as any values.
+pub(crate) type Request = (bool, bool, Plain, Plain, Plain, Plain, Plain, Plain, MultiValue);
+type Plain = Option<BString>;
 
 /// The result, whether the result is an error, and the elements that [`values::fill_array`] must still convert.
 type Response = (Value, bool, Option<LuaString>);
@@ -50,12 +56,13 @@ impl Calls {
     /// Runs a command, or only checks the permission for it.
     pub fn call(&mut self, sandbox: &Sandbox, host: &mut dyn Host, request: &Request) -> Result<Response> {
         let Sandbox { lua, watchdog, .. } = sandbox;
-        let (_, only_checks, command) = request;
+        let (_, only_checks, a, b, c, d, e, f, command) = request;
         let failure = |text: &str| Ok((values::tagged(lua, "err", text)?, true, None));
         if let Err(text) = self.collect_arguments(command) {
             return failure(text);
         }
         let mut args = SmallVec::<[&[u8]; 16]>::new();
+        args.extend([a, b, c, d, e, f].into_iter().map_while(|plain| Some(plain.as_ref()?.as_slice())));
         let mut start = 0;
         for &end in &self.ends {
             args.push(&self.arguments[start..end]);
@@ -74,6 +81,10 @@ impl Calls {
         self.reply.clear();
         host.call(&args, sandbox.run_state.proto(), &mut self.reply)
             .map_err(|Refused| watchdog.abort(Cause::Refused))?;
+        if let Some(value) = values::from_scalar_reply(&self.reply).filter(|_| host.was_quick()) {
+            // Neither the time nor the heap has grown much, so the watchdog's regular readings suffice.
+            return Ok((value, false, None));
+        }
         let (value, elements) = values::from_reply(lua, &self.reply)?;
         watchdog.check(lua)?;
         Ok((value, self.reply.starts_with(b"-"), elements))

@@ -24,6 +24,16 @@ pub(crate) fn from_reply(lua: &Lua, reply: &[u8]) -> Result<(Value, Option<LuaSt
     })
 }
 
+/// Converts a reply that needs no memory of Lua: an integer, or the null of RESP2.
+#[inline]
+pub(crate) fn from_scalar_reply(reply: &[u8]) -> Option<Value> {
+    match reply {
+        [b':', digits @ .., b'\r', b'\n'] => Some(Value::Number(parse_integer(digits)? as f64)),
+        b"$-1\r\n" => Some(Value::Boolean(false)),
+        _ => None,
+    }
+}
+
 /// Converts some `elements` from `offset` on, and stores them after `index`. Returns the next offset and index.
 pub(crate) fn fill_array(
     lua: &Lua,

@@ -11,7 +11,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::resp::{COMMON_ARGS_MAX, CommandPrefix, Decoded, Decoder, ProtocolError, Trust};
 
 /// The maximum number of commands in a batch.
-const COMMANDS_MAX: usize = 64;
+pub(crate) const COMMANDS_MAX: usize = 64;
 /// Maximum number of arguments in a batch. The last command may exceed it by up to `COMMON_ARGS_MAX`.
 const ARGS_MAX: usize = 192;
 const ARGS_CAPACITY: usize = ARGS_MAX + COMMON_ARGS_MAX;
@@ -94,7 +94,7 @@ impl<'a> Batch<'a> {
         at.checked_sub(1).map_or(0, |before| self.commands[before].end)
     }
 
-    /// Decodes the commands at the front of `input` into an empty batch. The commands of an unauthenticated client are
+    /// Decodes up to `len_max` commands at the front of `input` into an empty batch. The commands of an unauthenticated client are
     /// decoded one at a time, because any of them may authenticate the client.
     #[inline(always)]
     pub(crate) fn decode(
@@ -103,10 +103,11 @@ impl<'a> Batch<'a> {
         input: &'a [u8],
         trust: Trust,
         spread: Spread,
+        len_max: usize,
     ) -> Stop {
         let (mut end, mut front) = (0, CommandPrefix::none());
         loop {
-            let is_full = self.commands.is_full() || self.args.len() >= ARGS_MAX;
+            let is_full = self.commands.len() >= len_max.min(COMMANDS_MAX) || self.args.len() >= ARGS_MAX;
             if is_full || (end == input.len() && end > 0) {
                 return Stop::Full;
             }

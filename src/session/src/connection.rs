@@ -23,7 +23,7 @@ use ringdove_core::database::Spread;
 use task::Running;
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 
-use super::batch::{Batch, Lookups, Stop};
+use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
 use super::calls::ScriptSender;
 use super::host::{ClientInfo, ConnectionId, Host, OpId};
 use super::olric::is_olric_command;
@@ -48,6 +48,9 @@ const PART_BITS: u32 = 21;
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// Once the output has this many bytes, it is sent without waiting for more replies.
 const HELD_BYTES_MAX: usize = 16 << 10;
+
+/// The output is not held back for further turns once the connection itself has run for this long.
+const HELD_US_MAX: u64 = 1_000;
 
 /// Limits of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +135,8 @@ impl Connection {
                 split: None,
                 scripts: ScriptSender::default(),
                 turn_us: 0,
+                held_us: 0,
+                batch_len_max: COMMANDS_MAX,
                 messages_after: 0,
                 translates_excess: false,
                 closing: false,
@@ -183,12 +188,17 @@ impl Connection {
     /// Whether the output may be held back until the next turn, because sending it after every turn would take a large
     /// share of the time.
     pub fn output_may_wait(&self) -> bool {
-        self.turn_is_over() && self.has_input() && self.output_len() < HELD_BYTES_MAX
+        self.turn_is_over()
+            && self.has_input()
+            && self.output_len() < HELD_BYTES_MAX
+            && self.pipeline.held_us < HELD_US_MAX
     }
 
     /// Starts a new time slice, after other connections have had a chance to run.
     pub fn begin_turn(&mut self) {
-        self.pipeline.turn_us = 0;
+        let pipeline: &mut Pipeline = &mut self.pipeline;
+        pipeline.held_us = if pipeline.output.is_empty() { 0 } else { pipeline.held_us + pipeline.turn_us };
+        pipeline.turn_us = 0;
     }
 
     /// Whether there is input that [`process`](Connection::process) may have left unprocessed because of a limit.
@@ -355,7 +365,7 @@ impl Connection {
             };
             let spread = Spread { map: pipeline.session.info.map, partitions: partition_count };
             let mut batch = Batch::new(pipeline.last);
-            let stop = batch.decode(decoder, &input[at..], trust, spread);
+            let stop = batch.decode(decoder, &input[at..], trust, spread, pipeline.batch_len_max);
             pipeline.last = batch.last;
             let mut lookups = Lookups::default();
             batch.prefetch(&mut lookups, host.backend());
@@ -389,6 +399,11 @@ impl Connection {
             let has_more = start < input.len();
             pipeline.end_lap(&mut lap, begun, has_more, &batch, host);
             let commands = &batch.commands;
+            if pipeline.turn_us >= TURN_US {
+                pipeline.batch_len_max = (begun + begun / 2).clamp(1, COMMANDS_MAX);
+            } else if begun == pipeline.batch_len_max {
+                pipeline.batch_len_max = (2 * begun).min(COMMANDS_MAX);
+            }
             if begun < commands.len() {
                 // The rest is decoded again when the limits allow it.
                 decoder.rewind();
@@ -516,6 +531,10 @@ struct Pipeline {
     scripts: ScriptSender,
     /// How long the connection has run in its current turn, in microseconds.
     turn_us: u64,
+    /// How long the connection has run in earlier turns whose replies are still in `output`.
+    held_us: u64,
+    /// The most commands to decode ahead. Those that do not begin in the same turn have to be decoded again.
+    batch_len_max: usize,
     /// Pub/sub messages are held back until all commands with a lower number than this have replied.
     messages_after: u64,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.

@@ -82,6 +82,8 @@ pub struct SimNode {
     has_script_turn: bool,
     /// The jobs that are running, by number.
     jobs: BTreeMap<u64, Job>,
+    /// Where the lanes wait for threads, if they are shared.
+    store: Option<Arc<lanes::Store>>,
 }
 
 impl SimNode {
@@ -103,6 +105,7 @@ impl SimNode {
             tick_at_us: 0,
             has_script_turn: false,
             jobs: BTreeMap::new(),
+            store: None,
         }
     }
 }
@@ -165,6 +168,8 @@ pub struct Cluster {
     pub shares_lanes: bool,
     /// The duration of all jobs that start from now on. If it is `None`, the durations are random.
     pub job_us: Option<u64>,
+    /// How long each lane waits for a thread to serve it. If it is `None`, the waits are random.
+    pub lane_turn_us: Option<u64>,
     /// The longest random duration of a job. Few jobs take that long.
     pub long_job_us: u64,
     /// Counts of the changes that were committed so far.
@@ -203,9 +208,6 @@ const REDIAL_US: u64 = 5_000_000;
 pub(crate) const STOP_STEP_US: u64 = 20_000;
 /// The maximum time that a stopping node waits for its handovers.
 pub(crate) const STOP_US_MAX: u64 = 3_000_000;
-/// The maximum durations of a normal sync and of a slow sync.
-const SYNC_US: u64 = 10_000;
-const SLOW_SYNC_US: u64 = 500_000;
 
 impl Cluster {
     /// An empty cluster.
@@ -240,6 +242,7 @@ impl Cluster {
             shares_lanes: false,
             job_us: None,
             long_job_us: 0,
+            lane_turn_us: None,
             committed: Committed::default(),
             trace: 0,
             events_count: 0,
@@ -339,9 +342,8 @@ impl Cluster {
         config.keeps_journal = self.sync_us.is_some();
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_stopwatch(scripts::stopwatch(node));
-        if self.shares_lanes {
-            engine.share_lanes(Arc::new(lanes::Store::default()));
-        }
+        let store: Option<Arc<lanes::Store>> = self.shares_lanes.then(Arc::default);
+        store.iter().for_each(|store| engine.share_lanes(store.clone()));
         let disk = self.sync_us.map(|_| node_spec.machine);
         let mut forms = forms;
         if disk.is_some() {
@@ -355,7 +357,7 @@ impl Cluster {
         disk.and_then(|machine| self.disks.get_mut(&machine))
             .into_iter()
             .for_each(|disk| disk.user = Some(node));
-        self.nodes.insert(node, SimNode::new(engine, node_spec.clock, disk));
+        self.nodes.insert(node, SimNode { store, ..SimNode::new(engine, node_spec.clock, disk) });
         if forms {
             let settings = self.settings;
             let incarnation = Incarnation::first(self.random.next());
@@ -398,43 +400,6 @@ impl Cluster {
         self.crash(node);
         let disk = self.nodes.get(&node).and_then(|sim| self.disks.get_mut(&sim.disk?));
         disk.into_iter().for_each(|disk| disk.cut(&mut self.random));
-    }
-
-    fn tick_disk(&mut self, node: NodeId) {
-        let Cluster { nodes, disks, now_us, sync_us: Some(sync_us), .. } = self else { return };
-        let Some(sim) = nodes.get_mut(&node) else { return };
-        if let Some(disk) = sim.disk.and_then(|machine| disks.get_mut(&machine)) {
-            let now = sim.engine.clocks(sim.clock.read(*now_us));
-            disk.tick(&mut sim.engine, now, *sync_us);
-            if disk.has_failed {
-                self.cut_power(node);
-            }
-        }
-    }
-
-    /// Starts an asynchronous sync of a node's journal up to position `end`.
-    fn sync_later(&mut self, node: NodeId, end: usize) {
-        let takes_us =
-            if self.random.per_million(10_000) && self.has_slow_syncs { SLOW_SYNC_US } else { SYNC_US };
-        let takes_us = self.random.below(takes_us);
-        self.after(takes_us, Event::Synced(node, end));
-    }
-
-    /// Completes a sync of a node's journal up to position `end`, and releases the outputs that waited for the sync.
-    fn synced(&mut self, node: NodeId, end: usize) {
-        let Some(sim) = self.nodes.get_mut(&node) else { return };
-        let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) else { return };
-        disk.sync(&mut sim.engine, end);
-        if disk.has_failed {
-            return self.cut_power(node);
-        }
-        let released = sim.held.partition_point(|&(until, _)| until <= end);
-        let released: Vec<Output> = sim.held.drain(..released).flat_map(|(_, outputs)| outputs).collect();
-        let next = sim.held.back().map(|_| disk.end());
-        released.into_iter().for_each(|output| self.act(node, output));
-        if let Some(end) = next {
-            self.sync_later(node, end);
-        }
     }
 
     /// Suspends a process for `us` microseconds.
@@ -497,7 +462,11 @@ impl Cluster {
         sim.data_discards += u64::from(sim.engine.journal().take_discarded_data().is_some());
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
-            disk.write(&mut sim.engine);
+            if !(self.config.mutation.is(Mutant::AcknowledgeUnwritten)
+                && sim.store.as_ref().is_some_and(|store| store.take_served()))
+            {
+                disk.write(&mut sim.engine);
+            }
             let waits = self.always_syncs && (!disk.is_synced() || !sim.held.is_empty());
             waits_for = waits.then(|| disk.end()).filter(|_| !self.config.mutation.is(Mutant::ReplyUnsynced));
         }
@@ -520,6 +489,7 @@ impl Cluster {
         self.schedule_scripts(node);
         self.schedule_jobs(node);
         self.nodes.get_mut(&node).into_iter().for_each(|sim| sim.engine.release_lanes());
+        self.schedule_lanes(node);
         trace::set_place(true_us, None);
         self.run_monitor(|monitor, cluster| monitor.after_input(cluster, node));
         result
@@ -850,6 +820,8 @@ impl Cluster {
                 self.after(PULSE_US, Event::Pulse);
             }
             Event::ScriptTurn(node) => self.run_scripts(node),
+            Event::LaneTurn(node, lane) => self.serve_lane(node, lane),
+            Event::Flush(node) => self.input(node, |_, _| {}),
             Event::JobDone(node, number) => self.finish_job(node, number),
             Event::Synced(node, end) => self.synced(node, end),
             Event::Wake(token) => return Step::Wake(token),
@@ -896,5 +868,6 @@ pub(crate) mod lanes;
 mod restart;
 mod scripts;
 mod surveys;
+mod syncs;
 #[cfg(test)]
 mod tests;

@@ -205,6 +205,9 @@ impl Run {
         if has_jobs {
             terms.engine.short_steps_max = lanes.between(SHORT_STEPS.0, SHORT_STEPS.1);
         }
+        if shares_lanes && lanes.per_million(600_000) {
+            terms.engine.inbox_records_min = Some(lanes.below(3) as usize);
+        }
         // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the
         // earlier build, because that build expires keys by its machine's own clock.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);

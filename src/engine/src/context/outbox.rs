@@ -3,7 +3,7 @@
 use super::{Activity, LaneState};
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records, forward_reply};
-use crate::peers::{Mark, ToPeer};
+use crate::peers::{Mark, Receipt, ToPeer};
 use crate::waiting::{Parked, StepId};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::ReplyBytes;
@@ -29,6 +29,8 @@ pub struct Outbox {
     /// Writes and commands for tracking and monitoring clients. The node must take these before the other output, so
     /// that they precede the replies.
     pub activities: Vec<Activity>,
+    /// The reports on the parcels of records that the lane has handled.
+    pub receipts: Vec<Receipt>,
     /// True if there is any output other than replies for local clients.
     has_output: bool,
 }
@@ -183,6 +185,17 @@ impl Outbox {
     pub fn report_activity(&mut self, activity: Activity) {
         self.has_output = true;
         self.activities.push(activity);
+    }
+
+    /// Reports that a parcel of records has been handled.
+    pub fn confirm(&mut self, receipt: Receipt) {
+        self.has_output = true;
+        self.receipts.push(receipt);
+    }
+
+    /// Whether messages for subscribers or tracking clients are waiting, which later replies must not overtake.
+    pub fn has_messages(&self) -> bool {
+        !self.activities.is_empty() || !self.for_node.events.is_empty()
     }
 
     fn for_node(&mut self) -> &mut ForNode {

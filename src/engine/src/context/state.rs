@@ -75,6 +75,8 @@ pub struct LaneState {
     pub(crate) runs_since_us: u64,
     /// Partitions with effects to send.
     pub(crate) dirty: Vec<PartitionId>,
+    /// Whether a thread has promised to flush the lane soon, so that the engine need not.
+    pub(crate) is_flush_promised: bool,
     /// Partitions whose timers have to be checked.
     pub(crate) needs_tick: PartitionSet,
     /// Decides when snapshots may send their chunks.
@@ -273,7 +275,7 @@ impl LaneState {
 
     /// Whether anything should be sent soon.
     pub fn wants_flush(&self) -> bool {
-        !self.dirty.is_empty()
+        (!self.dirty.is_empty() && !self.is_flush_promised)
             || self.outbox.has_output()
             || !self.outbox.completions.is_empty()
             || self.notifications.as_ref().is_some_and(|notifications| notifications.is_due)

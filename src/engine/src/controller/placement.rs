@@ -7,9 +7,12 @@
 //!    death moves only the dead node's replicas.
 //! 4. All pairs of nodes have about the same number of partitions in common, so that a dead node's load is spread
 //!    evenly over the others.
-//! 5. New replicas go where a hash ring prefers them (Karger et al., "Consistent Hashing and Random Trees", 1997), so
+//! 5. With two replicas, the partitions that two nodes have in common replicate in one direction where possible, so that
+//!    their records share batches. Only primaries change for this rule.
+//! 6. New replicas go where a hash ring prefers them (Karger et al., "Consistent Hashing and Random Trees", 1997), so
 //!    that a new cluster gets the same placement on whichever node it is computed.
 
+mod direction;
 mod ring;
 mod share;
 #[cfg(test)]
@@ -65,7 +68,11 @@ pub fn desired(
     layout.fill();
     layout.level();
     layout.appoint(previous);
-    layout.owners()
+    let mut owners: Vec<Vec<NodeId>> = layout.owners();
+    if replicas == 2 {
+        direction::align(&mut owners);
+    }
+    owners
 }
 
 /// In larger clusters, placement does not count the partitions that each pair of nodes shares, because hashing

@@ -45,12 +45,26 @@ impl Engine {
         let foreign = incarnation != self.node.view.table.incarnation;
         let mut batch: Option<Received> = None;
         let mut ahead = ArrayVec::new();
+        let posts: bool = !foreign && self.posts_records(from, frame.len());
         while !rest.is_empty() {
             let broken = decode_ahead(&mut rest, &mut ahead);
             if !foreign {
-                self.view().prefetch_keys_of(&ahead);
+                self.view().prefetch_keys_of(&ahead, !posts);
             }
             for message in ahead.drain(..) {
+                if posts
+                    && !is_refused
+                    && let Some(batch) = &mut batch
+                {
+                    if let Message::Records(records) = &message
+                        && message.is_possible()
+                        && self.pack_records(frame, records)
+                    {
+                        batch.has_records = true;
+                        continue;
+                    }
+                    self.post_records(from, frame, batch);
+                }
                 if !is_refused
                     || matches!(message, Message::Returned(_) | Message::Store(_) | Message::Build { .. })
                 {
@@ -61,15 +75,16 @@ impl Engine {
                 self.node.stats.frames_broken += 1;
                 tracing::warn!(%from, %error, "received a frame that doesn't decode; dropping the rest of it");
                 // An ack would confirm the records in the part that was lost.
-                batch = None;
+                batch.take().iter_mut().for_each(|batch| self.post_records(from, frame, batch));
                 break;
             }
         }
-        if let Some(batch) = batch {
+        if let Some(mut batch) = batch {
+            self.post_records(from, frame, &mut batch);
             if batch.has_records {
                 self.schedule.stir(now);
             }
-            self.node.peers.grant(from, now.mono_us, batch);
+            self.node.peers.acknowledge(from, now.mono_us, batch, self.node.view.config.mutation);
         }
     }
 
@@ -116,7 +131,12 @@ impl Engine {
         match message {
             Message::Batch(head) => {
                 if let Some(earlier) = batch.take() {
-                    self.node.peers.grant(from, self.node.view.now.mono_us, earlier);
+                    self.node.peers.acknowledge(
+                        from,
+                        self.node.view.now.mono_us,
+                        earlier,
+                        self.node.view.config.mutation,
+                    );
                 }
                 if self.node.is_implausible_version(head.table_version) {
                     self.node.stats.refused.sequence += 1;
@@ -140,16 +160,13 @@ impl Engine {
                     self.node.correct_leader(from, head.term, head.leader);
                 }
                 self.node.learn_leader(head.term, head.leader);
-                *batch = Some(Received { head, has_records: false, refused: Vec::new() });
+                *batch = Some(Received::new(head));
             }
             Message::Records(records) => {
                 batch.iter_mut().for_each(|batch| batch.has_records = true);
-                let Err(refusal) = self.take_records(from, frame, &records) else { return };
-                // Many messages of one partition may be refused, but an ack has one entry per partition at most.
-                if let Some(Received { refused, .. }) = batch
-                    && refused.iter().all(|(partition, _)| *partition != records.partition)
-                {
-                    refused.push((records.partition, refusal));
+                self.note_unpacked(&records);
+                if let Err(refusal) = self.take_records(from, frame, &records) {
+                    batch.iter_mut().for_each(|batch| batch.refuse(records.partition, refusal));
                 }
             }
             Message::Ack(_) | Message::Forward { .. } | Message::ForwardReply { .. } => {

@@ -23,8 +23,8 @@ use super::Engine;
 use crate::context::ScriptInProgress;
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
+use crate::partition::Partition;
 use crate::partition::primary::Executed;
-use crate::partition::{Partition, RecordWork};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
@@ -148,10 +148,7 @@ impl Engine {
         let Some((partition, lane)) = self.enter(records.partition) else {
             return self.refuse_records(from, records);
         };
-        let work = RecordWork::new(partition.replica.as_ref(), &lane.memory.arena, steps_max);
-        if !work.is_message_long(records, partition.partial_group.bytes())
-            || !partition.expects(from, records)
-        {
+        if !partition.is_long_work(lane, from, records, steps_max) {
             return partition.records(lane, from, frame, records);
         }
         let job =
@@ -210,12 +207,7 @@ impl Engine {
                 }
             }
             LaneInput::Order(from, order) => self.order(from, order),
-            LaneInput::Acked(from, mark) => {
-                if let Some((partition, state)) = lane.enter(mark.partition) {
-                    partition.acked(state, from, mark);
-                }
-                lane.state.schedule_notifications();
-            }
+            LaneInput::Acked(from, mark) => lane.acked(from, mark),
             LaneInput::Refused(from, mark, refusal) => {
                 if let Some((partition, state)) = lane.enter(mark.partition) {
                     partition.refused(state, from, mark, refusal);

@@ -202,7 +202,7 @@ impl Engine {
             self.node.stats.refused.sequence += 1;
             return;
         }
-        let marks = match self.node.peers.acked(from, self.node.view.now.mono_us, &ack) {
+        let mut marks = match self.node.peers.acked(from, self.node.view.now.mono_us, &ack) {
             Err(AckFault::Impossible) => return self.node.stats.refused.sequence += 1,
             Err(AckFault::UnexpectedAnswer) => return self.node.stats.refused.unasked += 1,
             Ok(marks) => marks,
@@ -210,6 +210,9 @@ impl Engine {
         if ack.table_version > self.node.view.table.version && self.node.contact.is_large() {
             // A resting peer sends no heartbeat that would announce its table.
             self.node.queues.pull_table(from);
+        }
+        if ack.refused.is_empty() {
+            self.post_marks(from, &mut marks);
         }
         prefetch(&self.lanes, &marks);
         for &mark in &marks {

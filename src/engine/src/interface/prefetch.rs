@@ -3,11 +3,11 @@
 use super::EngineView;
 use super::frames::AHEAD_MAX;
 use crate::lane;
-use crate::message::{Message, Records};
+use crate::message::Message;
 use crate::partition::Partition;
 use ringdove_commands::op::{EncodedOp, Lookup};
 use ringdove_core::ids::PartitionId;
-use ringdove_store::record;
+
 use smallvec::SmallVec;
 
 impl EngineView<'_> {
@@ -31,19 +31,16 @@ impl EngineView<'_> {
         lane::use_hints(|id| self.lanes.get_with_state(id), next, later);
     }
 
-    /// As [`EngineView::prefetch`], for the records and forwarded operations of a frame's next messages.
-    pub(super) fn prefetch_keys_of(&self, messages: &[Message<'_>]) {
+    /// As [`EngineView::prefetch`], for the forwarded operations of a frame's next messages, and for their records if
+    /// `has_records` is true.
+    pub(super) fn prefetch_keys_of(&self, messages: &[Message<'_>], has_records: bool) {
         let mut keys: SmallVec<[(PartitionId, u64); AHEAD_MAX]> = SmallVec::new();
         let mut writes = false;
         for message in messages {
             match *message {
-                Message::Records(Records { partition, mut records, .. }) => {
+                Message::Records(ref records) if has_records => {
                     writes = true;
-                    while !records.is_empty()
-                        && let Ok(effect) = record::decode(&mut records)
-                    {
-                        keys.extend(effect.key_ref().map(|key| (partition, key.hash)));
-                    }
+                    keys.extend(lane::keys_of(records));
                 }
                 Message::Forward { op, .. } => {
                     let op = EncodedOp(op);

@@ -198,11 +198,23 @@ impl Buffer {
             debug_assert!(end - start > FRAME_HEAD_BYTES, "no frame is empty");
             frame::seal(&mut self.bytes[start..end], store, at.after(start), goes_on, synced);
         }
+        self.note_sealed(at, synced);
+        &self.bytes
+    }
+
+    /// Moves the frames to `empty`, for which the caller then calls [`Buffer::seal`] with the same positions.
+    pub fn hand_over(&mut self, at: Position, synced: Position, empty: &mut Buffer) {
+        self.note_sealed(at, synced);
+        std::mem::swap(&mut self.bytes, &mut empty.bytes);
+        std::mem::swap(&mut self.frames, &mut empty.frames);
+        self.has_changes = false;
+    }
+
+    fn note_sealed(&mut self, at: Position, synced: Position) {
         (self.sealed, self.synced) = (at.after(self.bytes.len()), synced);
         if self.ends_with_change() {
             self.changed = self.sealed;
         }
-        &self.bytes
     }
 
     /// Empties the buffer after its frames were written or abandoned.

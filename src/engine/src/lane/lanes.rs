@@ -8,14 +8,16 @@
 //! | in the driver's [`LaneStore`] | any thread, through [`Lane::submit`] | takes it, which may wait for a short operation |
 //! | lent to a [`Job`](super::Job) (the lane is *busy*) | that job | continues without it |
 //!
-//! No accessor returns a busy lane or its partitions, so nothing can wait for a job by accident.
+//! No accessor returns a busy lane or its partitions, so nothing can wait for a job by accident. Every accessor for mutable
+//! access first opens the parcels in the lane's inbox, except for [`Lanes::each_active`], which only serves to take output.
 
-use super::{Absence, Figures, LANES_MAX, Lane, LaneId, LaneSet};
+use super::{Absence, Figures, LANES_MAX, Lane, LaneId, LaneSet, Parcel};
 use crate::config::EngineConfig;
 use crate::context::LaneState;
 use crate::journal::Buffer;
 use crate::partition::Partition;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
 use ringdove_store::Arena;
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -30,6 +32,10 @@ pub trait LaneStore: Send + Sync {
     fn put(&self, id: LaneId, lane: Box<Lane>);
     /// The lanes for which [`Lane::needs_node`] was true when they were last left.
     fn needing_node(&self) -> LaneSet;
+    /// Appends a parcel to a lane's inbox. Once the engine's lock is released, a thread should [serve](Lane::serve) that lane.
+    fn post(&self, id: LaneId, parcel: Parcel);
+    /// Empties a lane's inbox. Only the party that has the lane may call this.
+    fn take_inbox(&self, id: LaneId) -> Vec<Parcel>;
 }
 
 /// All lanes of a node. For reading, they can be indexed like a single list of partitions.
@@ -45,6 +51,8 @@ pub struct Lanes {
     held: Cell<LaneSet>,
     /// The held lanes that may have work for the node. Frequent steps visit only these.
     touched: LaneSet,
+    /// The lanes whose inboxes may have parcels.
+    posted: LaneSet,
     busy: BTreeMap<LaneId, Absence>,
     /// The lanes that are not busy.
     available: LaneSet,
@@ -65,6 +73,7 @@ impl Lanes {
             store: None,
             held: Cell::new(all),
             touched: all,
+            posted: LaneSet::default(),
             busy: BTreeMap::new(),
             available: all,
             journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
@@ -97,9 +106,37 @@ impl Lanes {
     /// A lane for mutable access, unless it is busy.
     #[inline(always)]
     pub fn lane_mut(&mut self, id: LaneId) -> Option<&mut Lane> {
+        if self.posted.contains(id) {
+            self.open_inbox(id);
+        }
+        self.lane_unopened(id)
+    }
+
+    #[inline(always)]
+    fn lane_unopened(&mut self, id: LaneId) -> Option<&mut Lane> {
         self.lane(id)?;
         self.touched = self.touched.with(id);
         self.slots[id.index()].get_mut().map(Box::as_mut)
+    }
+
+    /// Opens the parcels that no thread has taken yet.
+    #[inline(never)]
+    fn open_inbox(&mut self, id: LaneId) {
+        self.posted = self.posted.without(id);
+        if let Some(store) = self.store.clone()
+            && let Some(lane) = self.lane_unopened(id)
+        {
+            let mutation = lane.state.view.config.mutation;
+            if !mutation.is(Mutant::OvertakeInbox) && !mutation.is(Mutant::CheckWhenQueued) {
+                store.take_inbox(id).into_iter().for_each(|parcel| lane.open(parcel));
+            }
+        }
+    }
+
+    /// Appends a parcel to the inbox of a lane that is not busy.
+    pub(crate) fn post(&mut self, id: LaneId, parcel: Parcel) {
+        self.posted = self.posted.with(id);
+        self.store.as_ref().expect("only shared lanes have inboxes").post(id, parcel);
     }
 
     /// The ids of the lanes that are not busy.
@@ -124,6 +161,7 @@ impl Lanes {
 
     /// The lanes that are not busy, for mutable access.
     pub fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
+        self.posted.for_each(|id| self.open_inbox(id));
         self.lanes().for_each(drop);
         self.touched = self.available;
         self.slots.iter_mut().filter_map(|slot| slot.get_mut().map(Box::as_mut))
@@ -135,11 +173,11 @@ impl Lanes {
         self.active().filter_map(|id| self.lane(id))
     }
 
-    /// Visits the [active](Lanes::active) lanes.
+    /// Visits the [active](Lanes::active) lanes, to take their output. Their inboxes stay as they are.
     #[inline(always)]
     pub fn each_active(&mut self, mut visit: impl FnMut(LaneId, &mut Lane)) {
         for id in self.active() {
-            if let Some(lane) = self.lane_mut(id) {
+            if let Some(lane) = self.lane_unopened(id) {
                 visit(id, lane);
             }
         }

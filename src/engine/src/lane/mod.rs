@@ -6,6 +6,7 @@
 //!
 //! - `lanes.rs`: all lanes of a node, and where each of them is.
 //! - `direct.rs`: running an operation without the engine.
+//! - `inbox.rs`: applying records and acknowledgements without the engine.
 //! - `job.rs`, `absence.rs`: long work, and what stands in for a lane meanwhile.
 //! - `budget.rs`: dividing the memory limit among the lanes.
 //! - `eviction.rs`: freeing memory for writes.
@@ -16,6 +17,7 @@ mod absence;
 mod budget;
 mod direct;
 mod eviction;
+mod inbox;
 mod job;
 mod lanes;
 mod prefetch;
@@ -26,6 +28,8 @@ mod victims;
 pub(crate) use absence::{Absence, LaneInput};
 pub use absence::{BusyLane, Figures};
 pub(crate) use direct::Gate;
+pub use inbox::Parcel;
+pub(crate) use inbox::{Content, RecordsAt, keys_of};
 pub use job::Job;
 pub(crate) use job::Work;
 pub use lanes::{LaneStore, Lanes};

@@ -62,6 +62,8 @@ impl Lane {
             state.runs_since_us = now_us;
         }
         state.ticked_us = now_us;
+        // A thread that is slow to keep its promise delays the records by one tick at most.
+        state.is_flush_promised = false;
         for id in state.needs_tick.take() {
             let partition = &mut partitions[id.index() / lanes];
             partition.tick_primary(state);
@@ -104,6 +106,7 @@ impl Lane {
     pub fn flush(&mut self) {
         let Lane { partitions, state, .. } = self;
         let lanes = state.view.config.lanes;
+        state.is_flush_promised = false;
         while let Some(id) = state.dirty.pop() {
             partitions[id.index() / lanes].flush(state);
         }

@@ -1,8 +1,9 @@
 //! Estimates the work of applying records, so that long work can run in a job.
 
+use crate::context::LaneState;
 use crate::message::Records;
-use crate::partition::Replica;
-use ringdove_core::ids::MapId;
+use crate::partition::{Partition, Replica};
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::key::KeyRef;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, EntryKind, Shard};
@@ -19,6 +20,29 @@ pub(crate) struct RecordWork<'a> {
     /// The replica, unless it cannot have enough whole strings that converting them to pages would be long work.
     converted: Option<(&'a Shard, &'a Arena)>,
     steps_max: u64,
+}
+
+impl Partition {
+    /// Whether this node would accept `message`, and would need more than `steps_max` steps to apply it.
+    #[inline]
+    pub(crate) fn is_long_work(
+        &self,
+        lane: &LaneState,
+        from: NodeId,
+        message: &Records<'_>,
+        steps_max: u64,
+    ) -> bool {
+        let work = RecordWork::new(self.replica.as_ref(), &lane.memory.arena, steps_max);
+        work.is_message_long(message, self.partial_group.bytes()) && self.expects(from, message)
+    }
+}
+
+impl Records<'_> {
+    /// Whether the message may be long work because of its size, or is a part of a larger operation.
+    #[inline]
+    pub(crate) fn is_large(&self, steps_max: u64) -> bool {
+        self.goes_on || self.records.len() as u64 * ELEMENT_BYTE_STEPS > steps_max
+    }
 }
 
 impl<'a> RecordWork<'a> {

@@ -3,7 +3,7 @@
 //! sent the batch. The granting node measures the lease from the later time at which the batch arrived. The holder
 //! therefore always stops using a lease before the granting node considers it expired.
 
-use super::{Peer, Peers};
+use super::{Peer, Peers, Ticket};
 use crate::message::{self, Ack, AppendError, Batch, Message};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
@@ -16,6 +16,24 @@ pub struct Received {
     pub has_records: bool,
     /// The records that were refused.
     pub refused: Vec<(PartitionId, AppendError)>,
+    /// What the batch's parcels are labelled with.
+    pub ticket: Ticket,
+    /// The number of parcels in the inboxes of lanes for which no receipt has arrived.
+    pub parcels: usize,
+}
+
+impl Received {
+    /// A batch of which only the beginning has been handled.
+    pub fn new(head: Batch) -> Received {
+        Received { head, has_records: false, refused: Vec::new(), ticket: Ticket::default(), parcels: 0 }
+    }
+
+    /// Notes that records were refused. An ack has at most one entry for each partition.
+    pub fn refuse(&mut self, partition: PartitionId, refusal: AppendError) {
+        if self.refused.iter().all(|(other, _)| *other != partition) {
+            self.refused.push((partition, refusal));
+        }
+    }
 }
 
 impl Peer {
@@ -26,10 +44,18 @@ impl Peer {
 }
 
 impl Peers {
-    /// Acknowledges a batch from `node`, normally with a read lease. No lease is granted if `node` may still consider
-    /// itself the primary of an epoch that has ended, or whose records the local node has promised to refuse.
-    pub fn grant(&mut self, node: NodeId, now_us: u64, received: Received) {
-        let Received { head: batch, has_records, refused } = received;
+    /// Whether the answer to `batch` may grant a read lease. That is not the case if `node` may still consider itself the
+    /// primary of an epoch that has ended, or whose records the local node has promised to refuse.
+    #[inline]
+    pub(super) fn may_lease(&self, node: NodeId, batch: &Batch) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.sealed.is_empty())
+            && batch.table_version >= self.epochs_version
+    }
+
+    /// Acknowledges a batch from `node` now, normally with a read lease. `must_lease` is only true for a mutant.
+    pub(super) fn grant(&mut self, node: NodeId, now_us: u64, received: Received, must_lease: bool) {
+        let Received { head: batch, has_records, refused, .. } = received;
+        let granted: bool = must_lease || self.may_lease(node, &batch);
         let table_version = self.table_version;
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return };
@@ -41,7 +67,6 @@ impl Peers {
             (peer.load, peer.has_reported) = (**load, true);
             peer.runs_for(now_us, load.uptime_s);
         }
-        let granted = peer.sealed.is_empty() && batch.table_version >= self.epochs_version;
         if granted {
             peer.granted_until_us = peer.granted_until_us.max(now_us + self.config.lease_us);
         }
@@ -136,12 +161,12 @@ mod tests {
         peers.seal(peer, PartitionId(0), Epoch(7));
         let (table_version, sent_us) = (TableVersion(3), 1);
         let batch = Batch { number: 0, sent_us, table_version, term: 0, leader: None, load: None };
-        peers.grant(peer, 2, Received { head: batch.clone(), has_records: false, refused: Vec::new() });
+        peers.grant(peer, 2, Received::new(batch.clone()), false);
         assert_eq!(peers.granted_until_us(peer), 0, "sealed");
         peers.new_incarnation(Incarnation(2));
         peers.epochs_end(TableVersion(3));
         peers.unseal(|_| Epoch(3));
-        peers.grant(peer, 3, Received { head: batch.clone(), has_records: false, refused: Vec::new() });
+        peers.grant(peer, 3, Received::new(batch.clone()), false);
         assert!(peers.granted_until_us(peer) > 3);
     }
 }

@@ -28,10 +28,29 @@ end
 
 exports.redis_for_loading = table.clone(redis)
 
--- Creates a function that passes a command to the host.
+-- Returns a short string, or a small integer as text. mlua can pass such an argument without creating a handle for it.
+local function plain(value)
+  if type(value) == "string" then return #value <= 4096 and value end
+  return type(value) == "number" and value % 1 == 0 and math.abs(value) < 1e15 and (if value == 0 then "0" else tostring(value))
+end
+
+-- Creates a function that passes a command to the host: as six plain arguments if possible, and otherwise after six nils.
 local function caller(only_checks, raises_errors)
   return function(...)
-    local reply, is_error, elements = host(only_checks, ...)
+    local count, a, b, c, d, e, f = select("#", ...), ...
+    a, b = plain(a), plain(b)
+    if count > 2 then
+      c = plain(c)
+      if count > 3 then d = plain(d) end
+      if count > 4 then e = plain(e) end
+      if count > 5 then f = count == 6 and plain(f) end
+    end
+    local reply, is_error, elements
+    if a and b and c ~= false and d ~= false and e ~= false and f ~= false then
+      reply, is_error, elements = host(only_checks, a, b, c, d, e, f)
+    else
+      reply, is_error, elements = host(only_checks, nil, nil, nil, nil, nil, nil, ...)
+    end
     if is_error and raises_errors then error(reply) end
     if elements then
       local offset, index = 0, 0

@@ -3,10 +3,12 @@
 //! The submodules take their locks and atomics from `sync`. The tests in `tests/handoff` compile the same files with
 //! loom's types instead, and explore all interleavings of their threads.
 
+mod backlog;
 mod published;
 mod slots;
 mod wake;
 
+pub use backlog::Backlog;
 pub use published::{Cached, Published};
 pub use slots::{Entered, Flagged, Slots};
 pub use wake::Wake;

@@ -12,6 +12,7 @@ use super::segment_file::SegmentFile;
 use super::segments::{self, SEGMENT_BYTES, Segment};
 use super::synced_mark::SyncedMark;
 use super::syncer::{Progress, SpaceTask, Syncer};
+use super::write_queue::{Place, WriteQueue};
 use ringdove_core::ids::Level;
 use ringdove_engine::journal::frame::SEGMENT_HEAD_BYTES;
 use ringdove_engine::journal::{Buffer, Position, SegmentHead, StoreId};
@@ -35,6 +36,7 @@ pub(super) struct Appender {
     directory: PathBuf,
     store: StoreId,
     syncer: Syncer,
+    queue: Arc<WriteQueue>,
     /// The segments in use. The last one is written to.
     segments: VecDeque<Segment>,
     file: Arc<SegmentFile>,
@@ -52,7 +54,12 @@ pub(super) struct Appender {
 impl Appender {
     /// Begins a new segment after the existing ones. This works even on a full disk, so that users can still delete
     /// keys.
-    pub fn start(locked: &Directory, found: ScanResult, level: Level) -> Result<Appender, DirectoryError> {
+    pub fn start(
+        locked: &Directory,
+        found: ScanResult,
+        level: Level,
+        queue: Arc<WriteQueue>,
+    ) -> Result<Appender, DirectoryError> {
         let ScanResult { segments, end, next, .. } = found;
         let (directory, store) = (locked.journal(), locked.store());
         let path = segments::path_of(&directory, next);
@@ -73,6 +80,7 @@ impl Appender {
             directory,
             store,
             syncer,
+            queue,
             segments,
             file,
             level,
@@ -123,15 +131,23 @@ impl Appender {
         self.syncer.progress()
     }
 
-    /// Asks for a sync of everything written.
-    pub fn sync(&self) {
-        self.syncer.sync(&self.file, self.end);
+    /// The frames that are not in their file yet.
+    pub fn queue(&self) -> &WriteQueue {
+        &self.queue
+    }
+
+    /// Writes the queued frames, and asks for a sync of everything. Returns false if those frames cannot be written.
+    pub fn sync(&self) -> bool {
+        let is_written: bool = self.queue.write_all();
+        if is_written {
+            self.syncer.sync(&self.file, self.end);
+        }
+        is_written
     }
 
     /// Syncs everything written, and blocks until that is done. Returns false if the sync fails or takes too long.
     pub fn sync_and_wait(&self) -> bool {
-        self.sync();
-        self.syncer.wait_until_synced(self.end)
+        self.sync() && self.syncer.wait_until_synced(self.end)
     }
 
     /// Whether another process has deleted the current segment.
@@ -188,7 +204,7 @@ impl Appender {
         Some(reserved + if is_exhausted { 0 } else { disk::space(&self.directory)?.free_bytes })
     }
 
-    /// Writes the frames of a buffer, either all or none of them. `synced` is the position up to which the journal is
+    /// Queues the frames of a buffer, either all or none of them. `synced` is the position up to which the journal is
     /// known to be on disk, and is recorded in the frames.
     ///
     /// # Errors
@@ -199,9 +215,9 @@ impl Appender {
         if needed > self.file.reserved_bytes() {
             self.grow(needed)?;
         }
-        let bytes = buffer.seal(self.store, self.end, synced);
-        self.file.write(bytes, offset)?;
-        self.end = self.end.after(bytes.len());
+        let place = Place { file: self.file.clone(), offset, store: self.store, at: self.end, synced };
+        self.end = self.end.after(buffer.len());
+        self.queue.add(buffer, place);
         Ok(())
     }
 
@@ -229,7 +245,7 @@ impl Appender {
     /// # Errors
     /// An I/O error, after which the journal can't be written any more.
     pub fn begin_segment(&mut self, level: Level) -> io::Result<bool> {
-        let Some(file) = self.spare() else { return Ok(false) };
+        let Some(file) = self.spare().filter(|_| self.queue.write_all()) else { return Ok(false) };
         let used = self.in_segment();
         if file.reserve(LEFT_BYTES_MIN).is_err() {
             // The current segment's reservation may be the only space left, so try to release its unused part.
@@ -253,15 +269,19 @@ impl Appender {
     }
 
     /// Removes the segments before the position `base`, after syncing everything written so far. If `keeper` returns a
-    /// directory for a segment's number, the segment is moved there instead of being deleted.
-    pub fn remove_before<'a>(&mut self, base: Position, keeper: impl Fn(u64) -> Option<&'a Path>) {
+    /// directory for a segment's number, the segment is moved there instead of being deleted. Returns false, and removes
+    /// nothing, if the queued frames cannot be written.
+    pub fn remove_before<'a>(&mut self, base: Position, keeper: impl Fn(u64) -> Option<&'a Path>) -> bool {
+        if !self.sync() {
+            return false;
+        }
         let count = self.segments.partition_point(|segment| segment.base < base);
         let old = self.segments.drain(..count).map(|Segment { path, number, .. }| {
             (path, keeper(number).map(|directory| segments::path_of(directory, number)))
         });
         let space_task = SpaceTask::Remove(old.collect());
-        self.sync();
         self.submit(space_task);
         self.prepare_spare();
+        true
     }
 }

@@ -394,10 +394,11 @@ impl Journal {
             return;
         }
         engine.journal().write_removed(base);
-        if !self.write_buffers(engine) {
+        if !self.write_buffers(engine)
+            || !self.appender.remove_before(base, |number| self.aside.lacking(number))
+        {
             return;
         }
-        self.appender.remove_before(base, |number| self.aside.lacking(number));
         self.pacing.budget_due_at = Position(0);
         if self.damaged_before.take_if(|end| base >= *end).is_some() {
             tracing::info!("the data directory has been compacted: its damaged parts are gone");

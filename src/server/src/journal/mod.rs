@@ -6,7 +6,7 @@
 //! - [`reader`] reads the journal at startup, through a buffered `segment_reader`.
 //! - [`replay_progress`] tracks the progress of the replay. [`preallocation`] preallocates memory for the replay.
 //! - [`writer`] writes the engine's changes before their replies are sent. `appender` reserves disk space for those
-//!   writes.
+//!   writes, which wait in a [`WriteQueue`] until the node lock is released.
 //! - `compactor` decides when to compact, based on the disk's `budget`. [`compaction`] keeps statistics.
 //! - [`syncer`] runs blocking disk operations on a thread. [`synced_mark`] records how far the journal is synced.
 //! - [`aside`] preserves data that the node would otherwise discard. `retention` decides when to keep and delete that
@@ -35,9 +35,11 @@ pub mod synced_mark;
 pub mod syncer;
 #[cfg(test)]
 mod tests;
+mod write_queue;
 pub mod writer;
 
 pub use directory::{Directory, DirectoryError};
+pub use write_queue::WriteQueue;
 pub use writer::Journal;
 
 /// The name under which version 0.1.1 exposed [`DirectoryError`], as part of `StartError::Data`.

@@ -315,7 +315,8 @@ async fn data_that_is_set_aside_is_on_the_disk_even_without_periodic_syncs() {
     written.frame(1, Position(0));
     let (_, found) = written.read().expect("a sound journal");
     let directory = written.directory.take().expect("open");
-    let mut journal = Journal::start(directory, found, SyncPolicy::Never, Level::FIRST).expect("a journal");
+    let mut journal = Journal::start(directory, found, SyncPolicy::Never, Level::FIRST, Default::default())
+        .expect("a journal");
     let end = journal.end();
     assert!(journal.progress().borrow().synced < end);
     let since = Instant::now();
@@ -333,7 +334,8 @@ async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
     let (directory, since) = (written.directory.take().expect("open"), Instant::now());
     // The head of the new segment stays unsynced, as nothing asks for a sync.
     let mut journal =
-        Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST).expect("a journal");
+        Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST, Default::default())
+            .expect("a journal");
     let (end, bound) = (journal.end(), Duration::from_secs(2));
     assert!(journal.required_sync(true).is_none() || since.elapsed() > bound, "writes wait too early");
     // Sleep in real time, because the journal reads the real clock.
@@ -407,7 +409,8 @@ fn data_that_is_set_aside_outlasts_its_segments_with_and_without_hard_links() {
         let aside = written.aside();
         let (directory, level) = (written.directory.as_ref().expect("open"), Level::FIRST);
         let found = written.read().expect("a sound journal").1;
-        let mut appender = super::appender::Appender::start(directory, found, level).expect("a segment");
+        let mut appender =
+            super::appender::Appender::start(directory, found, level, Default::default()).expect("a segment");
         appender.remove_before(appender.last_base(), |number| aside.lacking(number));
         let mut progress = appender.progress().clone();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

@@ -11,6 +11,7 @@ use super::directory::{Directory, DirectoryError};
 use super::disk::{self, DiskSpace};
 use super::reader::ScanResult;
 use super::syncer::Progress;
+use super::write_queue::WriteQueue;
 use ringdove_core::ids::{Incarnation, Level};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, Resumed};
@@ -114,12 +115,13 @@ impl Journal {
         found: ScanResult,
         policy: SyncPolicy,
         level: Level,
+        queue: Arc<WriteQueue>,
     ) -> Result<Journal, DirectoryError> {
         let (end, is_damaged) = (found.end, found.damaged_bytes > 0);
         let has_newer_segments: bool = found.level_max > Some(level);
         let mut journal = Journal {
             aside: Aside::open(directory.path(), directory.store(), end),
-            appender: Appender::start(&directory, found, level)?,
+            appender: Appender::start(&directory, found, level, queue)?,
             directory,
             policy,
             pacing: Pacing::default(),
@@ -150,11 +152,12 @@ impl Journal {
         &self.directory
     }
 
-    /// Writes the engine's changes since the last call. If replies must wait for a sync, returns the position that the
+    /// Queues the engine's changes since the last call. If replies must wait for a sync, returns the position that the
     /// sync has to reach.
     #[inline]
     pub fn write(&mut self, engine: &mut Engine, now: Now) -> Option<Position> {
-        let has_written = engine.journal().unwritten().is_some();
+        let has_written =
+            engine.journal().unwritten().is_some() || self.is_stalled || self.appender.queue().is_blocked();
         if has_written {
             self.append(engine, now);
         }
@@ -166,7 +169,10 @@ impl Journal {
     pub fn required_sync(&self, is_write: bool) -> Option<Position> {
         let progress = self.appender.progress().borrow();
         let is_behind = || progress.synced < self.end();
-        let is_halted = self.is_stalled || self.failure.is_some() || progress.failure.is_some();
+        let is_halted = self.is_stalled
+            || self.appender.queue().is_blocked()
+            || self.failure.is_some()
+            || progress.failure.is_some();
         let waits = match self.policy {
             SyncPolicy::Always => is_halted || is_behind(),
             _ if is_halted => is_write,
@@ -243,7 +249,16 @@ impl Journal {
         if synced >= self.appender.end() {
             self.unsynced_since = Instant::now();
         }
-        while let Some(buffer) = engine.journal().unwritten() {
+        // On a file system that cannot reserve space, only the write itself finds the disk full.
+        if self.appender.queue().is_blocked() && !self.appender.queue().write_all() {
+            self.failure = self.failure();
+            if self.failure.is_none() {
+                self.is_stalled = true;
+                self.is_stuck |= is_last_try;
+                return false;
+            }
+        }
+        if let Some(buffer) = engine.journal().unwritten() {
             if self.failure.is_none() {
                 match self.appender.write(buffer, synced) {
                     Ok(()) => {}
@@ -343,6 +358,7 @@ impl Journal {
         tracing::info!(mib = left_bytes >> 20, "finishing an interrupted compaction of the journal");
         // Another program may use the disk meanwhile, and the next segment needs space too.
         while self.write_buffers(engine)
+            && self.appender.queue().write_all()
             && has_room(&self.appender, 0)
             && resumed.continue_rewrite(engine, self.appender.end(), REWRITE_STEP_BYTES)
         {}
@@ -382,9 +398,8 @@ impl Journal {
 
     /// Syncs all written frames, unless that was asked for already.
     pub fn sync(&mut self) {
-        if self.asked < self.appender.end() {
+        if self.asked < self.appender.end() && self.appender.sync() {
             self.asked = self.appender.end();
-            self.appender.sync();
         }
     }
 
@@ -401,7 +416,10 @@ impl Journal {
 
     /// The error that has made the journal unwritable, if any.
     pub fn failure(&self) -> Option<Arc<str>> {
-        self.failure.clone().or_else(|| self.appender.progress().borrow().failure.clone())
+        self.failure
+            .clone()
+            .or_else(|| self.appender.queue().failure())
+            .or_else(|| self.appender.progress().borrow().failure.clone())
     }
 
     /// Whether someone has deleted the segment that is being written.

@@ -14,6 +14,7 @@
 
 use super::NodeCore;
 use super::lock::{NodeGuard, Purpose, UNWRITTEN_BYTES_MAX};
+use super::threads::ThreadId;
 use crate::handoff::{Cached, Entered, Slots};
 use ringdove_commands::command::{Flags, LongWork};
 use ringdove_commands::op::{Lookup, Op, ReplyBytes, Submitted};
@@ -67,6 +68,8 @@ struct Locks<'a> {
     unwritten_bytes: usize,
     has_changed: bool,
     wants_flush: bool,
+    /// The lanes that this thread's worker has to flush.
+    promised: LaneSet,
 }
 
 impl<'a> Locks<'a> {
@@ -97,7 +100,10 @@ impl<'a> Locks<'a> {
 
     #[inline]
     fn release(&mut self) {
-        if let Some(lane) = &self.lane {
+        if let Some(lane) = &mut self.lane {
+            if self.core.0.lanes.as_ref().is_some_and(|lanes| lanes.has_workers()) && lane.promise_flush() {
+                self.promised = self.promised.with(LaneId(lane.index() as u8));
+            }
             let unwritten_bytes = lane.unwritten_bytes();
             self.has_changed |= unwritten_bytes != self.unwritten_bytes;
             // The flusher writes the journal too.
@@ -116,6 +122,11 @@ impl Drop for Locks<'_> {
         self.release();
         if self.wants_flush {
             self.core.0.flush.0.notify();
+        }
+        if !self.promised.is_empty()
+            && let Some(lanes) = &self.core.0.lanes
+        {
+            lanes.request(ThreadId::current(), self.promised);
         }
     }
 }
@@ -137,10 +148,16 @@ impl NodeCore {
             unwritten_bytes: 0,
             has_changed: false,
             wants_flush: false,
+            promised: LaneSet::default(),
         };
         self.0.summary.refresh(summary);
         // The number of partitions changes when the node joins a cluster, which must not happen within a turn.
-        let lanes = self.0.lanes.as_deref().filter(|_| summary.get().table().incarnation.0 != 0);
+        let lanes = self
+            .0
+            .lanes
+            .as_deref()
+            .map(|lanes| &lanes.slots)
+            .filter(|_| summary.get().table().incarnation.0 != 0);
         let (reading, now) = match lanes {
             Some(_) => {
                 let reading = self.0.clock.now();

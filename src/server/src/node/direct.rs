@@ -235,7 +235,7 @@ impl Seat {
     #[inline(always)]
     fn submit(&self, op: &Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
         let id = self.summary.get().led_lane(op.partition)?;
-        let mut lane = self.core.0.lanes.as_ref()?.enter_within(id.index(), LANE_WAIT_MAX)?;
+        let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;
         // The number of partitions changes if the node has just joined another cluster.
         if lane.state.view.table.settings.partitions != spread.partitions {
             return None;

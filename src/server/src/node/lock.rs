@@ -1,4 +1,4 @@
-//! The node lock, which protects the engine and the journal, and the store in which the lanes wait for threads.
+//! The node lock, which protects the engine and the journal.
 //!
 //! **Invariant:** the node lock is only released by dropping a [`NodeGuard`]. The guard publishes what the engine has
 //! changed, returns the lanes, and wakes the tasks for which the engine now has work.
@@ -7,12 +7,12 @@
 //! locks of the driver are held briefly, and their holders wait for neither of these two.
 
 use super::{NodeCore, jobs};
-use crate::handoff::{Flagged, Slots};
+use crate::handoff::Flagged;
 use crate::journal::Journal;
 use parking_lot::MutexGuard;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Engine;
-use ringdove_engine::lane::{Job, Lane, LaneId, LaneSet, LaneStore};
+use ringdove_engine::lane::{Job, Lane};
 use ringdove_engine::node::Output;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -30,20 +30,6 @@ impl Flagged for Lane {
     #[inline]
     fn is_flagged(&self) -> bool {
         self.needs_node()
-    }
-}
-
-impl LaneStore for Slots<Lane> {
-    fn take(&self, id: LaneId) -> Box<Lane> {
-        Slots::take(self, id.index()).expect("the engine only takes lanes that it has stored")
-    }
-
-    fn put(&self, id: LaneId, lane: Box<Lane>) {
-        Slots::put(self, id.index(), lane);
-    }
-
-    fn needing_node(&self) -> LaneSet {
-        LaneSet(self.flagged())
     }
 }
 
@@ -91,6 +77,8 @@ struct Due<'a> {
     scripts: bool,
     tick: bool,
     saving: bool,
+    /// Whether the holder has queued frames of the journal.
+    writes: bool,
     jobs: Vec<Job>,
 }
 
@@ -113,6 +101,7 @@ impl NodeCore {
             scripts: false,
             tick: false,
             saving: false,
+            writes: false,
             jobs: Vec::new(),
         };
         NodeGuard { locked, now, purpose, due }
@@ -120,13 +109,20 @@ impl NodeCore {
 }
 
 impl NodeGuard<'_> {
-    /// Writes the engine's changes to the journal, if there is one. Must be called before any output is sent.
+    /// Queues the engine's changes for the journal, if there is one. They are written when the lock is released.
     #[inline]
     pub(super) fn write_journal(&mut self) {
         if let Locked { engine, journal: Some(journal), .. } = &mut *self.locked {
+            let before = journal.end();
             journal.write(engine, self.now);
+            self.due.writes |= journal.end() != before;
             self.due.saving |= engine.view().has_unsaved() || journal.is_behind();
         }
+    }
+
+    /// Makes this thread write the queued frames of the journal when it releases the lock.
+    pub(super) fn expect_writes(&mut self) {
+        self.due.writes = true;
     }
 
     /// Publishes the engine's summary if that has changed.
@@ -192,6 +188,13 @@ impl Drop for Due<'_> {
     #[inline]
     fn drop(&mut self) {
         let shared = &self.core.0;
+        if let Some(lanes) = &shared.lanes {
+            lanes.announce_parcels();
+        }
+        if self.writes {
+            // Whoever needs the frames to be written tries again, and learns of a failure.
+            let _is_written: bool = shared.unwritten.write_all();
+        }
         for (is_due, wake) in [
             (self.flush, &shared.flush.0),
             (self.chunks, &shared.chunks),

@@ -5,6 +5,7 @@
 //! submodules are:
 //!
 //! - [`threads`]: the threads that serve clients. `jobs` runs long commands on further threads.
+//! - `workers`: the tasks that replicate in the lanes, on all of those threads.
 //! - `lock`: the node lock, which protects the engine and the journal.
 //! - [`access`]: how the commands of a client reach a lane or the engine.
 //! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join.
@@ -56,9 +57,11 @@ pub mod serve;
 pub mod status_requests;
 mod surveys;
 pub mod threads;
+mod workers;
 
 use crate::clock::Clock;
-use crate::handoff::{Padded, Published, Slots, Wake};
+use crate::handoff::{Padded, Published, Wake};
+use crate::journal::WriteQueue;
 use crate::journal::replay_progress::ReplayProgress;
 use crate::quic::Mesh;
 use crate::raft::Loaded;
@@ -68,13 +71,14 @@ use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::ids::{Incarnation, VoterId};
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, EngineView, Summary};
-use ringdove_engine::lane::Lane;
+
 use ringdove_engine::node::Output;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -111,7 +115,7 @@ pub struct NodeCore(Arc<Shared>);
 struct Shared {
     locked: Padded<Mutex<Locked>>,
     /// The lanes, if threads may enter them without the node lock.
-    lanes: Option<Arc<Slots<Lane>>>,
+    lanes: Option<Arc<workers::SharedLanes>>,
     summary: Published<Summary>,
     clock: Clock,
     threads: Threads,
@@ -140,6 +144,8 @@ struct Shared {
     keeps_data: bool,
     /// Progress of the journal replay, once it has begun.
     replay_progress: Mutex<Option<ReplayProgress>>,
+    /// The frames of the journal that are waiting for a thread to write them.
+    unwritten: Arc<WriteQueue>,
     /// Notified when the journal has background work, such as saving replicas received from other nodes.
     saving: Wake,
     /// Whether, when the node lock was last released, the engine had no unwritten items and reads needed no sync.
@@ -175,7 +181,8 @@ impl NodeCore {
     pub fn new(mut engine: Engine, clock: Clock, threads: Threads, shares_lanes: bool) -> (NodeCore, Orders) {
         let (log_orders, log) = mpsc::unbounded_channel();
         let (queries, asked) = mpsc::unbounded_channel();
-        let lanes = shares_lanes.then(|| Arc::new(Slots::new(engine.config().lanes)));
+        let lanes = shares_lanes
+            .then(|| Arc::new(workers::SharedLanes::new(engine.config().lanes, threads.ids().len())));
         if let Some(lanes) = &lanes {
             engine.share_lanes(lanes.clone());
         }
@@ -204,6 +211,7 @@ impl NodeCore {
             keeps_data: engine.config().keeps_journal,
             replay_progress: Mutex::default(),
             saving: Wake::default(),
+            unwritten: Arc::default(),
             is_journal_settled: Padded::default(),
             locked: Padded(Mutex::new(Locked { engine, journal: None, deferred: Vec::new(), tick_at_us: 0 })),
         };
@@ -268,7 +276,7 @@ impl NodeCore {
     }
 
     /// Registers a sink, which receives a connection's replies. Returns the sink's id, for use as
-    /// [`RequestId::sink`](ringdove_core::outcome::RequestId::sink).
+    /// [`RequestId::sink`].
     pub fn open_sink(&self, sink: Arc<dyn ReplySink>) -> u64 {
         let number = self.0.next_sink.fetch_add(1, Relaxed);
         self.0.sinks.0.lock().insert(number, sink);
@@ -376,7 +384,7 @@ impl NodeCore {
             outputs.append(&mut guard.locked.deferred);
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(true))
         };
-        if let Some(required_sync) = required_sync
+        if let Some(required_sync) = self.finish_writes(required_sync)
             && self.wait_synced_if_required(required_sync).await.is_err()
         {
             // Gossip reveals nothing about the data, so it may be sent even if the journal has failed.
@@ -385,6 +393,19 @@ impl NodeCore {
         let mut last_sink = None;
         for output in outputs.drain(..) {
             self.act(output, mesh, &mut last_sink);
+        }
+    }
+
+    /// Hands replies to their sinks, and leaves `replies` empty.
+    fn deliver_replies(&self, replies: &mut VecDeque<(RequestId, ReplyBytes)>) {
+        if replies.is_empty() {
+            return;
+        }
+        let sinks = self.0.sinks.0.lock();
+        for (request_id, reply) in replies.drain(..) {
+            if let Some(sink) = sinks.get(&request_id.sink) {
+                sink.complete(request_id.number, reply);
+            }
         }
     }
 

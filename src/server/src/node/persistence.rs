@@ -155,7 +155,7 @@ impl NodeCore {
         })?;
         let (log, keys) = (loaded.as_ref().and_then(Loaded::summary), read.keys);
         loaded.into_iter().for_each(|loaded| self.order(LogOrder::Keep(Box::new(loaded))));
-        let journal = Journal::start(directory, found, options.policy, read.level)
+        let journal = Journal::start(directory, found, options.policy, read.level, self.0.unwritten.clone())
             .map_err(|error| error.to_string())?;
         self.lock(Purpose::Upkeep).locked.journal = Some(journal);
         replay_progress.end();
@@ -285,6 +285,7 @@ impl NodeCore {
         act: impl FnOnce(&mut Journal, &mut Engine, Now) -> R,
     ) -> R {
         let mut guard = self.lock(Purpose::Upkeep);
+        guard.expect_writes();
         let Locked { engine, journal: Some(journal), .. } = &mut *guard.locked else { return R::default() };
         act(journal, engine, guard.now)
     }
@@ -361,10 +362,11 @@ impl NodeCore {
     #[inline]
     pub fn is_committed(&self) -> bool {
         // The lanes are checked first. An item that has left its lane is covered by the flag, which the holder of the
-        // node lock stores before it returns that lane.
+        // node lock stores before it returns that lane. The item is queued before the flag is set again.
         !self.keeps_data()
-            || (self.0.lanes.as_ref().is_none_or(|lanes| lanes.flagged() == 0)
-                && self.0.is_journal_settled.0.load(Acquire))
+            || (self.0.lanes.as_ref().is_none_or(|lanes| lanes.slots.flagged() == 0)
+                && self.0.is_journal_settled.0.load(Acquire)
+                && self.0.unwritten.is_written())
     }
 
     /// Writes the journal, so that the replies of an [`Access`](super::access::Access) may be sent. `has_changed` must be
@@ -388,9 +390,18 @@ impl NodeCore {
             }
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(has_changed))
         };
-        match required_sync {
+        match self.finish_writes(required_sync) {
             Some(required_sync) => self.wait_synced_if_required(required_sync).await,
             None => Ok(()),
+        }
+    }
+
+    /// Writes the frames that are queued. Returns `required_sync`, or the journal's end if those frames cannot be written now.
+    #[inline]
+    pub(super) fn finish_writes(&self, required_sync: Option<Position>) -> Option<Position> {
+        match self.0.unwritten.write_all() {
+            true => required_sync,
+            false => self.with_journal(|journal| Some(journal.end())),
         }
     }
 
@@ -425,6 +436,7 @@ impl NodeCore {
             Some(progress)
         });
         let Some(mut progress) = progress else { return Ok(()) };
+        self.check_journal()?;
         let reached = progress
             .wait_for(|progress| progress.failure.is_some() || progress.synced >= required_sync)
             .await;

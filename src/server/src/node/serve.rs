@@ -4,6 +4,7 @@ use super::certificates::Certificates;
 use super::links::NodeLinks;
 use super::persistence::LoadOptions;
 use super::resp::{RespServer, UnixSocket};
+use super::threads::ThreadId;
 use super::threads::{RunningThreads, Threads};
 use super::{NodeCore, admin, advertise, clients, leave_waiter, raft_tasks, seeds};
 use crate::admin_http;
@@ -43,6 +44,8 @@ const GOODBYE_TIME: Duration = Duration::from_millis(50);
 
 /// The minimum number of lanes. A long command delays only the partitions of its own lane.
 const LANES_MIN: usize = 8;
+/// For fewer records than this, waking other threads would cost more than it saves.
+const INBOX_RECORDS_MIN: usize = 32;
 
 /// Why a node could not start.
 #[derive(Debug, thiserror::Error)]
@@ -216,7 +219,14 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));
     let attachment = Attachment(mesh.clone());
 
+    // The callers of an embedded node receive their replies without waiting for the journal.
+    let delivers_replies: bool = !(is_embedded && core.keeps_data());
+    for thread in core.threads().ids().filter(|&thread| thread != ThreadId::LINKS) {
+        let worker: NodeCore = core.clone();
+        core.threads().spawn(thread, move || worker.run_worker(thread, delivers_replies));
+    }
     let mut tasks = vec![
+        tokio::task::spawn_local(core.clone().run_worker(ThreadId::LINKS, delivers_replies)),
         tokio::task::spawn_local(core.clone().run_flusher(mesh.clone())),
         tokio::task::spawn_local(core.clone().run_ticker(mesh.clone())),
         tokio::task::spawn_local(core.clone().run_chunks()),
@@ -327,6 +337,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         snapshot_bytes_per_s: config.copy_bytes_per_s,
         op_timeout_us: u64::from(config.limits.op_timeout_ms) * 1_000,
         lanes: (2 * threads).clamp(LANES_MIN, LANES_MAX),
+        inbox_records_min: (threads > 1).then_some(INBOX_RECORDS_MIN),
         short_steps_max: EngineConfig::SHORT_STEPS_MAX,
         job_us_max: config.lane_timeout.as_micros().try_into().unwrap_or(u64::MAX),
         ..EngineConfig::default()

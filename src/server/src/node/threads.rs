@@ -1,6 +1,7 @@
 //! The threads that serve clients. Thread 0 is the links thread, on which the node was started. Each further thread runs
 //! a `LocalRuntime` of its own. A connection stays on the thread that it was given to.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -19,6 +20,16 @@ pub struct ThreadId(pub usize);
 impl ThreadId {
     /// The thread that owns the QUIC mesh, Raft, the flusher, the ticker and the admin server.
     pub const LINKS: ThreadId = ThreadId(0);
+
+    /// The calling thread, or the links thread if the caller is none of a node's threads.
+    #[inline]
+    pub(super) fn current() -> ThreadId {
+        CURRENT.get()
+    }
+}
+
+thread_local! {
+    static CURRENT: Cell<ThreadId> = const { Cell::new(ThreadId::LINKS) };
 }
 
 type Task = Box<dyn FnOnce() + Send>;
@@ -63,6 +74,7 @@ impl Threads {
             let (started, start) = oneshot::channel();
             let run = move || match crate::runtime() {
                 Ok(runtime) => {
+                    CURRENT.set(ThreadId(number));
                     let _gave_up = started.send(Ok(()));
                     runtime.block_on(run_tasks(queue, stopped));
                 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::table::{Table, TableEntry};
+use ringdove_engine::lane::LaneId;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -19,6 +20,10 @@ pub(crate) enum Event {
     /// The tick that was scheduled for this time.
     Tick(NodeId, u64),
     ScriptTurn(NodeId),
+    /// A thread serves this lane.
+    LaneTurn(NodeId, LaneId),
+    /// The engine takes the output of the lanes that threads have served.
+    Flush(NodeId),
     /// The job with this number has ended.
     JobDone(NodeId, u64),
     Commit(Incarnation, u64, TableEntry),
@@ -42,6 +47,7 @@ impl Event {
             Event::Tick(node, _) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
             Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
+            Event::LaneTurn(node, _) | Event::Flush(node) => Some(*node),
             Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
         }
     }
@@ -62,6 +68,8 @@ impl Event {
             Event::LogWritten(node, _, writes) => (13, node.0, *writes, 0),
             Event::ScriptTurn(node) => (14, node.0, 0, 0),
             Event::JobDone(node, number) => (15, node.0, *number, 0),
+            Event::LaneTurn(node, lane) => (17, node.0, u64::from(lane.0), 0),
+            Event::Flush(node) => (18, node.0, 0, 0),
             Event::Pulse => (9, 0, 0, 0),
             Event::Wake(token) => (10, *token, 0, 0),
             Event::Synced(node, end) => (11, node.0, *end as u64, 0),

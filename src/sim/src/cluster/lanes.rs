@@ -1,5 +1,5 @@
 //! The part of the simulated driver that stands in for threads. It keeps each node's lanes in a store, from which
-//! clients enter them directly, and it runs jobs after a random delay.
+//! clients enter them directly. It serves each lane and runs each job after a random delay.
 
 use super::{Cluster, Event, SimNode};
 use ringdove_commands::op::{Op, Submitted};
@@ -7,32 +7,73 @@ use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Engine;
-use ringdove_engine::lane::{Lane, LaneId, LaneSet, LaneStore};
+use ringdove_engine::lane::{Lane, LaneId, LaneSet, LaneStore, Parcel};
+use ringdove_engine::node::Output;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard};
 
 /// The usual duration of a job, and that of a slow job.
 const JOB_US: u64 = 3_000;
 const SLOW_JOB_US: u64 = 200_000;
+/// The usual longest wait of a lane for its thread, and a rare one.
+const TURN_US: u64 = 500;
+const SLOW_TURN_US: u64 = 30_000;
 
 /// The lanes of one node that its engine has released.
 #[derive(Default)]
-pub(super) struct Store(Mutex<(BTreeMap<LaneId, Box<Lane>>, LaneSet)>);
+pub(super) struct Store(Mutex<Stored>);
+
+#[derive(Default)]
+struct Stored {
+    lanes: BTreeMap<LaneId, Box<Lane>>,
+    needing_node: LaneSet,
+    inboxes: BTreeMap<LaneId, Vec<Parcel>>,
+    /// The lanes that a thread should serve.
+    wanted: LaneSet,
+    /// The lanes for which an [`Event::LaneTurn`] is scheduled.
+    scheduled: LaneSet,
+    /// Whether a thread has served a lane since the last input. Only a mutant reads this.
+    was_served: bool,
+}
+
+impl Store {
+    fn lock(&self) -> MutexGuard<'_, Stored> {
+        self.0.lock().expect("no panic")
+    }
+
+    pub(super) fn take_served(&self) -> bool {
+        std::mem::take(&mut self.lock().was_served)
+    }
+}
 
 impl LaneStore for Store {
     fn take(&self, id: LaneId) -> Box<Lane> {
-        self.0.lock().expect("no panic").0.remove(&id).expect("the store has the lane")
+        self.lock().lanes.remove(&id).expect("the store has the lane")
     }
 
     fn put(&self, id: LaneId, lane: Box<Lane>) {
-        let (lanes, needing_node) = &mut *self.0.lock().expect("no panic");
+        let Stored { lanes, needing_node, wanted, .. } = &mut *self.lock();
         *needing_node = if lane.needs_node() { needing_node.with(id) } else { needing_node.without(id) };
+        if lane.is_flush_promised() {
+            *wanted = wanted.with(id);
+        }
         lanes.insert(id, lane);
     }
 
     fn needing_node(&self) -> LaneSet {
-        self.0.lock().expect("no panic").1
+        self.lock().needing_node
+    }
+
+    fn post(&self, id: LaneId, parcel: Parcel) {
+        let Stored { inboxes, wanted, .. } = &mut *self.lock();
+        inboxes.entry(id).or_default().push(parcel);
+        *wanted = wanted.with(id);
+    }
+
+    fn take_inbox(&self, id: LaneId) -> Vec<Parcel> {
+        self.lock().inboxes.remove(&id).unwrap_or_default()
     }
 }
 
@@ -53,6 +94,9 @@ pub fn submit_in_lane(
     engine.release_lanes();
     let mut lane = store.take(id);
     let submitted = lane.submit(engine.view().machine_time(now), request_id, op, out);
+    if engine.config().inbox_records_min.is_some() {
+        lane.promise_flush();
+    }
     store.put(id, lane);
     submitted
 }
@@ -66,6 +110,46 @@ impl SimNode {
 }
 
 impl Cluster {
+    /// Schedules a turn for each lane of a node that has new parcels, or that a client has promised to flush.
+    pub(super) fn schedule_lanes(&mut self, node: NodeId) {
+        let Some(store) = self.nodes.get(&node).and_then(|sim| sim.store.clone()) else { return };
+        let Stored { wanted, scheduled, .. } = &mut *store.lock();
+        for id in LaneSet(std::mem::take(wanted).0 & !scheduled.0) {
+            *scheduled = scheduled.with(id);
+            let wait_us: u64 = self.lane_turn_us.unwrap_or_else(|| self.draw_turn_us());
+            self.after(wait_us, Event::LaneTurn(node, id));
+        }
+    }
+
+    fn draw_turn_us(&mut self) -> u64 {
+        let us_max: u64 = if self.random.per_million(30_000) { SLOW_TURN_US } else { TURN_US };
+        self.random.below(us_max)
+    }
+
+    /// Serves a lane as a thread of a server does, without the engine.
+    pub(super) fn serve_lane(&mut self, node: NodeId, id: LaneId) {
+        let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up && !sim.left) else { return };
+        let Some(store) = sim.store.clone() else { return };
+        sim.engine.release_lanes();
+        let mut stored = store.lock();
+        (stored.scheduled, stored.was_served) = (stored.scheduled.without(id), true);
+        let Some(mut lane) = stored.lanes.remove(&id) else { return };
+        drop(stored);
+        let mut replies = VecDeque::new();
+        lane.serve(store.take_inbox(id));
+        lane.take_replies(&mut replies);
+        store.put(id, lane);
+        let replies = replies.into_iter().map(|(request_id, reply)| Output::Complete(request_id, reply));
+        if sim.disk.is_some() && replies.len() > 0 {
+            // A connection writes the journal before it sends a reply.
+            self.outputs.extend(replies);
+            return self.input(node, |_, _| {});
+        }
+        replies.for_each(|reply| self.act(node, reply));
+        let wait_us: u64 = self.random.below(TURN_US);
+        self.after(wait_us, Event::Flush(node));
+    }
+
     /// Takes the jobs that a node's engine has created, and schedules their ends.
     pub(super) fn schedule_jobs(&mut self, node: NodeId) {
         while let Some(sim) = self.nodes.get_mut(&node)

@@ -16,6 +16,7 @@ mod expiring_field;
 mod expiry;
 mod flow_control;
 mod forwarding;
+mod inboxes;
 mod join;
 mod lanes;
 mod large_clusters;

@@ -121,6 +121,8 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub script: ScriptState,
     /// The reason why the host has aborted the script.
     pub abort: Option<CommandError>,
+    /// See [`Host::was_quick`].
+    pub was_quick: bool,
 }
 
 impl Host for ScriptHost<'_, '_> {
@@ -135,6 +137,10 @@ impl Host for ScriptHost<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    fn was_quick(&self) -> bool {
+        self.was_quick
     }
 
     fn may_call(&self, args: &[&[u8]]) -> Result<bool, String> {
@@ -154,6 +160,7 @@ impl ScriptHost<'_, '_> {
             CommandError::Arity(_) => reply_error("Wrong number of args calling Redis command from script"),
             _ => reply_error("Unknown Redis command called from script"),
         })?;
+        self.was_quick = spec.flags.has(Flags::FAST) && !spec.may_be_long(args);
         let not_allowed = || reply_error("This Redis command is not allowed from script");
         // Ringdove's own commands return versions and fencing tokens, which are not final in a trial.
         if spec.flags.has_any(Flags::NOSCRIPT | Flags::FENCED)

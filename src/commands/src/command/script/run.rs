@@ -347,7 +347,8 @@ impl ScriptRun {
         keys: &mut Keyspace<'_>,
         interpret: impl FnOnce(&mut ScriptHost<'_, '_>) -> Step,
     ) -> Result<(), CommandError> {
-        let mut host = ScriptHost { keys, operation: &mut self.operation, script, abort: None };
+        let mut host =
+            ScriptHost { keys, operation: &mut self.operation, script, abort: None, was_quick: false };
         match (interpret(&mut host), host.abort) {
             (Step::Aborted(Abort::Refused { script }), Some(CommandError::Text(error)))
                 if error.starts_with("CROSSSLOT ") =>

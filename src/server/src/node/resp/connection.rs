@@ -38,6 +38,8 @@ const STALLS_MAX: u32 = 60;
 const DEADLOCK_STALLS: u32 = 3;
 /// Maximum time that output is held back to be batched with later replies. Timer resolution may add a millisecond.
 const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
+/// The same while the connection has commands to run. That time includes the turns of the other connections.
+const RUNNABLE_HELD_MAX: Duration = Duration::from_millis(100);
 /// After an error that ends a connection, the node discards the client's input until none has arrived for this long.
 const DRAIN_IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum total time for which the node discards that input.
@@ -126,7 +128,7 @@ impl RespThread {
             if client.sink.is_killed() {
                 client.connection.borrow_mut().release_output();
             } else if client.connection.borrow().output_may_wait()
-                && held_since.get_or_insert_with(Instant::now).elapsed() < OUTPUT_HELD_MAX
+                && held_since.get_or_insert_with(Instant::now).elapsed() < RUNNABLE_HELD_MAX
             {
                 self.yield_and_resume(client).await;
                 continue;

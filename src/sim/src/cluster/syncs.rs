@@ -1,0 +1,48 @@
+//! The part of the simulated driver that syncs the journals.
+
+use super::{Cluster, Event};
+use ringdove_core::ids::NodeId;
+use ringdove_engine::node::Output;
+
+/// The maximum durations of a normal sync and of a slow sync.
+const SYNC_US: u64 = 10_000;
+const SLOW_SYNC_US: u64 = 500_000;
+
+impl Cluster {
+    pub(super) fn tick_disk(&mut self, node: NodeId) {
+        let Cluster { nodes, disks, now_us, sync_us: Some(sync_us), .. } = self else { return };
+        let Some(sim) = nodes.get_mut(&node) else { return };
+        if let Some(disk) = sim.disk.and_then(|machine| disks.get_mut(&machine)) {
+            let now = sim.engine.clocks(sim.clock.read(*now_us));
+            disk.tick(&mut sim.engine, now, *sync_us);
+            if disk.has_failed {
+                self.cut_power(node);
+            }
+        }
+    }
+
+    /// Starts an asynchronous sync of a node's journal up to position `end`.
+    pub(super) fn sync_later(&mut self, node: NodeId, end: usize) {
+        let takes_us =
+            if self.random.per_million(10_000) && self.has_slow_syncs { SLOW_SYNC_US } else { SYNC_US };
+        let takes_us = self.random.below(takes_us);
+        self.after(takes_us, Event::Synced(node, end));
+    }
+
+    /// Completes a sync of a node's journal up to position `end`, and releases the outputs that waited for the sync.
+    pub(super) fn synced(&mut self, node: NodeId, end: usize) {
+        let Some(sim) = self.nodes.get_mut(&node) else { return };
+        let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) else { return };
+        disk.sync(&mut sim.engine, end);
+        if disk.has_failed {
+            return self.cut_power(node);
+        }
+        let released = sim.held.partition_point(|&(until, _)| until <= end);
+        let released: Vec<Output> = sim.held.drain(..released).flat_map(|(_, outputs)| outputs).collect();
+        let next = sim.held.back().map(|_| disk.end());
+        released.into_iter().for_each(|output| self.act(node, output));
+        if let Some(end) = next {
+            self.sync_later(node, end);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Tests of the order in which the inboxes of lanes are handled. Most of them pass the frames by hand, so that no tick
+//! empties an inbox.
+
+use crate::disks::node_spec;
+use bytes::Bytes;
+use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_core::time::Now;
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::controller::Order;
+use ringdove_engine::interface::Engine;
+use ringdove_engine::lane::LaneId;
+use ringdove_engine::message::{self, Ack, Message};
+use ringdove_engine::node::Output;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, op_of, submit, submit_in_lane, whole};
+
+const PARTITIONS: u16 = 64;
+const LANES: usize = 4;
+
+struct Stage {
+    cluster: Cluster,
+    primary: NodeId,
+    follower: NodeId,
+    /// Keys in two lanes, whose partitions have this primary and this follower.
+    keys: [String; 2],
+    elapsed_us: u64,
+}
+
+fn partition_of(key: &str) -> PartitionId {
+    Slot::of(key.as_bytes()).partition(PARTITIONS)
+}
+
+fn lane_of(key: &str) -> LaneId {
+    LaneId((partition_of(key).index() % LANES) as u8)
+}
+
+impl Stage {
+    fn new(mutation: Mutation) -> Stage {
+        let settings =
+            ClusterSettings { partitions: PARTITIONS, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let (inbox_records_min, short_steps_max) = (Some(0), 1_000_000);
+        let config = EngineConfig {
+            lanes: LANES,
+            inbox_records_min,
+            short_steps_max,
+            mutation,
+            ..EngineConfig::default()
+        };
+        let mut cluster = Cluster::new(1, NetworkConfig::default(), config, settings);
+        (cluster.sync_us, cluster.shares_lanes, cluster.lane_turn_us) = (Some(SECOND_US), true, Some(1));
+        (0..3).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.run(3 * SECOND_US);
+        let (table, leader) = (cluster.agreed().unwrap(), cluster.latest_log().unwrap().leader.unwrap());
+        let owners = |key: &String| {
+            let held = &table.partitions[partition_of(key).index()];
+            (held.primary, *held.isr.iter().find(|&&node| node != held.primary).unwrap())
+        };
+        let keys = || (0..).map(|number| format!("k{number}"));
+        let first = keys().find(|key| owners(key).1 != leader).unwrap();
+        let second =
+            keys().find(|key| owners(key) == owners(&first) && lane_of(key) != lane_of(&first)).unwrap();
+        let (primary, follower) = owners(&first);
+        Stage { cluster, primary, follower, keys: [first, second], elapsed_us: 0 }
+    }
+
+    /// Gives an engine an input, and returns the frames that the next flush sends to the other node of the pair.
+    fn input(&mut self, node: NodeId, input: impl FnOnce(&mut Engine, Now)) -> Vec<Bytes> {
+        self.elapsed_us += 1_000;
+        let now = self.cluster.engine(node).cluster_now(self.cluster.now_at(node)).plus_us(self.elapsed_us);
+        let (pair, engine) =
+            ([self.primary, self.follower], &mut self.cluster.nodes.get_mut(&node).unwrap().engine);
+        input(engine, now);
+        engine.flush(now);
+        let frames = std::iter::from_fn(|| engine.poll()).filter_map(|output| match output {
+            Output::Send(to, _, frame) if pair.contains(&to) => Some(frame),
+            _ => None,
+        });
+        let frames = frames.collect();
+        engine.release_lanes();
+        frames
+    }
+
+    /// Passes frames to the follower, and returns its acknowledgements of batches.
+    fn receive(&mut self, from: NodeId, frames: &[Bytes]) -> Vec<Ack> {
+        acks(self.input(self.follower, |engine, now| {
+            frames.iter().for_each(|frame| engine.frame(now, from, frame))
+        }))
+    }
+
+    fn write(&mut self, key: usize) -> Vec<Ack> {
+        let key = self.keys[key].clone();
+        let frames = self.input(self.primary, |engine, now| {
+            let args: &[&[u8]] = &[b"SET", key.as_bytes(), b"v"];
+            engine.submit(
+                now,
+                RequestId { sink: 1, number: now.mono_us },
+                &op_of(engine, args, None),
+                &mut Vec::new(),
+            );
+        });
+        self.receive(self.primary, &frames)
+    }
+
+    /// Serves the follower's lane of a key, and returns the acknowledgements that follow.
+    fn serve(&mut self, key: usize) -> Vec<Ack> {
+        let id = lane_of(&self.keys[key]);
+        acks(self.input(self.follower, |engine, _| serve(engine, id)))
+    }
+
+    fn seal(&mut self) -> Vec<Ack> {
+        let (view, partition) = (self.cluster.engine(self.follower), partition_of(&self.keys[0]));
+        let partitions = vec![(partition, view.table().partitions[partition.index()].epoch.next())];
+        let (mut frame, leader) = (Vec::new(), view.peers().leader.unwrap());
+        message::begin(view.table().incarnation, &mut frame);
+        let order = Order::Seal { deposed: self.primary, partitions };
+        message::append(&Message::Order { term: view.peers().term, order }, &mut frame);
+        self.receive(leader, &[frame.into()])
+    }
+
+    fn applied(&self) -> u64 {
+        self.cluster.engine(self.follower).stats().records_applied
+    }
+}
+
+fn serve(engine: &mut Engine, id: LaneId) {
+    let store = engine.view().partitions().store().unwrap().clone();
+    engine.release_lanes();
+    let mut lane = store.take(id);
+    lane.serve(store.take_inbox(id));
+    store.put(id, lane);
+}
+
+fn acks(frames: Vec<Bytes>) -> Vec<Ack> {
+    let mut acks = Vec::new();
+    for frame in &frames {
+        let mut rest = message::open(frame).unwrap().1;
+        while !rest.is_empty() {
+            match message::next(&mut rest).unwrap() {
+                Message::Ack(ack) if ack.number != 0 => acks.push(ack),
+                _ => {}
+            }
+        }
+    }
+    acks
+}
+
+/// Checks that a rule holds, and that the check notices the mutant which breaks the rule.
+fn check(mutant: Mutant, holds: impl Fn(Stage) -> bool) {
+    assert!(holds(Stage::new(Mutation::default())));
+    assert!(!holds(Stage::new(Mutation::of(mutant))));
+}
+
+#[test]
+fn a_batch_is_acknowledged_only_after_its_lane_has_applied_it() {
+    check(Mutant::AcknowledgeQueued, |mut stage| {
+        stage.write(0).is_empty() && stage.applied() == 0 && stage.serve(0).len() == 1 && stage.applied() == 1
+    });
+}
+
+#[test]
+fn batches_are_acknowledged_in_the_order_of_their_arrival() {
+    check(Mutant::AcknowledgeOutOfOrder, |mut stage| {
+        let acks = [stage.write(0), stage.write(1), stage.serve(1), stage.serve(0)].concat();
+        acks.len() == 2 && acks[0].number < acks[1].number
+    });
+}
+
+#[test]
+fn a_digest_does_not_overtake_the_records_before_it() {
+    check(Mutant::OvertakeInbox, |mut stage| {
+        stage.write(0);
+        let (id, before) =
+            (partition_of(&stage.keys[0]), stage.cluster.engine(stage.follower).stats().digests_equal);
+        let frames = stage.input(stage.primary, |engine, _| {
+            let (partition, lane) = engine.partition_mut(id);
+            partition.send_digest(lane);
+        });
+        stage.receive(stage.primary, &frames);
+        stage.cluster.engine(stage.follower).stats().digests_equal > before
+    });
+}
+
+#[test]
+fn no_record_is_applied_after_a_seal() {
+    check(Mutant::CheckWhenQueued, |mut stage| {
+        stage.write(0);
+        stage.seal();
+        let sealed = stage.applied();
+        stage.serve(0);
+        let acks = [stage.write(0), stage.serve(0)].concat();
+        stage.applied() == sealed && acks.len() == 1 && !acks[0].refused.is_empty()
+    });
+}
+
+#[test]
+fn a_batch_that_is_acknowledged_after_a_seal_gets_no_lease() {
+    check(Mutant::LeaseWhenQueued, |mut stage| {
+        let acks = [stage.write(1), stage.seal(), stage.serve(1)].concat();
+        acks.len() == 1 && !acks[0].granted
+    });
+}
+
+#[test]
+fn the_engine_applies_the_records_itself_if_no_thread_serves_their_lane() {
+    check(Mutant::UnboundedInbox, |mut stage| (0..100).flat_map(|_| stage.write(0)).count() > 80);
+}
+
+#[test]
+fn the_journal_has_the_records_before_their_acknowledgement_leaves() {
+    check(Mutant::AcknowledgeUnwritten, |Stage { mut cluster, primary, follower, keys, .. }| {
+        assert_eq!(submit(&mut cluster, primary, 1, &[b"SET", keys[0].as_bytes(), b"v"]), None);
+        while cluster.engine(follower).stats().records_applied == 0
+            || cluster.engine(follower).peers().unapplied_batches(primary) > 0
+        {
+            cluster.step(u64::MAX);
+        }
+        cluster.engine(follower).unwritten_bytes() == 0
+    });
+}
+
+#[test]
+fn a_promised_flush_is_left_to_its_thread_until_the_next_tick() {
+    let mut stage = Stage::new(Mutation::default());
+    let (key, primary) = (stage.keys[0].clone(), stage.primary);
+    let write = |engine: &mut Engine, now: Now| {
+        let args: &[&[u8]] = &[b"SET", key.as_bytes(), b"promised"];
+        let op = op_of(engine, args, None);
+        submit_in_lane(engine, now, RequestId { sink: 1, number: now.mono_us }, &op, &mut Vec::new())
+            .unwrap();
+    };
+    let has_record =
+        |frames: Vec<Bytes>| frames.iter().any(|frame| frame.windows(8).any(|it| it == b"promised"));
+    assert!(!has_record(stage.input(primary, write)));
+    assert!(has_record(stage.input(primary, |engine, _| serve(engine, lane_of(&key)))));
+    assert!(!has_record(stage.input(primary, write)));
+    assert!(has_record(stage.input(primary, |engine, now| engine.tick(now))));
+}
+
+/// The record is short, so only its lane can tell that it converts a long string to pages.
+#[test]
+fn long_work_in_a_parcel_runs_in_a_job() {
+    let Stage { mut cluster, primary, follower, keys, .. } = Stage::new(Mutation::default());
+    let key = keys[0].as_bytes();
+    assert_eq!(call(&mut cluster, primary, 1, &[b"SET", key, &vec![b'x'; 1 << 20]]), b"+OK\r\n");
+    let (jobs, began_us) = (cluster.engine(follower).stats().jobs, cluster.now().mono_us);
+    assert_eq!(call(&mut cluster, primary, 2, &[b"SETRANGE", key, b"5", b"y"]), b":1048576\r\n");
+    assert_eq!(cluster.engine(follower).stats().jobs, jobs + 1);
+    assert!(cluster.now().mono_us < began_us + SECOND_US / 5);
+}
