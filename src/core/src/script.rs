@@ -19,12 +19,11 @@ impl ScriptHash {
     /// Parses 40 hexadecimal digits, in upper or lower case.
     pub fn parse(text: &[u8]) -> Option<ScriptHash> {
         let text: &[u8; 40] = text.try_into().ok()?;
-        let digit = |byte: u8| char::from(byte).to_digit(16);
-        let mut bytes = [0; 20];
-        for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
-        }
-        Some(ScriptHash(bytes))
+        // The digits are random, so a branch on each of them would often be mispredicted.
+        let digit = |byte: u8| (byte & 0xf) + 9 * (byte >> 6);
+        let is_valid: bool = text.iter().fold(true, |is_valid, byte| is_valid & byte.is_ascii_hexdigit());
+        is_valid
+            .then(|| ScriptHash(std::array::from_fn(|at| digit(text[2 * at]) << 4 | digit(text[2 * at + 1]))))
     }
 }
 

@@ -71,7 +71,7 @@ use journal_state::JournalState;
 use outages::Outages;
 use parcels::Parcels;
 pub use restart::{Findings, ReadJournal, Replay, Resumed, Unusable};
-use ringdove_commands::op::{Op, Submitted, append_error};
+use ringdove_commands::op::{Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
@@ -82,7 +82,7 @@ use seals::PendingSeals;
 use sharing::Sharing;
 pub use sharing::Summary;
 pub use sink::EngineSink;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tables::Installation;
 use timers::TickSchedule;
@@ -443,7 +443,7 @@ impl Engine {
             engine.sync_views();
             let Engine { node, lanes, peer_views, .. } = engine;
             lanes.each_active(|_, lane| {
-                if !lane.is_flush_promised() {
+                if lane.state.needs_engine_flush() {
                     peer_views.teach(&node.view, &mut lane.state);
                     lane.flush();
                 }
@@ -457,6 +457,12 @@ impl Engine {
             self.journal().report_progress();
         }
         self.node.peers.flush(now.mono_us);
+    }
+
+    /// Moves the replies for local clients to `empty`. They are the outputs that [`Engine::poll`] would return first.
+    #[inline]
+    pub fn take_replies(&mut self, empty: &mut VecDeque<(RequestId, ReplyBytes)>) {
+        self.node.queues.take_replies(empty);
     }
 
     /// The next action for the driver.

@@ -3,9 +3,9 @@
 
 use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::{Arc, LazyLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The boot-time clock continues while the machine sleeps, so that leases also expire while the machine is suspended.
@@ -78,9 +78,14 @@ impl Clock {
     }
 }
 
+/// The environment variable that stops the stopwatch of scripts, so that no script pauses under a profiler. Only builds with
+/// the feature `testing` read it.
+pub const STOPPED_STOPWATCH: &str = "STOPPED_STOPWATCH";
+
 impl Stopwatch for Clock {
     fn now_us(&self) -> u64 {
-        boot_us()
+        static IS_STOPPED: LazyLock<bool> = LazyLock::new(|| std::env::var_os(STOPPED_STOPWATCH).is_some());
+        if cfg!(feature = "testing") && *IS_STOPPED { 0 } else { boot_us() }
     }
 }
 

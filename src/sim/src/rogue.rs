@@ -98,7 +98,7 @@ impl Rogue {
             .collect();
         let Some(to) = random.pick(&receivers) else { return Ok(()) };
         // Give the node an empty input first, because it may only now notice a clock step and drop its leases.
-        cluster.input(to, |_, _| ());
+        cluster.empty_inboxes(to);
         if cluster.engine(to).partitions().has_busy() {
             // That input has started a job.
             return Ok(());
@@ -107,6 +107,7 @@ impl Rogue {
         let (before, known) = (refusals(cluster.engine(to)), NodeState::of(cluster.engine(to), rogue));
         let frame = bytes::Bytes::from(frame);
         cluster.input(to, |engine, now| engine.frame(now, rogue, &frame));
+        cluster.empty_inboxes(to);
         if refusals(cluster.engine(to)) == before {
             let said = message::open(&frame).map(|(_, mut rest)| message::next(&mut rest));
             return Err(format!("{to} took wrong message {kind} of {rogue}: {said:?}"));

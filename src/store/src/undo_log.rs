@@ -60,7 +60,7 @@ impl Keyspace<'_> {
             inverses: Inverses::default(),
             out_bytes: 0,
             saved_bytes: 0,
-            log: RecordLog::new(),
+            log: RecordLog::for_transaction(),
             copies: Copies::default(),
             pages: DeferredPages::default(),
             events: Vec::new(),

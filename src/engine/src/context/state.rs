@@ -273,6 +273,14 @@ impl LaneState {
         self.stats.snapshot_bytes_sent += sent as u64;
     }
 
+    /// Whether the engine's flush includes this lane. A thread's promise does not cover notifications, which must leave with
+    /// the replies to their writes.
+    #[inline]
+    pub(crate) fn needs_engine_flush(&self) -> bool {
+        !self.is_flush_promised
+            || self.notifications.as_ref().is_some_and(|notifications| notifications.is_due)
+    }
+
     /// Whether anything should be sent soon.
     pub fn wants_flush(&self) -> bool {
         (!self.dirty.is_empty() && !self.is_flush_promised)

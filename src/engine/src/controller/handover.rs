@@ -103,7 +103,7 @@ impl Handovers {
                 if open && let Some(to) = successor(table, goal, partition, stopping) {
                     let status = table.members.get(&assignment.primary).map(|member| member.status);
                     let stays = !stopping.contains(&assignment.primary) && status == Some(MemberStatus::Up);
-                    if !(stays && probations.holds(now, to)) {
+                    if !(stays && probations.delays(now, table, assignment, to)) {
                         wanted.push((stays, partition, assignment.epoch, to));
                     }
                 }

@@ -391,12 +391,9 @@ impl LeaderState {
         let awaits_return =
             self.awaited_until_us(now, config, observed).is_some_and(|until_us| now.mono_us < until_us);
         let may_move = |table: &Table, held: &Assignment, to: NodeId| {
-            let is_leaving =
-                |node: NodeId| table.members.get(&node).is_some_and(|it| it.status == MemberStatus::Leaving);
             // The probation of a member that this entry marks as up has not begun yet.
             let has_returned: bool = self.table.members.contains_key(&to) && !self.table.is_live(to);
-            let is_stable: bool = !has_returned && !self.probations.holds(now, to);
-            (is_stable || held.ack_set().any(is_leaving)) && self.copying.take(now, table)
+            !has_returned && !self.probations.delays(now, table, held, to) && self.copying.take(now, table)
         };
         attach(
             config,

@@ -6,6 +6,7 @@
 //! **Invariant:** a member that is never up for as long as its probation causes no moves for balance.
 
 use ringdove_core::ids::NodeId;
+use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeMap;
 
@@ -45,9 +46,12 @@ impl Probations {
         self.0.insert(node, Returns { earlier, last_us: now.mono_us });
     }
 
-    /// Whether `node` is on probation.
-    pub(super) fn holds(&self, now: Now, node: NodeId) -> bool {
+    /// Whether a move for balance to `node` has to wait. A partition that a member is leaving never waits.
+    pub(super) fn delays(&self, now: Now, table: &Table, partition: &Assignment, node: NodeId) -> bool {
+        let is_leaving =
+            |node: NodeId| table.members.get(&node).is_some_and(|it| it.status == MemberStatus::Leaving);
         self.0.get(&node).is_some_and(|returns| now.mono_us < returns.probation_until_us(node))
+            && !partition.ack_set().any(is_leaving)
     }
 
     /// The times at which the probations end.

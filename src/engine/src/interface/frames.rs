@@ -164,8 +164,9 @@ impl Engine {
             }
             Message::Records(records) => {
                 batch.iter_mut().for_each(|batch| batch.has_records = true);
-                self.note_unpacked(&records);
-                if let Err(refusal) = self.take_records(from, frame, &records) {
+                let taken = self.take_records(from, frame, &records);
+                self.note_unpacked(&records, taken);
+                if let Err(refusal) = taken {
                     batch.iter_mut().for_each(|batch| batch.refuse(records.partition, refusal));
                 }
             }

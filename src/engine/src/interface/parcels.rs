@@ -6,7 +6,7 @@
 
 use super::Engine;
 use crate::lane::{Content, LaneId, LaneSet, Parcel, RecordsAt};
-use crate::message::Records;
+use crate::message::{AppendError, Records};
 use crate::peers::{Mark, Received, Ticket};
 use bytes::Bytes;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -71,15 +71,18 @@ impl Engine {
         true
     }
 
-    /// Notes that the engine handles these records itself.
+    /// Notes that the engine has handled these records itself, with the result `taken`.
     #[inline]
-    pub(super) fn note_unpacked(&mut self, message: &Records<'_>) {
+    pub(super) fn note_unpacked(&mut self, message: &Records<'_>, taken: Result<(), AppendError>) {
         if message.goes_on
             && self.inbox_records_min().is_some()
             && self.lanes.lane_id(message.partition).is_some()
         {
             self.parcels.long.insert(message.partition);
-        } else if !self.parcels.long.is_empty() && message.count > 0 {
+        } else if !self.parcels.long.is_empty()
+            && message.count > 0
+            && matches!(taken, Ok(()) | Err(AppendError::Busy { is_applying: true }))
+        {
             self.parcels.long.remove(&message.partition);
         }
     }

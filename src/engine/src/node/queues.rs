@@ -137,6 +137,12 @@ impl WorkQueues {
         }
     }
 
+    /// Moves the replies for local clients to `empty`.
+    #[inline]
+    pub(crate) fn take_replies(&mut self, empty: &mut VecDeque<(RequestId, ReplyBytes)>) {
+        std::mem::swap(&mut self.completions, empty);
+    }
+
     /// Returns the next output for the driver to carry out.
     pub(crate) fn poll(&mut self, peers: &mut Peers) -> Option<Output> {
         if let Some((request_id, reply)) = self.completions.pop_front() {

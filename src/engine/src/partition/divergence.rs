@@ -51,7 +51,7 @@ impl Replica {
     fn divergence_point(&self, acked: Sequence) -> DivergencePoint {
         let first = self.tail.from(acked.next()).and_then(|mut groups| groups.next());
         let first =
-            first.and_then(|group| record::effects(&group.records).next()).map(|effect| effect.version());
+            first.and_then(|group| record::effects(group.records).next()).map(|effect| effect.version());
         let version = first.map_or(self.hlc.last(), |first| Version(first.0.saturating_sub(1)));
         DivergencePoint { sequence: acked, version }
     }

@@ -106,7 +106,7 @@ impl Partition {
             let applied =
                 replica.apply(&mut lane.memory.arena, lane.view.now, message.count, message.records);
             applied.inspect_err(|_| lane.stats.refused.malformed += 1)?;
-            replica.tail.push(Group { records: kept(message.records, frame), ..Group::of(message) });
+            replica.tail.push_or_share(&Group::of(message), || kept(message.records, frame));
             lane.journal_records(message);
             lane.stats.records_applied += u64::from(message.count);
         }
@@ -136,13 +136,16 @@ impl Partition {
             lane.stats.refused.oversize += 1;
             return Err(AppendError::Unknown);
         }
-        self.partial_group.push(Group { records: kept(message.records, frame), ..Group::of(message) });
+        self.partial_group.push(Group::of(message).with(kept(message.records, frame)));
         if message.goes_on {
             return Ok(());
         }
         for group in self.partial_group.take() {
-            let frame = group.records.clone();
-            self.take_whole(lane, &frame, &group.message(self.id, self.epoch, message.commit))?;
+            self.take_whole(
+                lane,
+                &group.records,
+                &group.with(&group.records[..]).message(self.id, self.epoch, message.commit),
+            )?;
         }
         Ok(())
     }

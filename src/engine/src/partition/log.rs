@@ -9,6 +9,12 @@ use ringdove_core::ids::{Epoch, PartitionId, Sequence};
 use ringdove_store::record::RecordLog;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
+use std::ops::Range;
+
+/// A group of up to this many bytes is short.
+const SHORT_BYTES_MAX: usize = 2 << 10;
+/// The capacity that a tail keeps for short groups, however few it has.
+const RETAINED_BYTES_MAX: usize = 4 * SHORT_BYTES_MAX;
 
 /// Limits for splitting the log into groups.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +34,7 @@ pub struct GroupLimits {
 /// The [joined](RecordLog::join_last) records of one operation stay in one group, as does a write with its exactly-once
 /// reply. The exception is an operation that is too large for one group. Its groups are marked to
 /// [continue](Group::goes_on) in the next group, if all receivers support that.
-pub fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
+fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
     let rest = Bytes::from(log.take_bytes());
     let boundaries = log.boundaries();
     let mut splitter = GroupSplitter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
@@ -88,18 +94,34 @@ impl GroupSplitter {
 }
 
 /// The records that are not known to be committed, in groups as they were sent.
+///
+/// Most groups hold one short record. Such groups are copied into one reused buffer, so that they need no allocation, and
+/// keep no frame in memory.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Tail {
     bytes: usize,
-    groups: VecDeque<Group>,
+    groups: VecDeque<Group<Kept>>,
     /// The number of groups that end in the middle of an operation.
     spanned: usize,
+    /// The records of the short groups, after `dead_bytes` of dropped ones.
+    copies: Vec<u8>,
+    dead_bytes: usize,
+    /// The bytes that have been removed from the front of `copies`.
+    removed_bytes: usize,
+}
+
+/// Where a tail keeps the records of a group.
+#[derive(Debug)]
+enum Kept {
+    /// In [`Tail::copies`], as if nothing had been removed from that buffer.
+    Copied(Range<usize>),
+    Shared(Bytes),
 }
 
 /// Consecutive records that are sent in one message.
 #[derive(Clone, Debug)]
-pub struct Group {
+pub struct Group<R = Bytes> {
     /// The sequence of the first record.
     pub first: Sequence,
     /// The number of records.
@@ -108,46 +130,100 @@ pub struct Group {
     /// have both.
     pub goes_on: bool,
     /// The records.
-    pub records: Bytes,
+    pub records: R,
 }
 
-impl Group {
-    /// The group that a message describes, without its records.
-    pub fn of(message: &Records<'_>) -> Group {
-        let Records { first, count, goes_on, .. } = *message;
-        Group { first, count, goes_on, records: Bytes::new() }
-    }
-
+impl<R> Group<R> {
     /// The sequence of the last record.
     pub fn last(&self) -> Sequence {
         Sequence(self.first.0 + u64::from(self.count) - 1)
     }
 
+    /// The same group, with its records in another place.
+    #[inline]
+    pub fn with<S>(&self, records: S) -> Group<S> {
+        Group { first: self.first, count: self.count, goes_on: self.goes_on, records }
+    }
+}
+
+impl<'a> Group<&'a [u8]> {
+    /// The group that a message carries.
+    pub fn of(message: &Records<'a>) -> Group<&'a [u8]> {
+        let Records { first, count, goes_on, records, .. } = *message;
+        Group { first, count, goes_on, records }
+    }
+
     /// The message that carries the group.
-    pub(super) fn message(&self, partition: PartitionId, epoch: Epoch, commit: Sequence) -> Records<'_> {
-        let Group { first, count, goes_on, records } = self;
-        Records { partition, epoch, first: *first, count: *count, goes_on: *goes_on, commit, records }
+    pub(super) fn message(&self, partition: PartitionId, epoch: Epoch, commit: Sequence) -> Records<'a> {
+        let Group { first, count, goes_on, records } = *self;
+        Records { partition, epoch, first, count, goes_on, commit, records }
     }
 }
 
 impl Tail {
     /// Appends the next group.
     pub fn push(&mut self, group: Group) {
+        self.push_or_share(&group.with(&group.records[..]), || group.records.clone());
+    }
+
+    /// Appends the next group. A short group is copied, and `share` supplies the records of any other.
+    #[inline]
+    pub fn push_or_share(&mut self, group: &Group<&[u8]>, share: impl FnOnce() -> Bytes) {
         debug_assert!(self.groups.back().is_none_or(|last| last.last().next() == group.first));
         self.bytes += group.records.len();
         self.spanned += usize::from(group.goes_on);
-        self.groups.push_back(group);
+        let kept: Kept = if group.records.len() <= SHORT_BYTES_MAX {
+            let start: usize = self.removed_bytes + self.copies.len();
+            self.copies.extend_from_slice(group.records);
+            Kept::Copied(start..start + group.records.len())
+        } else {
+            Kept::Shared(share())
+        };
+        self.groups.push_back(group.with(kept));
+    }
+
+    /// Appends the records of `log` in groups within the `limits`, and leaves the log empty.
+    #[inline]
+    pub fn push_log(&mut self, log: &mut RecordLog, first: Sequence, limits: GroupLimits) {
+        let (count, records) = (log.count(), log.records());
+        if !(1..limits.count).contains(&count)
+            || records.len() >= SHORT_BYTES_MAX.min(limits.bytes).min(limits.together_bytes)
+        {
+            return take_groups(log, first, limits).into_iter().for_each(|group| self.push(group));
+        }
+        // The log keeps its buffer.
+        self.push_or_share(&Group { first, count: count as u32, goes_on: false, records }, Bytes::new);
+        log.clear();
     }
 
     /// Drops the committed groups.
+    #[inline]
     pub fn trim(&mut self, commit: Sequence) {
-        while let Some(group) = self.groups.front()
-            && group.last() <= commit
-        {
-            self.bytes -= group.records.len();
+        while let Some(group) = self.groups.pop_front_if(|group| group.last() <= commit) {
             self.spanned -= usize::from(group.goes_on);
-            self.groups.pop_front();
+            match group.records {
+                Kept::Copied(range) => {
+                    (self.bytes, self.dead_bytes) = (self.bytes - range.len(), self.dead_bytes + range.len())
+                }
+                Kept::Shared(records) => self.bytes -= records.len(),
+            }
         }
+        // No more bytes are moved than have been dropped.
+        if self.dead_bytes > 0 && 2 * self.dead_bytes >= self.copies.len() {
+            self.copies.drain(..self.dead_bytes);
+            self.removed_bytes += std::mem::take(&mut self.dead_bytes);
+            self.copies.shrink_to(RETAINED_BYTES_MAX.max(4 * self.copies.len()));
+        }
+    }
+
+    #[inline]
+    fn borrow<'a>(&'a self, group: &'a Group<Kept>) -> Group<&'a [u8]> {
+        group.with(match &group.records {
+            Kept::Copied(range) => {
+                &self.copies[range.start - self.removed_bytes..range.end - self.removed_bytes]
+            }
+            Kept::Shared(records) => &records[..],
+        })
     }
 
     /// Joins into one operation the group that contains `first`, all later groups, and the next group to be appended.
@@ -161,13 +237,16 @@ impl Tail {
 
     /// The groups from sequence `first` on; `None` if that record is no longer held, or does not start a group.
     #[inline]
-    pub fn from(&self, first: Sequence) -> Option<impl Iterator<Item = &Group>> {
+    pub fn from(&self, first: Sequence) -> Option<impl Iterator<Item = Group<&[u8]>>> {
         // Most flushes have added one group.
         let index: usize = match self.groups.back() {
             Some(last) if last.first == first => self.groups.len() - 1,
             _ => self.groups.partition_point(|group| group.first < first),
         };
-        self.groups.get(index).is_some_and(|group| group.first == first).then(|| self.groups.range(index..))
+        self.groups
+            .get(index)
+            .is_some_and(|group| group.first == first)
+            .then(|| self.groups.range(index..).map(|group| self.borrow(group)))
     }
 
     /// The highest sequence, at most `reached`, that is not in the middle of an operation.
@@ -199,8 +278,8 @@ impl Tail {
     }
 
     /// All groups.
-    pub fn groups(&self) -> impl Iterator<Item = &Group> {
-        self.groups.iter()
+    pub fn groups(&self) -> impl Iterator<Item = Group<&[u8]>> {
+        self.groups.iter().map(|group| self.borrow(group))
     }
 
     /// Whether everything is committed.
@@ -239,6 +318,23 @@ mod tests {
         }
         let limits = GroupLimits { count: 2, ..LIMITS };
         assert_eq!(counts(&take_groups(&mut log, Sequence(1), limits)), [3, 2]);
+    }
+
+    #[test]
+    fn a_tail_returns_its_groups_and_keeps_little_memory() {
+        let (mut tail, mut model) = (Tail::default(), VecDeque::new());
+        for number in 1..2_000u64 {
+            let records = Bytes::from(vec![number as u8; [1, 90, 2_048, 2_049, 700][number as usize % 5]]);
+            tail.push(Group { first: Sequence(number), count: 1, goes_on: false, records: records.clone() });
+            model.push_back(records);
+            let kept = (number * number % 97).min(2_000 - number);
+            tail.trim(Sequence(number.saturating_sub(kept)));
+            model.drain(..model.len().saturating_sub(kept as usize));
+            assert!(tail.groups().map(|group| group.records).eq(model.iter().map(|records| &records[..])));
+            assert_eq!(tail.bytes(), model.iter().map(Bytes::len).sum::<usize>());
+        }
+        tail.trim(Sequence::MAX);
+        assert!(tail.copies.is_empty() && tail.copies.capacity() <= RETAINED_BYTES_MAX);
     }
 
     /// Regression: RENAME's new key arrived without the delete of the old one if a group was full between them.

@@ -42,7 +42,8 @@ impl Wake {
         })
     }
 
-    fn take(&self) -> bool {
+    /// Consumes a notification without waiting, and returns whether there was one.
+    pub fn take(&self) -> bool {
         self.is_due.load(Relaxed) && self.is_due.swap(false, AcqRel)
     }
 }

@@ -137,7 +137,7 @@ impl Journal {
 
     /// Whether [`Journal::catch_up`] has work that should not wait for the next tick.
     pub fn is_behind(&self) -> bool {
-        self.is_stalled || self.pacing.round.is_some()
+        self.is_stalled() || self.pacing.round.is_some()
     }
 
     /// Measures the disk space available to the journal. While the syncer allocates or frees space, the result is only

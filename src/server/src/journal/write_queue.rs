@@ -2,7 +2,7 @@
 //!
 //! The holder of the node lock only reserves space for frames, and queues them. It computes their checksums and writes them
 //! after it has released that lock. Whatever depends on a frame, such as a reply, a sync or the removal of a segment, first calls
-//! [`WriteQueue::write_all`].
+//! [`WriteQueue::write_all`]. With `--sync always`, every frame is synced, and is therefore written under the node lock.
 
 use super::disk;
 use super::segment_file::SegmentFile;

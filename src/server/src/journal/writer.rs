@@ -152,16 +152,12 @@ impl Journal {
         &self.directory
     }
 
-    /// Queues the engine's changes since the last call. If replies must wait for a sync, returns the position that the
-    /// sync has to reach.
+    /// Queues the engine's changes since the last call.
     #[inline]
-    pub fn write(&mut self, engine: &mut Engine, now: Now) -> Option<Position> {
-        let has_written =
-            engine.journal().unwritten().is_some() || self.is_stalled || self.appender.queue().is_blocked();
-        if has_written {
+    pub fn write(&mut self, engine: &mut Engine, now: Now) {
+        if engine.journal().unwritten().is_some() || self.is_stalled() {
             self.append(engine, now);
         }
-        self.required_sync(has_written)
     }
 
     /// The position that must be synced before a reply is sent, or `None` if the reply needn't wait. `is_write` is true
@@ -169,10 +165,7 @@ impl Journal {
     pub fn required_sync(&self, is_write: bool) -> Option<Position> {
         let progress = self.appender.progress().borrow();
         let is_behind = || progress.synced < self.end();
-        let is_halted = self.is_stalled
-            || self.appender.queue().is_blocked()
-            || self.failure.is_some()
-            || progress.failure.is_some();
+        let is_halted = self.is_stalled() || self.failure.is_some() || progress.failure.is_some();
         let waits = match self.policy {
             SyncPolicy::Always => is_halted || is_behind(),
             _ if is_halted => is_write,
@@ -290,9 +283,9 @@ impl Journal {
         self.policy != SyncPolicy::Never
     }
 
-    /// Whether the engine has items for which there is no space on the disk at present.
+    /// Whether there are items or queued frames for which the disk has no space at present.
     pub fn is_stalled(&self) -> bool {
-        self.is_stalled
+        self.is_stalled || self.appender.queue().is_blocked()
     }
 
     /// Frees the disk space that is reserved for the next segment. The next tick reserves it again, as far as it is left.

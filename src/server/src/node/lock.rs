@@ -3,8 +3,8 @@
 //! **Invariant:** the node lock is only released by dropping a [`NodeGuard`]. The guard publishes what the engine has
 //! changed, returns the lanes, and wakes the tasks for which the engine now has work.
 //!
-//! A thread takes the node lock before the lock of a lane, and never waits for either while it is in a lane. All other
-//! locks of the driver are held briefly, and their holders wait for neither of these two.
+//! A thread takes the node lock before the lock of a lane, and never waits for either while it is in a lane. The holders
+//! of the driver's other locks wait for neither of these two. The longest of them is held for one write to the journal.
 
 use super::{NodeCore, jobs};
 use crate::handoff::Flagged;

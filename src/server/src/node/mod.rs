@@ -76,9 +76,10 @@ use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, EngineView, Summary};
+use std::task::Poll;
 
 use ringdove_engine::node::Output;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -92,6 +93,10 @@ use tokio::sync::{mpsc, watch};
 pub trait ReplySink: Send + Sync {
     /// Delivers the reply to this sink's operation with the id `number`.
     fn complete(&self, number: u64, reply: ReplyBytes);
+    /// Delivers all these replies, as [`ReplySink::complete`] does.
+    fn complete_all(&self, replies: &mut dyn Iterator<Item = (u64, ReplyBytes)>) {
+        replies.for_each(|(number, reply)| self.complete(number, reply));
+    }
     /// Delivers a message that this sink subscribes to.
     fn deliver(&self, message: Arc<Delivery>);
     /// Signals that messages for this sink may have been lost. The default does nothing, because the Redis protocol
@@ -104,6 +109,8 @@ pub trait ReplySink: Send + Sync {
 /// How long the node keeps dialling a removed member's address, in case a new node starts there.
 const REDIAL_REMOVED_FOR: Duration = Duration::from_secs(3_600);
 
+static NOROUND: std::sync::LazyLock<bool> =
+    std::sync::LazyLock::new(|| std::env::var_os("NOROUND").is_some());
 /// The flusher keeps memory for this many outputs.
 const OUTPUTS_RETAINED_MAX: usize = 4_096;
 
@@ -127,7 +134,7 @@ struct Shared {
     scripts: Wake,
     /// Notified when an input has brought the next tick forward.
     tick: Wake,
-    sinks: Padded<Mutex<HashMap<u64, Arc<dyn ReplySink>>>>,
+    sinks: Padded<Mutex<BTreeMap<u64, Arc<dyn ReplySink>>>>,
     next_sink: AtomicU64,
     log_orders: mpsc::UnboundedSender<LogOrder>,
     queries: mpsc::UnboundedSender<Arc<Query>>,
@@ -307,12 +314,39 @@ impl NodeCore {
 
     /// Flushes the engine whenever there was input.
     pub async fn run_flusher(self, mesh: Mesh) {
-        let mut outputs = Vec::new();
+        let (mut replies, mut outputs) = (VecDeque::new(), Vec::new());
         loop {
             self.0.flush.0.notified().await;
-            self.flush(&mesh, &mut outputs).await;
+            if !*NOROUND {
+                self.await_end_of_round().await;
+            }
+            self.flush(&mesh, &mut replies, &mut outputs).await;
+            replies.shrink_to(OUTPUTS_RETAINED_MAX);
             outputs.shrink_to(OUTPUTS_RETAINED_MAX);
         }
+    }
+
+    /// Lets the other ready tasks of this thread run until they have no more input for the engine, so that their output shares
+    /// packets. Unlike `yield_now`, this makes no system call.
+    async fn await_end_of_round(&self) {
+        /// A packet passes through this many further tasks before its frame reaches the engine.
+        const QUIET_PASSES: u32 = 2;
+        const ROUND_US_MAX: u64 = 200;
+        let (mut quiet_passes, mut until_us): (u32, Option<u64>) = (0, None);
+        std::future::poll_fn(|context| {
+            let is_overdue: bool = self.0.flush.0.take() && {
+                let now_us: u64 = self.mono_us();
+                quiet_passes = 0;
+                now_us >= *until_us.get_or_insert(now_us + ROUND_US_MAX)
+            };
+            if is_overdue || quiet_passes == QUIET_PASSES {
+                return Poll::Ready(());
+            }
+            quiet_passes += 1;
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
     }
 
     /// Sends snapshot chunks, alternating with client requests.
@@ -375,48 +409,51 @@ impl NodeCore {
 
     /// Flushes the engine and carries out its outputs, such as sending messages and delivering replies. With `--sync
     /// always`, the changes that the outputs reveal are synced to disk first.
-    async fn flush(&self, mesh: &Mesh, outputs: &mut Vec<Output>) {
+    async fn flush(
+        &self,
+        mesh: &Mesh,
+        replies: &mut VecDeque<(RequestId, ReplyBytes)>,
+        outputs: &mut Vec<Output>,
+    ) {
         let required_sync = {
             let mut guard = self.lock(Purpose::Upkeep);
             guard.locked.engine.flush(guard.now);
             guard.write_journal();
+            guard.locked.engine.take_replies(replies);
             outputs.extend(std::iter::from_fn(|| guard.locked.engine.poll()));
             outputs.append(&mut guard.locked.deferred);
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(true))
         };
-        if let Some(required_sync) = self.finish_writes(required_sync)
+        if let Some(required_sync) = self.finish_writes(required_sync, true)
             && self.wait_synced_if_required(required_sync).await.is_err()
         {
             // Gossip reveals nothing about the data, so it may be sent even if the journal has failed.
             outputs.retain(|output| matches!(output, Output::Datagram(..)));
+            replies.clear();
         }
-        let mut last_sink = None;
-        for output in outputs.drain(..) {
-            self.act(output, mesh, &mut last_sink);
-        }
+        self.deliver_replies(replies);
+        outputs.drain(..).for_each(|output| self.act(output, mesh));
     }
 
-    /// Hands replies to their sinks, and leaves `replies` empty.
+    /// Hands replies to their sinks, each sink's in one call and in their order. Leaves `replies` empty.
     fn deliver_replies(&self, replies: &mut VecDeque<(RequestId, ReplyBytes)>) {
-        if replies.is_empty() {
-            return;
-        }
-        let sinks = self.0.sinks.0.lock();
-        for (request_id, reply) in replies.drain(..) {
-            if let Some(sink) = sinks.get(&request_id.sink) {
-                sink.complete(request_id.number, reply);
+        replies.make_contiguous().sort_by_key(|(request_id, _)| request_id.sink);
+        while let Some(&(RequestId { sink: number, .. }, _)) = replies.front() {
+            let own =
+                std::iter::from_fn(|| replies.pop_front_if(|(request_id, _)| request_id.sink == number));
+            let mut own = own.map(|(request_id, reply)| (request_id.number, reply));
+            match self.sink(number) {
+                Some(sink) => sink.complete_all(&mut own),
+                None => own.for_each(drop),
             }
         }
     }
 
-    /// Carries out an output. `last_sink` remembers the receiver of the last reply, which often gets the next one too.
-    fn act(&self, output: Output, mesh: &Mesh, last_sink: &mut Option<(u64, Arc<dyn ReplySink>)>) {
+    /// Carries out an output.
+    fn act(&self, output: Output, mesh: &Mesh) {
         match output {
             Output::Complete(request_id, reply) => {
-                if last_sink.as_ref().is_none_or(|(number, _)| *number != request_id.sink) {
-                    *last_sink = self.sink(request_id.sink).map(|sink| (request_id.sink, sink));
-                }
-                if let Some((_, sink)) = last_sink {
+                if let Some(sink) = self.sink(request_id.sink) {
                     sink.complete(request_id.number, reply);
                 }
             }

@@ -390,16 +390,17 @@ impl NodeCore {
             }
             guard.locked.journal.as_ref().and_then(|journal| journal.required_sync(has_changed))
         };
-        match self.finish_writes(required_sync) {
+        match self.finish_writes(required_sync, has_changed) {
             Some(required_sync) => self.wait_synced_if_required(required_sync).await,
             None => Ok(()),
         }
     }
 
-    /// Writes the frames that are queued. Returns `required_sync`, or the journal's end if those frames cannot be written now.
+    /// Writes the frames that are queued, and returns the position that must be synced before output is sent. That is
+    /// `required_sync`, unless the frames cannot be written now. As on any full disk, only writes wait for space.
     #[inline]
-    pub(super) fn finish_writes(&self, required_sync: Option<Position>) -> Option<Position> {
-        match self.0.unwritten.write_all() {
+    pub(super) fn finish_writes(&self, required_sync: Option<Position>, is_write: bool) -> Option<Position> {
+        match self.0.unwritten.write_all() || !is_write {
             true => required_sync,
             false => self.with_journal(|journal| Some(journal.end())),
         }
@@ -417,7 +418,9 @@ impl NodeCore {
             {
                 return wait_synced;
             }
-            if self.with_journal(|journal| journal.required_sync(true)).is_none() {
+            if self.with_journal(|journal| journal.required_sync(true)).is_none()
+                && self.0.unwritten.write_all()
+            {
                 return Ok(());
             }
         }
@@ -429,19 +432,21 @@ impl NodeCore {
     /// Fails if the journal can no longer be written. Replies that depend on the position must not be sent in that
     /// case.
     pub async fn wait_synced(&self, required_sync: Position) -> Result<(), JournalFailed> {
-        self.check_journal()?;
-        let progress = self.with_journal(|journal| {
-            let progress = journal.progress();
-            journal.sync();
-            Some(progress)
-        });
-        let Some(mut progress) = progress else { return Ok(()) };
-        self.check_journal()?;
-        let reached = progress
-            .wait_for(|progress| progress.failure.is_some() || progress.synced >= required_sync)
-            .await;
-        drop(reached);
-        self.check_journal()
+        loop {
+            // The sync is only asked for once the queued frames are written, so it may have to be asked for again.
+            let progress = self.with_journal(|journal| {
+                let progress = journal.progress();
+                journal.sync();
+                Some(progress)
+            });
+            self.check_journal()?;
+            let Some(mut progress) = progress else { return Ok(()) };
+            let reached =
+                progress.wait_for(|progress| progress.failure.is_some() || progress.synced >= required_sync);
+            if tokio::time::timeout(RECHECK_PERIOD, reached).await.is_ok() {
+                return self.check_journal();
+            }
+        }
     }
 
     /// Writes and syncs everything. Nothing is executed after this.

@@ -22,10 +22,10 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    pub(super) fn push(&self, number: u64, reply: ReplyBytes) {
+    pub(super) fn extend(&self, replies: impl IntoIterator<Item = (u64, ReplyBytes)>) {
         let mut waiting = self.waiting.lock();
-        waiting.push_back((number, reply));
-        self.has_some.store(true, Relaxed);
+        waiting.extend(replies);
+        self.has_some.store(!waiting.is_empty(), Relaxed);
     }
 
     #[inline]
@@ -91,7 +91,12 @@ impl ReplyQueue {
 
 impl ReplySink for ReplyQueue {
     fn complete(&self, number: u64, reply: ReplyBytes) {
-        self.replies.push(number, reply);
+        self.replies.extend([(number, reply)]);
+        self.wake.notify();
+    }
+
+    fn complete_all(&self, replies: &mut dyn Iterator<Item = (u64, ReplyBytes)>) {
+        self.replies.extend(replies);
         self.wake.notify();
     }
 

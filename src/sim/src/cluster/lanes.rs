@@ -12,7 +12,7 @@ use ringdove_engine::node::Output;
 use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The usual duration of a job, and that of a slow job.
 const JOB_US: u64 = 3_000;
@@ -124,6 +124,15 @@ impl Cluster {
     fn draw_turn_us(&mut self) -> u64 {
         let us_max: u64 = if self.random.per_million(30_000) { SLOW_TURN_US } else { TURN_US };
         self.random.below(us_max)
+    }
+
+    /// Serves the lanes of a node that have parcels, and gives the engine an empty input.
+    pub(crate) fn empty_inboxes(&mut self, node: NodeId) {
+        let store: Option<Arc<Store>> = self.nodes.get(&node).and_then(|sim| sim.store.clone());
+        let lanes: Vec<LaneId> =
+            store.map_or(Vec::new(), |store| store.lock().inboxes.keys().copied().collect());
+        lanes.into_iter().for_each(|id| self.serve_lane(node, id));
+        self.input(node, |_, _| {});
     }
 
     /// Serves a lane as a thread of a server does, without the engine.

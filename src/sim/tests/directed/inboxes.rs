@@ -213,13 +213,15 @@ fn the_engine_applies_the_records_itself_if_no_thread_serves_their_lane() {
 #[test]
 fn the_journal_has_the_records_before_their_acknowledgement_leaves() {
     check(Mutant::AcknowledgeUnwritten, |Stage { mut cluster, primary, follower, keys, .. }| {
-        assert_eq!(submit(&mut cluster, primary, 1, &[b"SET", keys[0].as_bytes(), b"v"]), None);
-        while cluster.engine(follower).stats().records_applied == 0
-            || cluster.engine(follower).peers().unapplied_batches(primary) > 0
-        {
-            cluster.step(u64::MAX);
-        }
-        cluster.engine(follower).unwritten_bytes() == 0
+        (0..10).all(|number| {
+            assert_eq!(submit(&mut cluster, primary, number, &[b"SET", keys[0].as_bytes(), b"v"]), None);
+            while cluster.engine(follower).stats().records_applied == number
+                || cluster.engine(follower).peers().unapplied_batches(primary) > 0
+            {
+                cluster.step(u64::MAX);
+            }
+            cluster.engine(follower).unwritten_bytes() == 0
+        })
     });
 }
 

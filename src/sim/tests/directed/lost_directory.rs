@@ -282,21 +282,30 @@ fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
 fn an_accepted_loss_uses_the_records_of_learners() {
     for seed in 0..SEEDS {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 3]);
+        let is_followed_by = |machine: &usize| {
+            let table = stage.cluster.agreed().expect("a table");
+            table
+                .partitions
+                .iter()
+                .any(|held| held.primary == stage.nodes[0] && held.holds(stage.nodes[*machine]))
+        };
+        let follower: usize = [1, 2].into_iter().find(is_followed_by).expect("a follower");
+        let learner: NodeId = stage.nodes[3 - follower];
         stage.run_in_vain(0, &["SET in-flight# 1"]);
         stage.kill([0]);
         stage.cluster.run(12 * SECOND_US);
-        write(&mut stage.cluster, stage.nodes[1], 1);
-        stage.destroy(1);
-        stage.start([0, 1]);
+        write(&mut stage.cluster, stage.nodes[follower], 1);
+        stage.destroy(follower);
+        stage.start([0, follower]);
         stage.cluster.run(45 * SECOND_US);
         assert!(!stage.offline().is_empty());
         assert!(
             stage
                 .cluster
-                .input(stage.nodes[2], |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok())
+                .input(learner, |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok())
         );
         stage.settle();
-        audit(&mut stage.cluster, stage.nodes[2], 1);
+        audit(&mut stage.cluster, learner, 1);
     }
 }
 

@@ -36,6 +36,15 @@ impl RecordLog {
         RecordLog::default()
     }
 
+    /// An empty log with room for the records of a typical transaction.
+    pub(crate) fn for_transaction() -> RecordLog {
+        RecordLog {
+            bytes: Vec::with_capacity(1_024),
+            boundaries: SmallVec::with_capacity(32),
+            ..RecordLog::default()
+        }
+    }
+
     /// Creates an empty log for a primary without followers. It counts effects without encoding them.
     pub fn counting() -> RecordLog {
         RecordLog { counts_only: true, ..RecordLog::default() }

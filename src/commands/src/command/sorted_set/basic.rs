@@ -19,9 +19,10 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::timeout::Timeout;
 use ringdove_store::EntryKind::SortedSet;
 use ringdove_store::elements::Element;
+use ringdove_store::elements::packed::name_hash;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::sorted_set::Score;
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 pub(super) const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
@@ -194,23 +195,31 @@ fn add(e: &mut Execution<'_, '_>, options: &AddOptions, rest: &[&[u8]]) -> Resul
 pub(in crate::command) fn add_members(
     e: &mut Execution<'_, '_>,
     options: &AddOptions,
-    members: Vec<(&[u8], f64)>,
+    mut members: Vec<(&[u8], f64)>,
 ) -> Result<(), CommandError> {
     let AddOptions { ch, incr, .. } = *options;
-    let (key, mut written) = (e.key(1), BTreeMap::<&[u8], f64>::new());
+    let key = e.key(1);
     let (mut added, mut updated, mut last) = (0, 0, None);
     let set = collection_at(e.keys, key, SortedSet)?;
-    for (name, given) in members {
-        let stored = || set.and_then(|set| set.get(name)).map(|member| Score::of_member(&member).number());
-        let old = written.get(name).copied().or_else(stored);
-        last = options.score(old, given)?;
-        if let Some(new) = last
-            && old != Some(new)
-        {
-            added += usize::from(old.is_none());
-            updated += usize::from(old.is_some());
-            written.insert(name, new);
+    if let Some(elements) = set.and_then(|set| set.large()).filter(|_| members.len() > 1) {
+        elements.prefetch_for(members.len());
+    }
+    // The scores of one member become neighbours, and keep their order.
+    members.sort_by_cached_key(|&(name, _)| (name_hash(name), name));
+    let mut written: SmallVec<[(&[u8], f64); 4]> = SmallVec::with_capacity(members.len());
+    for scores in members.chunk_by(|first, second| first.0 == second.0) {
+        let name: &[u8] = scores[0].0;
+        let (mut old, mut has_changed) =
+            (set.and_then(|set| set.get(name)).map(|member| Score::of_member(&member).number()), false);
+        for &(_, given) in scores {
+            last = options.score(old, given)?;
+            if last.is_some() && last != old {
+                added += usize::from(old.is_none());
+                updated += usize::from(old.is_some());
+                (old, has_changed) = (last, true);
+            }
         }
+        written.extend(old.filter(|_| has_changed).map(|score| (name, score)));
     }
     let mut changes = Changes::default();
     for (name, score) in written {

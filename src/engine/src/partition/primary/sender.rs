@@ -9,10 +9,10 @@
 use super::{Context, Follower, Primary};
 use crate::context::LaneState;
 use crate::message::Message;
-use crate::partition::log::{Group, GroupLimits, take_groups};
+use crate::partition::log::{Group, GroupLimits};
 use crate::partition::{Partition, Replica, Role};
 use crate::peers::Mark;
-use bytes::Bytes;
+
 use ringdove_core::ids::{Level, NodeId, Sequence};
 
 /// Number of records after which a group ends.
@@ -45,7 +45,7 @@ impl Primary {
             spans: lane.view.table.level >= Level::SPANNING_RECORDS,
         };
         let first: Sequence = self.sent_last(replica).next();
-        take_groups(&mut self.log, first, limits).into_iter().for_each(|group| replica.tail.push(group));
+        replica.tail.push_log(&mut self.log, first, limits);
         for follower in self.followers.iter_mut().filter(|follower| follower.is_attached()) {
             follower.send_tail(cx);
         }
@@ -69,7 +69,7 @@ impl Primary {
         let &mut Context { ref mut lane, ref replica, id: partition, epoch, .. } = cx;
         let (follower, fence) = (&self.followers[index], self.fence_round);
         let last = self.sent_last(replica);
-        let empty = Group { first: last.next(), count: 0, goes_on: false, records: Bytes::new() };
+        let empty = Group { first: last.next(), count: 0, goes_on: false, records: &[][..] };
         // Before the learner has attached, its ack confirms only the epoch.
         let attempt = if follower.is_attached() { follower.attempt } else { 0 };
         let mark = Mark { partition, epoch, sequence: last, attempt, fence, round: follower.round };

@@ -30,7 +30,7 @@ impl Shared {
     pub(super) fn uncommitted(replica: &Replica) -> Option<Shared> {
         let mut shared: Option<Shared> = None;
         for group in replica.tail.groups().filter(|group| group.last() > replica.commit) {
-            for effect in record::effects(&group.records) {
+            for effect in record::effects(group.records) {
                 if let Effect::Share { map, key, .. } = effect {
                     let shared = shared.get_or_insert(Shared { from: group.first, keys: BTreeSet::new() });
                     shared.keys.insert((map, key.into()));

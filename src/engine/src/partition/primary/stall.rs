@@ -45,7 +45,7 @@ impl Primary {
     pub(super) fn mark_pending(&mut self, replica: &Replica) -> Sequence {
         let mut written: Sequence = replica.commit;
         for group in replica.tail.groups() {
-            for (sequence, effect) in (group.first.0..).map(Sequence).zip(record::effects(&group.records)) {
+            for (sequence, effect) in (group.first.0..).map(Sequence).zip(record::effects(group.records)) {
                 let key = effect.key_ref();
                 let is_internal: bool = matches!(effect, Effect::Remember(_))
                     || key.as_ref().is_some_and(|key| key.map == MapId::TRANSACTIONS);

@@ -63,7 +63,12 @@ impl RespSink {
 
 impl ReplySink for RespSink {
     fn complete(&self, number: u64, reply: ReplyBytes) {
-        self.replies.push(number, reply);
+        self.replies.extend([(number, reply)]);
+        self.wake.notify();
+    }
+
+    fn complete_all(&self, replies: &mut dyn Iterator<Item = (u64, ReplyBytes)>) {
+        self.replies.extend(replies);
         self.wake.notify();
     }
 

@@ -35,7 +35,10 @@ impl Stage {
     }
 
     pub(super) fn is_locked(&self) -> bool {
-        self.cluster.engine(self.b.primary).partitions()[self.b.partition.index()].lock_figures().is_some()
+        // The partition may have moved, because a pause of other nodes leads to a new balance.
+        let primary: NodeId =
+            self.cluster.engine(self.b.primary).table().partitions[self.b.partition.index()].primary;
+        self.cluster.engine(primary).partitions()[self.b.partition.index()].lock_figures().is_some()
     }
 }
 

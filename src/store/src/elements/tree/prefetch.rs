@@ -83,6 +83,16 @@ impl Elements {
         }
     }
 
+    /// Prefetches the whole collection, if changes of `count` scattered elements would touch most of its leaves anyway.
+    pub fn prefetch_for(&self, count: usize) {
+        let trees = || std::iter::once(self).chain(self.ranking.as_deref());
+        if trees().all(|tree| matches!(&tree.groups[..], [only] if only.leaves.len() <= 2 * count)) {
+            let leaves = || trees().map(|tree| &tree.groups[0].leaves[..]);
+            leaves().for_each(|leaves| (0..leaves.len()).for_each(|at| prefetch_index(leaves, at)));
+            leaves().flatten().for_each(Leaf::prefetch);
+        }
+    }
+
     /// Makes the next lookup try this leaf first.
     #[inline]
     pub fn expect(&self, Hint(group_at, at): Hint) {
