@@ -1,5 +1,8 @@
 //! Instructions of the hot paths, counted by valgrind: a change that makes them longer is noticed here,
-//! however busy the machine is. `benches/` measures times.
+//! however busy the machine is. `benches/` measures times. This file counts the engine and the front end, and
+//! `program.rs` counts a whole node. A count may only be raised with a reason in the commit message.
+
+mod program;
 
 use ringdove_sim::lone_node::{Node, append, connect};
 use ringdove_testkit::tools;
@@ -122,7 +125,11 @@ fn hot_paths_are_no_longer_than_noted() {
         return tools::missing("the counts are those of the profile of tests");
     }
     let Some(valgrind) = tools::find(&["valgrind"]) else { return };
-    let counts = NOTED.map(|(workload, noted)| (workload, noted, count(&valgrind, workload)));
+    compare(NOTED.map(|(workload, noted)| (workload, noted, count(&valgrind, workload))));
+}
+
+/// Compares the counted instructions of each workload with the noted ones.
+fn compare(counts: [(&str, f64, f64); 4]) {
     for (workload, noted, counted) in counts {
         println!("{workload}: {counted:.0} instructions a command, {noted:.0} noted");
     }

@@ -42,8 +42,7 @@ impl Wake {
         })
     }
 
-    /// Consumes a notification without waiting, and returns whether there was one.
-    pub fn take(&self) -> bool {
+    fn take(&self) -> bool {
         self.is_due.load(Relaxed) && self.is_due.swap(false, AcqRel)
     }
 }

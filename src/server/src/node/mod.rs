@@ -76,7 +76,6 @@ use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, EngineView, Summary};
-use std::task::Poll;
 
 use ringdove_engine::node::Output;
 use std::collections::{BTreeMap, VecDeque};
@@ -109,8 +108,6 @@ pub trait ReplySink: Send + Sync {
 /// How long the node keeps dialling a removed member's address, in case a new node starts there.
 const REDIAL_REMOVED_FOR: Duration = Duration::from_secs(3_600);
 
-static NOROUND: std::sync::LazyLock<bool> =
-    std::sync::LazyLock::new(|| std::env::var_os("NOROUND").is_some());
 /// The flusher keeps memory for this many outputs.
 const OUTPUTS_RETAINED_MAX: usize = 4_096;
 
@@ -317,36 +314,11 @@ impl NodeCore {
         let (mut replies, mut outputs) = (VecDeque::new(), Vec::new());
         loop {
             self.0.flush.0.notified().await;
-            if !*NOROUND {
-                self.await_end_of_round().await;
-            }
+
             self.flush(&mesh, &mut replies, &mut outputs).await;
             replies.shrink_to(OUTPUTS_RETAINED_MAX);
             outputs.shrink_to(OUTPUTS_RETAINED_MAX);
         }
-    }
-
-    /// Lets the other ready tasks of this thread run until they have no more input for the engine, so that their output shares
-    /// packets. Unlike `yield_now`, this makes no system call.
-    async fn await_end_of_round(&self) {
-        /// A packet passes through this many further tasks before its frame reaches the engine.
-        const QUIET_PASSES: u32 = 2;
-        const ROUND_US_MAX: u64 = 200;
-        let (mut quiet_passes, mut until_us): (u32, Option<u64>) = (0, None);
-        std::future::poll_fn(|context| {
-            let is_overdue: bool = self.0.flush.0.take() && {
-                let now_us: u64 = self.mono_us();
-                quiet_passes = 0;
-                now_us >= *until_us.get_or_insert(now_us + ROUND_US_MAX)
-            };
-            if is_overdue || quiet_passes == QUIET_PASSES {
-                return Poll::Ready(());
-            }
-            quiet_passes += 1;
-            context.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await;
     }
 
     /// Sends snapshot chunks, alternating with client requests.
