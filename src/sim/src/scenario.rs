@@ -307,8 +307,9 @@ impl Run {
         let healed_us = self.cluster.now().mono_us;
         self.drive(CALM_US)?;
         self.workload.stop();
-        // Full nodes may have no room for missing replicas, or none in the right zone.
-        self.cluster.add_memory(4);
+        // Full nodes may have no room for missing replicas, or none in the right zone. The smallest node may be alone in its
+        // zone, and then needs room for everything that nodes of four times its size hold.
+        self.cluster.add_memory(16);
         self.settle(healed_us)?;
         if self.excused_partitions().is_empty() {
             self.await_transactions()?;

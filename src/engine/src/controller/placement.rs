@@ -7,8 +7,8 @@
 //!    death moves only the dead node's replicas.
 //! 4. All pairs of nodes have about the same number of partitions in common, so that a dead node's load is spread
 //!    evenly over the others.
-//! 5. With two replicas, the partitions that two nodes have in common replicate in one direction where possible, so that
-//!    their records share batches. Only primaries change for this rule.
+//! 5. When a cluster with two replicas gets its third node, each primary gets a single follower, so that its records share
+//!    batches. Only primaries change for this rule.
 //! 6. New replicas go where a hash ring prefers them (Karger et al., "Consistent Hashing and Random Trees", 1997), so
 //!    that a new cluster gets the same placement on whichever node it is computed.
 
@@ -69,7 +69,10 @@ pub fn desired(
     layout.level();
     layout.appoint(previous);
     let mut owners: Vec<Vec<NodeId>> = layout.owners();
-    if replicas == 2 {
+    // In larger clusters, and after a death, aligning would add too many handovers.
+    let is_third_new =
+        || nodes.iter().any(|member| previous.iter().all(|owners| !owners.contains(&member.node)));
+    if (replicas, nodes.len()) == (2, 3) && is_third_new() {
         direction::align(&mut owners);
     }
     owners
@@ -103,6 +106,8 @@ struct Layout<'a> {
     sets: Vec<Vec<Node>>,
     /// The partitions of each node.
     held: Vec<BTreeSet<usize>>,
+    /// For each node, the partitions of which it has a surplus replica. Giving it such a partition needs no copy.
+    surplus: Vec<Vec<usize>>,
     /// Partitions in common, for each pair of nodes; empty beyond [`PAIRED_NODES_MAX`].
     pairs: Vec<u16>,
     /// The number of replicas that each node should hold.
@@ -138,6 +143,7 @@ impl<'a> Layout<'a> {
             zone,
             sets: vec![Vec::with_capacity(replicas); partitions],
             held: vec![BTreeSet::new(); nodes.len()],
+            surplus: vec![Vec::new(); nodes.len()],
             pairs: vec![0; paired],
             quota: vec![0; nodes.len()],
             primary: vec![None; partitions],
@@ -222,6 +228,7 @@ impl<'a> Layout<'a> {
                 let fullest = self.sets[partition].iter().copied().max_by_key(|&node| self.fullness(node));
                 let Some(node) = fullest else { break };
                 self.remove(partition, node);
+                self.surplus[node].push(partition);
             }
         }
     }
@@ -347,6 +354,15 @@ impl<'a> Layout<'a> {
         let mut below_quota: Vec<Node> =
             (0..self.nodes.len()).filter(|&other| self.has_capacity(other)).collect();
         below_quota.sort_by_key(|&other| self.fullness(other));
+        let without_copy = below_quota.iter().find_map(|&to| {
+            let is_movable = |partition: &&usize| {
+                self.held[node].contains(partition) && self.fits(**partition, to, Some(node))
+            };
+            self.surplus[to].iter().find(is_movable).map(|&partition| (partition, to))
+        });
+        if without_copy.is_some() {
+            return without_copy;
+        }
         below_quota.into_iter().find_map(|to| {
             let around = self.held[node].range(start..).chain(self.held[node].range(..start));
             around

@@ -282,14 +282,15 @@ fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
 fn an_accepted_loss_uses_the_records_of_learners() {
     for seed in 0..SEEDS {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 3]);
-        let is_followed_by = |machine: &usize| {
+        let followed_by = |machine: &usize| {
             let table = stage.cluster.agreed().expect("a table");
             table
                 .partitions
                 .iter()
-                .any(|held| held.primary == stage.nodes[0] && held.holds(stage.nodes[*machine]))
+                .filter(|held| held.primary == stage.nodes[0] && held.holds(stage.nodes[*machine]))
+                .count()
         };
-        let follower: usize = [1, 2].into_iter().find(is_followed_by).expect("a follower");
+        let follower: usize = [1, 2].into_iter().max_by_key(followed_by).expect("a follower");
         let learner: NodeId = stage.nodes[3 - follower];
         stage.run_in_vain(0, &["SET in-flight# 1"]);
         stage.kill([0]);

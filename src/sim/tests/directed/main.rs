@@ -47,6 +47,7 @@ mod script_jobs;
 mod sharing;
 mod slow_links;
 mod split;
+mod stale_acks;
 mod stand_in;
 mod stop;
 mod stream;

@@ -1,0 +1,36 @@
+//! A follower may have dropped the records that it acknowledged before its replica was built again.
+
+use ringdove_core::ids::{PartitionId, Sequence};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::peers::Mark;
+use ringdove_sim::testing::{formed_with, reply, submit};
+
+/// Whether a write is answered after nothing but an acknowledgement from an earlier attempt to build the follower's replica.
+fn is_answered(mutation: Mutation) -> bool {
+    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, _) = formed_with(1, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3);
+    let held = cluster.agreed().unwrap().partitions[0].clone();
+    let follower = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
+    assert_eq!(submit(&mut cluster, held.primary, 1, &[b"SET", b"k", b"v"]), None);
+    cluster.input(held.primary, |engine, _| {
+        let (partition, lane) = engine.partition_mut(PartitionId(0));
+        let mark = Mark {
+            partition: partition.id,
+            epoch: held.epoch,
+            sequence: Sequence(1),
+            attempt: 1,
+            fence: 0,
+            round: 0,
+        };
+        partition.acked(lane, follower, mark);
+    });
+    reply(&mut cluster, 1).is_some()
+}
+
+#[test]
+fn an_acknowledgement_of_an_earlier_attempt_commits_nothing() {
+    assert!(!is_answered(Mutation::default()));
+    assert!(is_answered(Mutation::of(Mutant::CountStaleAcks)));
+}
