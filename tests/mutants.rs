@@ -15,15 +15,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 11] = [
-    (Mutant::RepeatOvertaken, 224),
-    (Mutant::ForgetDecisionEarly, 8),
-    (Mutant::CountStaleAcks, 1_215),
-    (Mutant::RaiseUnasked, 108),
-    (Mutant::PromoteLowest, 26),
+const KNOWN_SEEDS: [(Mutant, u64); 12] = [
+    (Mutant::RepeatOvertaken, 32),
+    (Mutant::ForgetDecisionEarly, 11),
+    (Mutant::CountStaleAcks, 206),
+    (Mutant::RaiseUnasked, 153),
+    (Mutant::PromoteLowest, 19),
+    (Mutant::CountMembersForVoters, 65),
     (Mutant::RelyOnLeavers, 8),
     (Mutant::ScriptOnOldTable, 11),
-    (Mutant::ReplyUnsynced, 64),
+    (Mutant::ReplyUnsynced, 244),
     (Mutant::KeepEmptyCluster, 21),
     (Mutant::GiveWayWithData, 13),
     (Mutant::StandInForgets, 248),
