@@ -72,8 +72,8 @@ pub fn desired(
     // In larger clusters, and after a death, aligning would add too many handovers.
     let is_third_new =
         || nodes.iter().any(|member| previous.iter().all(|owners| !owners.contains(&member.node)));
-    if (replicas, nodes.len()) == (2, 3) && is_third_new() {
-        direction::align(&mut owners);
+    if let (2, [a, b, c]) = (replicas, &nodes[..]) && is_third_new() {
+        direction::align(&mut owners, [a.node, b.node, c.node]);
     }
     owners
 }
@@ -327,10 +327,13 @@ impl<'a> Layout<'a> {
         for (node, primaries) in primaries.iter_mut().enumerate() {
             let primaries_max =
                 (partitions * u64::from(self.nodes[node].weight)).div_ceil(total_weight) as usize;
-            let mut start = 0;
+            let (mut start, mut passed) = (0, vec![0usize; self.nodes.len()]);
             while self.held[node].len() > self.quota[node] {
                 let as_primary = *primaries > primaries_max;
-                match self.best_move(node, as_primary, start) {
+                let mut takers: Vec<Node> = (0..self.nodes.len()).filter(|&other| self.has_capacity(other)).collect();
+                takers.sort_by_key(|&other| self.fullness(other));
+                let without_copy = takers.iter().find_map(|&to| Some((self.next_surplus(node, to, &mut passed[to])?, to)));
+                match without_copy.or_else(|| self.best_move(node, &takers, as_primary, start)) {
                     Some((partition, to)) => {
                         start = partition;
                         if self.sets[partition].first() == Some(&node) {
@@ -348,22 +351,20 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// The partition that `node` should give up, searched from `start` on, and the node below its
-    /// quota that should get it.
-    fn best_move(&self, node: Node, as_primary: bool, start: usize) -> Option<(usize, Node)> {
-        let mut below_quota: Vec<Node> =
-            (0..self.nodes.len()).filter(|&other| self.has_capacity(other)).collect();
-        below_quota.sort_by_key(|&other| self.fullness(other));
-        let without_copy = below_quota.iter().find_map(|&to| {
-            let is_movable = |partition: &&usize| {
-                self.held[node].contains(partition) && self.fits(**partition, to, Some(node))
-            };
-            self.surplus[to].iter().find(is_movable).map(|&partition| (partition, to))
-        });
-        if without_copy.is_some() {
-            return without_copy;
-        }
-        below_quota.into_iter().find_map(|to| {
+    /// The next partition that `node` can give to `to` without a copy, and without putting more of its replicas into one
+    /// zone. `passed` counts the surplus replicas of `to` that earlier calls have examined.
+    fn next_surplus(&self, node: Node, to: Node, passed: &mut usize) -> Option<usize> {
+        self.surplus[to][*passed..].iter().copied().find(|&partition| {
+            *passed += 1;
+            self.held[node].contains(&partition)
+                && self.fits(partition, to, Some(node))
+                && (self.zone[to] == self.zone[node] || self.neighbours(partition, to) < self.neighbours(partition, node))
+        })
+    }
+
+    /// The partition that `node` should give up, searched from `start` on, and the first of `takers` that can get one.
+    fn best_move(&self, node: Node, takers: &[Node], as_primary: bool, start: usize) -> Option<(usize, Node)> {
+        takers.iter().find_map(|&to| {
             let around = self.held[node].range(start..).chain(self.held[node].range(..start));
             around
                 .copied()

@@ -4,49 +4,19 @@
 //! have batches of their own, and can double the number of packets.
 
 use ringdove_core::ids::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
 
-/// A primary and its follower.
-type Direction = (NodeId, NodeId);
-
-/// Swaps the primary and the follower of partitions that are in the minority between their two nodes. The swapped partitions
-/// form cycles, so every node keeps its number of primaries.
-pub(super) fn align(owners: &mut [Vec<NodeId>]) {
-    let mut directions: BTreeMap<Direction, Vec<usize>> = BTreeMap::new();
-    for (partition, owners) in owners.iter().enumerate() {
-        if let [primary, follower] = owners[..] {
-            directions.entry((primary, follower)).or_default().push(partition);
-        }
-    }
-    let count = |direction: Direction| directions.get(&direction).map_or(0, Vec::len);
-    // In a tie, the direction towards the lower id gives way.
-    let is_minority = |&(from, to): &Direction| (count((from, to)), to) < (count((to, from)), from);
-    let mut minorities: BTreeSet<Direction> = directions.keys().copied().filter(is_minority).collect();
-    // A walk along the minorities either closes a cycle, or ends at a node that lies on none.
-    let mut path: Vec<NodeId> = Vec::new();
-    while let Some(&(first, _)) = minorities.first() {
-        if path.is_empty() {
-            path.push(first);
-        }
-        let last: NodeId = path[path.len() - 1];
-        let Some(&(_, next)) = minorities.range((last, NodeId(0))..=(last, NodeId(u64::MAX))).next() else {
-            path.pop();
-            path.last().inspect(|&&before| _ = minorities.remove(&(before, last)));
-            continue;
-        };
-        let Some(start) = path.iter().position(|&node| node == next) else {
-            path.push(next);
-            continue;
-        };
-        path.push(next);
-        for step in path[start..].windows(2) {
-            let partitions: &mut Vec<usize> = directions.entry((step[0], step[1])).or_default();
-            partitions.pop().into_iter().for_each(|partition| owners[partition].swap(0, 1));
-            if partitions.is_empty() {
-                minorities.remove(&(step[0], step[1]));
-            }
-        }
-        path.truncate(start + 1);
+/// Swaps the primary and the follower of the partitions that replicate around three nodes in the less common direction.
+/// It swaps equally many partitions of each pair of nodes, so every node keeps its number of primaries.
+pub(super) fn align(owners: &mut [Vec<NodeId>], [a, b, c]: [NodeId; 3]) {
+    let between = |pair: [NodeId; 2]| -> Vec<usize> {
+        (0..owners.len()).filter(|&partition| owners[partition] == pair).collect()
+    };
+    let directions: [[Vec<usize>; 3]; 2] = [[[b, a], [c, b], [a, c]], [[a, b], [b, c], [c, a]]].map(|it| it.map(between));
+    let total = |pairs: &&[Vec<usize>; 3]| -> usize { pairs.iter().map(Vec::len).sum() };
+    let Some(minority) = directions.iter().min_by_key(total) else { return };
+    let swaps: usize = minority.iter().map(Vec::len).min().unwrap_or(0);
+    for &partition in minority.iter().flat_map(|partitions| partitions.iter().rev().take(swaps)) {
+        owners[partition].swap(0, 1);
     }
 }
 

@@ -226,6 +226,21 @@ fn replicas_under_way_count_and_the_surplus_goes() {
     assert!(further <= PARTITIONS / 50, "{further} copies were begun in vain");
 }
 
+/// There are fewer zones than replicas, so that only the preference for other zones keeps the replicas apart.
+#[test]
+fn a_surplus_replica_does_not_replace_the_only_one_in_another_zone() {
+    let in_zone = |(index, member): (usize, Candidate)| Candidate { zone: Some(["a", "b"][index / 4].into()), ..member };
+    let members: Vec<Candidate> = nodes(6).into_iter().enumerate().map(in_zone).collect();
+    let members: Vec<&Candidate> = members.iter().collect();
+let mut layout = Layout::new(&members, 2, 3);
+    for (partition, owners) in [[0, 1, 4], [0, 4, 5]].into_iter().enumerate() {
+        owners.into_iter().for_each(|owner| layout.add(partition, owner));
+    }
+    layout.surplus[2] = vec![0, 1];
+    assert_eq!(layout.next_surplus(4, 2, &mut 0), Some(1));
+    assert_eq!(layout.next_surplus(0, 2, &mut 0), Some(0));
+}
+
 #[test]
 fn a_thousand_nodes() {
     let members = nodes(1_000);
