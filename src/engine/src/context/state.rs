@@ -282,6 +282,7 @@ impl LaneState {
     }
 
     /// Whether anything should be sent soon.
+    #[inline]
     pub fn wants_flush(&self) -> bool {
         (!self.dirty.is_empty() && !self.is_flush_promised)
             || self.outbox.has_output()

@@ -72,7 +72,9 @@ pub fn desired(
     // In larger clusters, and after a death, aligning would add too many handovers.
     let is_third_new =
         || nodes.iter().any(|member| previous.iter().all(|owners| !owners.contains(&member.node)));
-    if let (2, [a, b, c]) = (replicas, &nodes[..]) && is_third_new() {
+    if let (2, [a, b, c]) = (replicas, &nodes[..])
+        && is_third_new()
+    {
         direction::align(&mut owners, [a.node, b.node, c.node]);
     }
     owners
@@ -330,9 +332,11 @@ impl<'a> Layout<'a> {
             let (mut start, mut passed) = (0, vec![0usize; self.nodes.len()]);
             while self.held[node].len() > self.quota[node] {
                 let as_primary = *primaries > primaries_max;
-                let mut takers: Vec<Node> = (0..self.nodes.len()).filter(|&other| self.has_capacity(other)).collect();
+                let mut takers: Vec<Node> =
+                    (0..self.nodes.len()).filter(|&other| self.has_capacity(other)).collect();
                 takers.sort_by_key(|&other| self.fullness(other));
-                let without_copy = takers.iter().find_map(|&to| Some((self.next_surplus(node, to, &mut passed[to])?, to)));
+                let without_copy =
+                    takers.iter().find_map(|&to| Some((self.next_surplus(node, to, &mut passed[to])?, to)));
                 match without_copy.or_else(|| self.best_move(node, &takers, as_primary, start)) {
                     Some((partition, to)) => {
                         start = partition;
@@ -358,12 +362,19 @@ impl<'a> Layout<'a> {
             *passed += 1;
             self.held[node].contains(&partition)
                 && self.fits(partition, to, Some(node))
-                && (self.zone[to] == self.zone[node] || self.neighbours(partition, to) < self.neighbours(partition, node))
+                && (self.zone[to] == self.zone[node]
+                    || self.neighbours(partition, to) < self.neighbours(partition, node))
         })
     }
 
     /// The partition that `node` should give up, searched from `start` on, and the first of `takers` that can get one.
-    fn best_move(&self, node: Node, takers: &[Node], as_primary: bool, start: usize) -> Option<(usize, Node)> {
+    fn best_move(
+        &self,
+        node: Node,
+        takers: &[Node],
+        as_primary: bool,
+        start: usize,
+    ) -> Option<(usize, Node)> {
         takers.iter().find_map(|&to| {
             let around = self.held[node].range(start..).chain(self.held[node].range(..start));
             around

@@ -64,7 +64,13 @@ impl Summary {
     #[inline(always)]
     pub fn led_lane(&self, partition: PartitionId) -> Option<LaneId> {
         let is_led = self.table.assignment(partition)?.primary == self.me;
-        is_led.then(|| LaneId((partition.0 % self.config.lanes as u16) as u8))
+        is_led.then(|| self.lane_of(partition))
+    }
+
+    /// The lane of a partition, whichever node leads it.
+    #[inline(always)]
+    pub fn lane_of(&self, partition: PartitionId) -> LaneId {
+        LaneId((partition.0 % self.config.lanes as u16) as u8)
     }
 
     /// See [`EngineView::users_state`](super::EngineView::users_state).

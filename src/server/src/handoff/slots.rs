@@ -54,7 +54,8 @@ impl<T: Flagged> Slots<T> {
     /// Like [`Slots::enter`], but also returns `None` if another thread stays in the slot for longer than `wait`.
     #[inline]
     pub fn enter_within(&self, index: usize, wait: Duration) -> Option<Entered<'_, T>> {
-        self.entered(index, self.slots[index].0.try_lock_for(wait)?)
+        let slot = &self.slots[index].0;
+        self.entered(index, slot.try_lock().or_else(|| slot.try_lock_for(wait))?)
     }
 
     #[inline]

@@ -234,7 +234,8 @@ impl Seat {
     /// Runs an operation in its lane. If the result is pending, the caller must call [`Seat::await_reply`].
     #[inline(always)]
     fn submit(&self, op: &Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
-        let id = self.summary.get().led_lane(op.partition)?;
+        // The lane declines if it cannot serve the partition. Asking the table first would cost a cache miss.
+        let id = self.summary.get().lane_of(op.partition);
         let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;
         // The number of partitions changes if the node has just joined another cluster.
         if lane.state.view.table.settings.partitions != spread.partitions {

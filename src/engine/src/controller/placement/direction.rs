@@ -11,7 +11,8 @@ pub(super) fn align(owners: &mut [Vec<NodeId>], [a, b, c]: [NodeId; 3]) {
     let between = |pair: [NodeId; 2]| -> Vec<usize> {
         (0..owners.len()).filter(|&partition| owners[partition] == pair).collect()
     };
-    let directions: [[Vec<usize>; 3]; 2] = [[[b, a], [c, b], [a, c]], [[a, b], [b, c], [c, a]]].map(|it| it.map(between));
+    let directions: [[Vec<usize>; 3]; 2] =
+        [[[b, a], [c, b], [a, c]], [[a, b], [b, c], [c, a]]].map(|it| it.map(between));
     let total = |pairs: &&[Vec<usize>; 3]| -> usize { pairs.iter().map(Vec::len).sum() };
     let Some(minority) = directions.iter().min_by_key(total) else { return };
     let swaps: usize = minority.iter().map(Vec::len).min().unwrap_or(0);

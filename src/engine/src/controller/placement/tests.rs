@@ -229,10 +229,13 @@ fn replicas_under_way_count_and_the_surplus_goes() {
 /// There are fewer zones than replicas, so that only the preference for other zones keeps the replicas apart.
 #[test]
 fn a_surplus_replica_does_not_replace_the_only_one_in_another_zone() {
-    let in_zone = |(index, member): (usize, Candidate)| Candidate { zone: Some(["a", "b"][index / 4].into()), ..member };
+    let in_zone = |(index, member): (usize, Candidate)| Candidate {
+        zone: Some(["a", "b"][index / 4].into()),
+        ..member
+    };
     let members: Vec<Candidate> = nodes(6).into_iter().enumerate().map(in_zone).collect();
     let members: Vec<&Candidate> = members.iter().collect();
-let mut layout = Layout::new(&members, 2, 3);
+    let mut layout = Layout::new(&members, 2, 3);
     for (partition, owners) in [[0, 1, 4], [0, 4, 5]].into_iter().enumerate() {
         owners.into_iter().for_each(|owner| layout.add(partition, owner));
     }
