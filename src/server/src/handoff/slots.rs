@@ -52,7 +52,7 @@ impl<T: Flagged> Slots<T> {
     }
 
     /// Like [`Slots::enter`], but also returns `None` if another thread stays in the slot for longer than `wait`.
-    #[inline]
+    #[inline(always)]
     pub fn enter_within(&self, index: usize, wait: Duration) -> Option<Entered<'_, T>> {
         let slot = &self.slots[index].0;
         self.entered(index, slot.try_lock().or_else(|| slot.try_lock_for(wait))?)
@@ -81,7 +81,7 @@ impl<T: Flagged> Slots<T> {
         self.flagged.0.load(Acquire)
     }
 
-    #[inline]
+    #[inline(always)]
     fn record_flag(&self, index: usize, slot: &mut Slot<T>) {
         if slot.value.as_ref().is_some_and(|value| value.is_flagged() != slot.is_flagged) {
             slot.is_flagged = !slot.is_flagged;
@@ -122,7 +122,7 @@ impl<T: Flagged> DerefMut for Entered<'_, T> {
 }
 
 impl<T: Flagged> Drop for Entered<'_, T> {
-    #[inline]
+    #[inline(always)]
     fn drop(&mut self) {
         self.slots.record_flag(self.index, &mut self.slot);
     }
