@@ -5,19 +5,24 @@
 
 use ringdove_core::ids::NodeId;
 
-/// Swaps the primary and the follower of the partitions that replicate around three nodes in the less common direction.
-/// It swaps equally many partitions of each pair of nodes, so every node keeps its number of primaries.
+/// Swaps the primary and the follower of partitions that are in the minority between their two nodes, if those minorities lead
+/// around all three nodes. It swaps equally many partitions of each pair, so every node keeps its number of primaries.
 pub(super) fn align(owners: &mut [Vec<NodeId>], [a, b, c]: [NodeId; 3]) {
-    let between = |pair: [NodeId; 2]| -> Vec<usize> {
-        (0..owners.len()).filter(|&partition| owners[partition] == pair).collect()
-    };
-    let directions: [[Vec<usize>; 3]; 2] =
-        [[[b, a], [c, b], [a, c]], [[a, b], [b, c], [c, a]]].map(|it| it.map(between));
-    let total = |pairs: &&[Vec<usize>; 3]| -> usize { pairs.iter().map(Vec::len).sum() };
-    let Some(minority) = directions.iter().min_by_key(total) else { return };
-    let swaps: usize = minority.iter().map(Vec::len).min().unwrap_or(0);
-    for &partition in minority.iter().flat_map(|partitions| partitions.iter().rev().take(swaps)) {
-        owners[partition].swap(0, 1);
+    for cycle in [[[a, b], [b, c], [c, a]], [[b, a], [c, b], [a, c]]] {
+        let between = |pair: [NodeId; 2]| -> Vec<usize> {
+            (0..owners.len()).filter(|&partition| owners[partition] == pair).collect()
+        };
+        // In a tie, the direction towards the lower id gives way.
+        let is_minority =
+            |&[from, to]: &[NodeId; 2]| (between([from, to]).len(), to) < (between([to, from]).len(), from);
+        if cycle.iter().all(is_minority) {
+            let minorities: [Vec<usize>; 3] = cycle.map(between);
+            let swaps: usize = minorities.iter().map(Vec::len).min().unwrap_or(0);
+            for &partition in minorities.iter().flat_map(|partitions| partitions.iter().rev().take(swaps)) {
+                owners[partition].swap(0, 1);
+            }
+            return;
+        }
     }
 }
 
