@@ -54,8 +54,7 @@ impl<T: Flagged> Slots<T> {
     /// Like [`Slots::enter`], but also returns `None` if another thread stays in the slot for longer than `wait`.
     #[inline(always)]
     pub fn enter_within(&self, index: usize, wait: Duration) -> Option<Entered<'_, T>> {
-        let slot = &self.slots[index].0;
-        self.entered(index, slot.try_lock().or_else(|| slot.try_lock_for(wait))?)
+        self.entered(index, self.slots[index].0.try_lock_for(wait)?)
     }
 
     #[inline]
