@@ -15,7 +15,7 @@ const ROUNDS: usize = 3;
 const LOADS: [(u32, u32, u64); 3] = [(1, 1, 10_000), (50, 1, 60_000), (50, 16, 300_000)];
 
 async fn bench() -> Result<(), Failure> {
-    let nodes = Node::cluster(&[&["--weight", "10000"], &["--weight", "1"]]).await?;
+    let nodes = Node::cluster(&[&["--weight", "10000"], &["--weight", "1", "--replica-reads=false"]]).await?;
     Load::new("0:1", 50, 16, 0).fill(nodes[0].resp).await?;
     println!("GETs of 64 B, two nodes, medians of {ROUNDS}; CPU is of both nodes");
     println!(

@@ -1,4 +1,4 @@
-//! Checks the Promela models of recovery and of distributed transactions in `tests/model` with Spin.
+//! Checks the Promela models of recovery, distributed transactions and reads at followers in `tests/model` with Spin.
 //!
 //! Each test searches all states within some bounds and expects no violation. It then replaces single
 //! rules by broken ones, and expects a violation within the same bounds. `settings.pml` and
@@ -38,7 +38,7 @@ impl Toolchain {
     }
 
     /// Builds and runs the verifier. `settings` has the form `NAME=VALUE NAME=VALUE`.
-    fn search(&self, settings: &str, optimization: &str) -> Search {
+    fn search(&self, model: &str, settings: &str, optimization: &str) -> Search {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let directory = temporary.path();
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/model");
@@ -51,7 +51,7 @@ impl Toolchain {
         let spin = |action: &str| {
             let definitions = settings.split_whitespace().map(|setting| format!("-D{setting}"));
             // With -o2, Spin keeps all variables in the state, also those that it takes for unused.
-            run(Command::new(&self.spin).args(definitions).args(["-o2", action, MODEL]), directory)
+            run(Command::new(&self.spin).args(definitions).args(["-o2", action, model]), directory)
         };
         spin("-a");
         let flags = [optimization, "-w", "-DSAFETY", "-DNOREDUCE", "-DNOFAIR", "-DMEMLIM=1024"];
@@ -60,7 +60,7 @@ impl Toolchain {
         let report =
             run(Command::new(directory.join("pan")).args(["-b", "-m100000", "-w22", "-n"]), directory);
 
-        let has_trail = directory.join(format!("{MODEL}.trail")).exists();
+        let has_trail = directory.join(format!("{model}.trail")).exists();
         let replay = if has_trail { spin("-t") } else { String::new() };
         let steps: Vec<&str> =
             replay.lines().map(str::trim).filter(|line| line.starts_with("node ")).collect();
@@ -100,13 +100,13 @@ fn check(bounds: &str, broken_rules: &[(&str, &str)]) {
     // A search occupies a core and up to 1 GB of memory.
     let _permit = busy_permits();
 
-    let search = toolchain.search(bounds, "-O1");
+    let search = toolchain.search(MODEL, bounds, "-O1");
     assert!(search.is_complete_and_clean(), "{bounds}:\n{}\n{}", search.report, search.trace);
     println!("{bounds}: {} states", search.states());
 
     for (rule, property) in broken_rules {
         // These searches end early, so an optimized verifier would not repay its compilation.
-        let Search { report, trace } = toolchain.search(&format!("{bounds} BROKEN={rule}"), "-O0");
+        let Search { report, trace } = toolchain.search(MODEL, &format!("{bounds} BROKEN={rule}"), "-O0");
         let is_caught = report.contains(&format!("assertion violated {property} "));
         assert!(is_caught, "{rule} should violate {property} with {bounds}:\n{report}\n{trace}");
         println!("{rule} violates {property}:\n{trace}");
@@ -244,5 +244,18 @@ fn distributed_transactions_survive_failovers_and_lost_messages() {
         let report = search(&format!("{bounds} BROKEN={rule}")).report;
         let is_caught = report.contains(&format!("assertion violated {property} "));
         assert!(is_caught, "rule {rule} should violate {property} with {bounds}:\n{report}");
+    }
+}
+
+#[test]
+fn a_follower_never_reads_after_a_commit_without_it() {
+    let Some(toolchain) = Toolchain::find() else { return };
+    let _permit = busy_permits();
+    let search = toolchain.search("reads.pml", "", "-O1");
+    assert!(search.is_complete_and_clean(), "{}", search.report);
+    println!("reads: {} states", search.states());
+    for rule in 1..=5 {
+        let report = toolchain.search("reads.pml", &format!("BROKEN={rule}"), "-O0").report;
+        assert!(report.contains("assertion violated"), "rule {rule} should cause a stale read:\n{report}");
     }
 }

@@ -109,6 +109,7 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| databases(status, &mut text))
         .and_then(|()| data_folder(status, &mut text))
         .and_then(|()| migrations(status, &mut text))
+        .and_then(|()| reads(status, &mut text))
         .and_then(|()| transactions(status, &mut text))
         .and_then(|()| waiting(status, &mut text))
         .and_then(|()| cross_slot_scripts(status, &mut text))
@@ -399,6 +400,22 @@ fn waiting(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     status.waiting.iter().try_for_each(|it| writeln!(text, "waiting operations: {} ({})", it.count, it.cause))
 }
 
+/// Writes the share of reads that the answering node has served without another node.
+fn reads(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    let [local, remote, at_followers]: [u64; 3] = ["local_reads", "remote_reads", "replica_reads"]
+        .map(|name| status.counters.get(name).copied().unwrap_or(0));
+    if remote == 0 && at_followers == 0 {
+        return Ok(());
+    }
+    let (all, own) = (local.saturating_add(remote), name(status, &status.node));
+    let [local, at_followers]: [f64; 2] =
+        [local, at_followers].map(|count| 100.0 * count as f64 / all.max(1) as f64);
+    writeln!(
+        text,
+        "\nreads of the clients of {own}: {all}, {local:.1} % local, {at_followers:.1} % from backups"
+    )
+}
+
 /// Writes the distributed transactions and the locks of the answering node, unless it has had none.
 fn transactions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let counts: [u64; 4] = ["transactions", "transactions_aborted", "transaction_conflicts", "lock_waits"]
@@ -622,6 +639,14 @@ mod tests {
         let expected = "\ndata directory: /data, 8 MiB, all synced to disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
             journal: 8 MiB read in 1.5 s at startup; compaction: in progress, 5 MiB rewritten since startup\n";
         assert!(text.ends_with(expected), "{text}");
+    }
+
+    #[test]
+    fn the_share_of_local_reads_is_shown() {
+        let counters = [("local_reads", 150), ("remote_reads", 50), ("replica_reads", 100)]
+            .map(|(name, count)| (name.to_owned(), count));
+        let text = render(&ClusterStatus { counters: counters.into(), ..sample() });
+        assert!(text.contains(": 200, 75.0 % local, 50.0 % from backups\n"), "{text}");
     }
 
     #[test]

@@ -36,6 +36,9 @@ pub struct Op<'a> {
     pub no_touch: bool,
     /// True if the operation is sent for a blocking command, so that it must not run once its client has gone.
     pub is_cancellable: bool,
+    /// True if a follower on the client's node may answer a read, because it overtakes no earlier command of the client
+    /// that way. This is not kept when the operation waits or is forwarded.
+    pub may_use_replica: bool,
     /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
@@ -123,6 +126,7 @@ impl<'a> Op<'a> {
             may_have_run,
             no_touch: false,
             is_cancellable: false,
+            may_use_replica: false,
             key_hash,
             args,
             large,

@@ -96,6 +96,8 @@ impl Level {
     pub const PLACEMENT_BY_BYTES: Level = Level(5);
     /// From this level on, a learner reuses any data that it has of a partition, and the parts of a large value.
     pub const OUTLINES: Level = Level(5);
+    /// From this level on, in-sync followers answer reads, and a change of the replicas waits for their leases.
+    pub const REPLICA_READS: Level = Level(5);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -230,6 +230,20 @@ pub enum Mutant {
     LeaseWhenQueued,
     /// Any number of batches may wait in the inboxes.
     UnboundedInbox,
+    /// A follower answers reads without a lease from the other replicas.
+    ReplicaIgnoresLease,
+    /// A follower uses the lease of a replica that has a later partition table.
+    ReplicaIgnoresTable,
+    /// A primary commits without a removed follower at once, although that follower may still answer reads.
+    ForgetReaders,
+    /// A follower answers with a value that is not known to be committed.
+    ReplicaReadsUncommitted,
+    /// A follower decides by its own clock whether a key has expired.
+    ReplicaIgnoresExpiry,
+    /// A follower answers reads while its partition holds a prepared transaction.
+    ReplicaIgnoresPrepared,
+    /// A read at a follower overtakes an earlier command of its connection.
+    ReplicaOvertakes,
 }
 
 impl Mutant {

@@ -59,6 +59,8 @@ pub struct EngineConfig {
     pub sweep_budget: usize,
     /// Whether the node's data is kept in a [journal](crate::journal).
     pub keeps_journal: bool,
+    /// Whether this node answers its clients' reads from the replicas of which it is a follower.
+    pub reads_replicas: bool,
     /// A frame of the journal ends with the item that takes it past this size. Tests lower the limit, so that small
     /// operations span several frames.
     pub journal_frame_bytes_max: usize,
@@ -124,6 +126,7 @@ impl Default for EngineConfig {
             waiting_max: 100_000,
             sweep_budget: 5_000,
             keeps_journal: false,
+            reads_replicas: true,
             journal_frame_bytes_max: FRAME_BYTES_MAX,
             rebuild_after_us: 60_000_000,
             holds_level: false,

@@ -37,6 +37,7 @@ mod outages;
 mod parcels;
 mod prefetch;
 mod readiness;
+mod replica_reads;
 mod restart;
 mod rivals;
 mod routing;
@@ -71,6 +72,7 @@ use journal_state::JournalState;
 use outages::Outages;
 use parcels::Parcels;
 pub use restart::{Findings, ReadJournal, Replay, Resumed, Unusable};
+use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -375,6 +377,12 @@ impl Engine {
             Some(reason) => Executed::NotNow(reason),
             None => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };
+        if op.spec.flags.has(Flags::READONLY) {
+            match attempt == Executed::Done || self.node.view.is_led_here(op.partition) {
+                true => self.node.stats.local_reads += 1,
+                false => self.node.stats.remote_reads += 1,
+            }
+        }
         match attempt {
             Executed::Done => Submitted::Done,
             Executed::Failed(outcome) => Submitted::Failed(outcome),

@@ -14,6 +14,7 @@ mod directories;
 mod feeds;
 mod load;
 mod rivals;
+mod uses;
 
 pub use attestation::{Attestation, MemberReport, MembersDigest, TopicsLease};
 pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
@@ -21,6 +22,7 @@ pub use feeds::{FeedHeader, Interest};
 pub use load::{DatabaseLoad, Load};
 pub(crate) use rivals::Stance;
 pub use rivals::{Rival, RivalNotice};
+pub(crate) use uses::{USE_BYTES, USES_MAX, Use};
 
 use crate::controller::{Order, Report, Sealed};
 use ringdove_core::catalog::TableDelta;
@@ -474,6 +476,10 @@ pub enum Message<'a> {
         /// Whether the learner has room for the snapshot.
         has_room: bool,
     },
+    /// The keys that the sender has read from its followers, and whose primary is the receiver.
+    Uses(#[serde(serialize_with = "at_once")] &'a [u8]),
+    /// The sender is about to stop, and its followers will never answer a read again.
+    ReadsEnded,
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -510,6 +516,7 @@ impl Message<'_> {
             Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
             Message::Outline { .. } => Level::OUTLINES,
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
+            Message::Uses(_) | Message::ReadsEnded => Level::REPLICA_READS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

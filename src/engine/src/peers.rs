@@ -77,6 +77,8 @@ pub struct Peer {
     pub leads: bool,
     /// Whether the peer's latest heartbeat came with [`Message::VotersChanging`].
     pub is_changing_voters: bool,
+    /// Whether the peer has sent [`Message::ReadsEnded`].
+    has_ended_reads: bool,
     /// The incarnation (cluster identity and generation) in the peer's latest frame on this link. It is 0 if the peer
     /// belongs to no cluster.
     pub stated: Option<Incarnation>,
@@ -199,6 +201,9 @@ pub struct Peers {
     /// The version of the latest partition table that ended an epoch. A peer with an older table gets no lease, because
     /// it may still consider itself primary in that epoch, even if the local table no longer lists it.
     epochs_version: TableVersion,
+    /// True while some lanes have a later table than `table_version`. No lease is granted then, because those lanes have
+    /// already noted when the leases under the announced table end.
+    pub is_installing: bool,
     /// The highest Raft term that this node knows, which is sent in every batch.
     pub term: u64,
     /// The Raft leader of `term`, which is sent in every batch.
@@ -718,6 +723,7 @@ impl Peer {
     fn peer_view(&self) -> PeerView {
         PeerView {
             linked: self.linked,
+            has_ended_reads: self.has_ended_reads,
             returns: self.returns,
             has_no_memory_limit: self.has_reported && self.load.bytes_max == 0,
             table_version: self.table_version,

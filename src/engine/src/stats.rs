@@ -11,6 +11,12 @@ pub struct Stats {
     pub misses: u64,
     /// Operations forwarded to another primary.
     pub forwarded: u64,
+    /// Reads of this node's clients that have needed no other node. Each part of a split command counts.
+    pub local_reads: u64,
+    /// The other reads of this node's clients.
+    pub remote_reads: u64,
+    /// Those `local_reads` that a follower has answered.
+    pub replica_reads: u64,
     /// Operations that had to wait for a route, for enough replicas or for the end of a handover.
     pub parked: u64,
     /// Operations that were refused, as they could not run before their timeout.
@@ -135,6 +141,9 @@ impl Stats {
             hits: self.hits + other.hits,
             misses: self.misses + other.misses,
             forwarded: self.forwarded + other.forwarded,
+            local_reads: self.local_reads + other.local_reads,
+            remote_reads: self.remote_reads + other.remote_reads,
+            replica_reads: self.replica_reads + other.replica_reads,
             parked: self.parked + other.parked,
             expired_patience: self.expired_patience + other.expired_patience,
             in_doubt: self.in_doubt + other.in_doubt,

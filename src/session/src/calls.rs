@@ -50,6 +50,8 @@ pub(crate) struct Command<'a> {
     pub large: Option<&'a LargeArgs>,
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
+    /// See [`Op::may_use_replica`](ringdove_commands::op::Op::may_use_replica).
+    pub may_use_replica: bool,
 }
 
 /// The state of a command after [`begin`].

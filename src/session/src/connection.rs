@@ -10,6 +10,7 @@ mod dispatch;
 mod large;
 mod messages;
 mod oversight;
+mod overtaking;
 mod scripts;
 mod stages;
 mod supervision;
@@ -19,6 +20,7 @@ mod transactions;
 mod users;
 
 use large::LargeOutput;
+use overtaking::Awaited;
 use ringdove_core::database::Spread;
 use task::Running;
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
@@ -144,6 +146,7 @@ impl Connection {
                 has_pushes: false,
                 has_tracked_reads: false,
                 awaited: 0,
+                awaited_partitions: Awaited::default(),
                 has_run: false,
                 prefixes: CommandPrefixes::default(),
                 telemetry: Rc::default(),
@@ -548,6 +551,7 @@ struct Pipeline {
     has_tracked_reads: bool,
     /// Number of commands so far that didn't reply at once.
     awaited: u64,
+    awaited_partitions: Awaited,
     /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
     has_run: bool,
     prefixes: CommandPrefixes,
@@ -660,8 +664,22 @@ impl Pipeline {
         }
     }
 
+    /// Whether a follower may answer the next command, if that is a read of this partition.
+    #[inline(always)]
+    fn may_use_replica(&self, partition: PartitionId) -> bool {
+        self.pending.is_empty() || !self.awaited_partitions.concerns(partition, self.next, self.pending.len())
+    }
+
     fn push(&mut self, state: State, wants_reply: bool) {
-        self.awaited += u64::from(!matches!(state, State::Ready(_)));
+        self.push_for(state, wants_reply, None);
+    }
+
+    /// Queues a command. `partition` is its only partition.
+    fn push_for(&mut self, state: State, wants_reply: bool, partition: Option<PartitionId>) {
+        if !matches!(state, State::Ready(_)) {
+            self.awaited += 1;
+            self.awaited_partitions.note(self.next, partition);
+        }
         let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
         self.pending.push_back(Pending {
             state,

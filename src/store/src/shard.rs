@@ -20,6 +20,7 @@ use ringdove_core::time::Now;
 use smallvec::SmallVec;
 use std::ops::Range;
 
+mod followers;
 mod listings;
 mod named;
 mod prefetch;

@@ -59,6 +59,12 @@ impl Usage {
         now_ms.saturating_sub((self.full_tick(now_ms) * TICKS_MS).div_ceil(TICKS))
     }
 
+    /// Whether the last use was in the same tick of the access clock as `now_ms`.
+    #[inline(always)]
+    pub fn is_current(self, now_ms: u64) -> bool {
+        self.tick == tick_at(now_ms) as u32
+    }
+
     /// The frequency at the wall time `now_ms`.
     pub fn frequency(self, now_ms: u64) -> u8 {
         let minutes = (tick_at(now_ms) >> MINUTE_BITS) - (self.full_tick(now_ms) >> MINUTE_BITS);

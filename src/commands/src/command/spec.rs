@@ -166,6 +166,8 @@ impl Flags {
     pub const READS_CLOCK: Flags = Flags(1 << 23);
     /// Reads a value for a command that runs in another partition.
     pub const LENDS: Flags = Flags(1 << 24);
+    /// The reply depends on what only the primary knows exactly, such as the last use of a key, so no follower answers.
+    pub const AT_PRIMARY: Flags = Flags(1 << 25);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -636,6 +638,21 @@ impl CommandSpec {
     #[inline(always)]
     pub fn has_one_key(&self) -> bool {
         self.keys == KeySpec::FIRST && self.route == Route::Key && self.target_database.is_none()
+    }
+
+    /// Whether the command only reads its named keys, and any in-sync replica of those keys gives the same reply.
+    #[inline]
+    pub fn suits_replicas(&self) -> bool {
+        const NEEDS_PRIMARY: Flags = Flags::AT_PRIMARY
+            .and(Flags::FENCED)
+            .and(Flags::TRANSACTION)
+            .and(Flags::ANY_KEY)
+            .and(Flags::SCRIPT)
+            .and(Flags::BLOCKING)
+            .and(Flags::DISTRIBUTED)
+            .and(Flags::READS_CLOCK)
+            .and(Flags::LENDS);
+        self.flags.has(Flags::READONLY) && !self.flags.has_any(NEEDS_PRIMARY)
     }
 
     /// The database to which these arguments of MOVE or COPY write, if they name a valid one.

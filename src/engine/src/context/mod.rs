@@ -19,6 +19,7 @@ mod refusal;
 mod scripts;
 mod snapshot_pace;
 mod state;
+mod uses;
 mod waiter;
 
 pub use activity::Activity;

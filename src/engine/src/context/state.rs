@@ -1,5 +1,6 @@
 //! State that is shared within a lane, which is a group of partitions that one thread works on at a time.
 
+use super::uses::Uses;
 use super::{Memory, NodeView, Outbox, Scripts, SnapshotPace};
 use crate::config::EngineConfig;
 use crate::context::{PartitionSet, Queues, Waiter};
@@ -83,6 +84,10 @@ pub struct LaneState {
     pub snapshots: SnapshotPace,
     /// The Lua interpreter, and the partitions whose scripts wait for a turn.
     pub scripts: Scripts,
+    /// The keys that followers here have read.
+    pub(crate) uses: Uses,
+    /// When a client last asked a follower here for a read.
+    pub(crate) replica_read_us: Option<u64>,
     entropy: u64,
     attempts: u64,
 }

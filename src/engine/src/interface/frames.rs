@@ -225,6 +225,7 @@ fn is_routine(message: &Message<'_>) -> bool {
             | Message::TimePull { .. }
             | Message::Time { .. }
             | Message::Databases(_)
+            | Message::Uses(_)
             | Message::Digest { .. }
             | Message::Offers { .. }
             | Message::Store(DirectoryMessage::Reached(_))

@@ -36,6 +36,8 @@ impl Engine {
             | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),
             Message::Reserve { partition, attempt, bytes } => self.reserve(from, partition, attempt, bytes),
             Message::Ack(ack) => self.acked(from, ack),
+            Message::Uses(uses) => self.count_uses(uses),
+            Message::ReadsEnded => self.node.peers.end_reads(from),
             Message::Forward { id, patience_ms, op } => {
                 let arrival = self.node.peers.arrived(from, id);
                 let (reply_to, op, patience_us) =

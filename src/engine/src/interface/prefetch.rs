@@ -15,8 +15,7 @@ impl EngineView<'_> {
     /// [`KeyRef::hash`](ringdove_core::key::KeyRef::hash). Pointers are followed one level at a time for all keys, so
     /// that the cache misses overlap. No state changes.
     pub fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
-        // Skip partitions with another primary: their operations are forwarded even if this node has a replica.
-        lane::prefetch_where(|id| self.lanes.get_with_state(id), keys, writes, Partition::is_primary);
+        lane::prefetch_where(|id| self.lanes.get_with_state(id), keys, writes, Partition::serves_clients);
     }
 
     /// Finds the likely positions of elements in large collections, and stores them as hints in `lookups`. Call this

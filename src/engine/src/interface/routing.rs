@@ -7,6 +7,7 @@ use crate::node::MISDIRECTED;
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
+use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes, append_error};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -15,7 +16,7 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 impl Engine {
-    /// Runs an operation if this node is the primary of its partition. Otherwise, an operation of a local client is
+    /// Runs an operation if this node is the primary of its partition, or a follower that can answer it. Otherwise, an operation of a local client is
     /// forwarded. Never returns [`Executed::Full`] or [`Executed::Long`].
     #[inline]
     pub(super) fn attempt(
@@ -36,7 +37,15 @@ impl Engine {
                     executed => executed,
                 }
             }
-            Some(_) => self.node.forward(op, reply_to, deadline_us, out),
+            Some((partition, lane)) => {
+                if op.may_use_replica && partition.read_replica(lane, op, out) {
+                    return Executed::Done;
+                }
+                if op.spec.flags.has(Flags::AT_PRIMARY) {
+                    self.report_uses(op.partition);
+                }
+                self.node.forward(op, reply_to, deadline_us, out)
+            }
             None => {
                 if self.lanes.is_busy(op.partition) {
                     return match self.leads(op.partition) {

@@ -60,11 +60,14 @@ impl Summary {
         &self.config
     }
 
-    /// The lane of a partition, if the table names this node as its primary.
+    /// The lane of a partition, if the table names this node as its primary. For an operation that `may_use_replica`, any
+    /// in-sync replica will do.
     #[inline(always)]
-    pub fn led_lane(&self, partition: PartitionId) -> Option<LaneId> {
-        let is_led = self.table.assignment(partition)?.primary == self.me;
-        is_led.then(|| self.lane_of(partition))
+    pub fn serving_lane(&self, partition: PartitionId, may_use_replica: bool) -> Option<LaneId> {
+        let held = self.table.assignment(partition)?;
+        let serves: bool = held.primary == self.me
+            || (may_use_replica && self.config.reads_replicas && held.isr.contains(&self.me));
+        serves.then(|| self.lane_of(partition))
     }
 
     /// The lane of a partition, whichever node leads it.

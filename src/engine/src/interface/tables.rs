@@ -145,9 +145,12 @@ impl Engine {
             self.node.router.routes.follow(&table);
             self.journal().write_table(&table, since);
             // A busy lane installs the node's table when it returns.
-            due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));
+            due.for_each(|id| {
+                self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table, false))
+            });
         }
-        if due_us.iter().any(Option::is_some) {
+        self.node.peers.is_installing = due_us.iter().any(Option::is_some);
+        if self.node.peers.is_installing {
             self.installation = Some(Installation { before, table, due_us });
             return;
         }

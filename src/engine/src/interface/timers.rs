@@ -115,6 +115,7 @@ impl Engine {
     }
 
     fn tick_slow(&mut self, now: Now) {
+        self.note_replica_reads();
         let node = &mut self.node;
         node.view.update_majority(&node.peers);
         node.quorum.log_majority_change(&node.view, &node.peers);

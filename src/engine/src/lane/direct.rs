@@ -1,11 +1,12 @@
 //! Runs an operation in a lane without the rest of the engine, so that threads can work in different lanes at once.
 //!
-//! This path only handles an operation that its primary can run at once. In every other case it changes nothing, and
+//! This path only handles an operation that its primary or a follower can run at once. In every other case it changes nothing, and
 //! the caller passes the operation to [`Engine::submit`](crate::interface::Engine::submit), which forwards or parks it.
 
 use super::Lane;
 use crate::partition::primary::Executed;
 use crate::waiting::ReplyTo;
+use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
@@ -51,12 +52,18 @@ impl Lane {
         }
         let deadline_us = view.next_deadline_us() + wait_us;
         let (partition, state) = self.enter(op.partition)?;
-        match partition.execute(state, op, ReplyTo::Local(request_id), deadline_us, out) {
-            Executed::Done => Some(Submitted::Done),
-            Executed::Failed(outcome) => Some(Submitted::Failed(outcome)),
-            Executed::Waiting(bytes) => Some(Submitted::Pending(bytes)),
-            Executed::NotNow(_) | Executed::Full | Executed::Long => None,
-        }
+        let submitted: Submitted = if op.may_use_replica && !partition.is_primary() {
+            partition.read_replica(state, op, out).then_some(Submitted::Done)?
+        } else {
+            match partition.execute(state, op, ReplyTo::Local(request_id), deadline_us, out) {
+                Executed::Done => Submitted::Done,
+                Executed::Failed(outcome) => Submitted::Failed(outcome),
+                Executed::Waiting(bytes) => Submitted::Pending(bytes),
+                Executed::NotNow(_) | Executed::Full | Executed::Long => return None,
+            }
+        };
+        state.stats.local_reads += u64::from(op.spec.flags.has(Flags::READONLY));
+        Some(submitted)
     }
 
     /// Whether the lane has output, journal items or other work for the engine. A thread must record this in the

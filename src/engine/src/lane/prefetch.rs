@@ -18,7 +18,7 @@ pub fn prefetch<'a>(
     keys: &[(PartitionId, u64)],
     writes: bool,
 ) {
-    prefetch_where(|id| lane_of(id)?.get_with_state(id), keys, writes, Partition::is_primary);
+    prefetch_where(|id| lane_of(id)?.get_with_state(id), keys, writes, Partition::serves_clients);
 }
 
 impl Lane {

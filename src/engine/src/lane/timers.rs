@@ -64,6 +64,7 @@ impl Lane {
         state.ticked_us = now_us;
         // A thread that is slow to keep its promise delays the records by one tick at most.
         state.is_flush_promised = false;
+        state.uses.send(&mut state.outbox);
         for id in state.needs_tick.take() {
             let partition = &mut partitions[id.index() / lanes];
             partition.tick_primary(state);

@@ -3,7 +3,7 @@
 //! Epochs, sequence numbers and times only grow by one or with the clock, so a real cluster never gets near their
 //! maximum. A message with a larger number is rejected, because incrementing that number could overflow.
 
-use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message};
+use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
 use crate::message::{DirectoryMessage, PROCESSES_MAX};
 use ringdove_core::database::DATABASES;
@@ -59,6 +59,7 @@ impl Message<'_> {
                     && [keys, bytes, room.unwrap_or(0)].into_iter().all(|figure| figure <= LOAD_MAX)
             }),
             Message::Reserve { bytes, .. } => *bytes <= LOAD_MAX,
+            Message::Uses(uses) => uses.len() <= USES_MAX * USE_BYTES && uses.len().is_multiple_of(USE_BYTES),
             Message::Offers { offers, .. } => {
                 offers.len() <= MEMBER_COUNT_MAX && offers.iter().all(|offer| offer.bytes <= LOAD_MAX)
             }
@@ -96,6 +97,7 @@ impl Message<'_> {
             | Message::ForwardReply { .. }
             | Message::Attached { .. }
             | Message::Reserved { .. }
+            | Message::ReadsEnded
             | Message::SnapshotAck { .. }
             | Message::Base { .. }
             | Message::MissingKeys { .. }

@@ -123,6 +123,7 @@ impl Node {
         let patience_ms = (deadline_us.saturating_sub(self.view.now.mono_us) / 1_000) as u32;
         let (id, op) = self.router.forward(forwarded);
         self.stats.forwarded += 1;
+
         self.peers.send(to, &Message::Forward { id, patience_ms, op: op.encoded().0 });
     }
 

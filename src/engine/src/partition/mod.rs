@@ -5,6 +5,7 @@
 //! - [`log`]: the records of executed writes that are unsent, or that may have to be sent again.
 //! - [`primary`]: executing operations, tracking the ack set, committing, and holding replies back.
 //! - [`follower`]: how in-sync replicas and learners accept records, and how an epoch is sealed.
+//! - `reads`: how in-sync followers answer reads.
 //! - [`snapshot`]: sending a snapshot to a learner, and building a replica from it.
 //! - [`handover`]: making another in-sync replica the primary.
 //! - [`recovery`]: recovery from an eligible replica when no in-sync replica is left.
@@ -60,6 +61,7 @@ mod mutant;
 mod partial_group;
 pub(crate) mod persistence;
 pub mod primary;
+mod reads;
 mod record_work;
 pub mod recovery;
 pub mod snapshot;
@@ -74,6 +76,7 @@ use housekeeping::Housekeeping;
 use log::Tail;
 use partial_group::PartialGroup;
 use primary::{OldLease, Primary};
+use reads::Reader;
 pub(crate) use record_work::RecordWork;
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::DedupTable;
@@ -106,6 +109,8 @@ pub struct Partition {
     /// The complete replica. It is either in use by a primary or follower, or an old replica that is kept until enough
     /// other replicas are complete.
     pub replica: Option<Replica>,
+    /// Set while the partition table lets this follower answer reads.
+    reader: Option<Box<Reader>>,
     /// The staging replica, which a learner is still building.
     pub staging: Option<Box<Staging>>,
     /// The parts received so far of an operation that spans several messages.
@@ -126,7 +131,7 @@ pub struct Partition {
     pub(crate) known_loss: Epoch,
     /// The primary according to this node's current partition table.
     primary: NodeId,
-    /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from the local node.
+    /// Earlier primaries and readers that may not know of the current table yet, and may hold leases from the local node.
     earlier_leases: Vec<OldLease>,
 }
 
@@ -469,7 +474,6 @@ impl Partition {
     /// from the local node until it receives the new table. It does so even if its replica is obsolete, and whichever
     /// node is primary by then.
     fn note_earlier_leases(&mut self, lane: &LaneState, assignment: &Assignment) {
-        self.earlier_leases.retain(|old_lease| old_lease.may_read(lane));
         let nobody = self.epoch == Epoch(0) && assignment.epoch == assignment.origin;
         let others: Vec<NodeId> = match assignment.epoch == self.epoch.next() && self.epoch > Epoch(0) {
             true => vec![self.primary],
@@ -477,12 +481,17 @@ impl Partition {
             // This node has missed epochs: any node may have been primary in them.
             false => lane.peers.nodes().collect(),
         };
-        for node in others.into_iter().filter(|&node| node != lane.view.me && node != assignment.primary) {
-            let old_lease = OldLease::of(lane, node);
-            if old_lease.may_read(lane) {
-                self.earlier_leases.retain(|known| known.node != node);
-                self.earlier_leases.push(old_lease);
-            }
+        for node in others.into_iter().filter(|&node| node != assignment.primary) {
+            self.note_old_lease(lane, OldLease::of(lane, node));
+        }
+    }
+
+    /// Remembers a lease under which another node may still serve reads, and forgets those that have ended.
+    fn note_old_lease(&mut self, lane: &LaneState, new: OldLease) {
+        let is_replaced = |known: &OldLease| (known.node, known.is_follower) == (new.node, new.is_follower);
+        if new.node != lane.view.me && new.may_read(lane) {
+            self.earlier_leases.retain(|known| known.may_read(lane) && !is_replaced(known));
+            self.earlier_leases.push(new);
         }
     }
 

@@ -37,7 +37,7 @@ use super::{Partition, Replica, Role};
 use crate::context::{LaneState, NodeView, Queue, Release, ReleaseCondition};
 use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
-use pending::Pending;
+pub(super) use pending::Pending;
 use ringdove_commands::command::{self, CollectionRead, Flags, Request, Route, Sources, Stored};
 use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
@@ -63,7 +63,7 @@ use stall::Stall;
 pub struct Primary {
     /// The other replicas, learners included.
     pub followers: SmallVec<[Follower; 1]>,
-    /// Earlier primaries that may still serve reads on a lease from the local node.
+    /// Earlier primaries and readers that may still serve reads on a lease from the local node.
     old_leases: Vec<OldLease>,
     /// The handover in progress.
     pub handover: Option<Box<Handover>>,
@@ -135,7 +135,7 @@ impl Context<'_> {
     }
 }
 
-/// An earlier primary, or a node that may have been one, which may still hold a lease from the local node.
+/// An earlier primary or reader, or a node that may have been one, which may still hold a lease from the local node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OldLease {
     pub(super) node: NodeId,
@@ -146,23 +146,27 @@ pub(super) struct OldLease {
     /// True if `node` is in sync, so that commits wait for its ack anyway. If false, nothing commits as long as `node`
     /// may still serve reads.
     pub(super) in_sync: bool,
+    /// True if `node` has answered reads as a follower, and not as the primary.
+    pub(super) is_follower: bool,
 }
 
 impl OldLease {
     /// The lease given to `node`, with the version of the table being installed.
     pub(super) fn of(lane: &LaneState, node: NodeId) -> OldLease {
         let (until_us, version) = (lane.peers.granted_until_us(node), lane.view.table.version);
-        OldLease { node, until_us, version, in_sync: false }
+        OldLease { node, until_us, version, in_sync: false, is_follower: false }
     }
 
     pub(super) fn may_read(&self, lane: &LaneState) -> bool {
         lane.view.now.mono_us < self.until_us
-            && lane.peers.get(self.node).is_some_and(|peer| peer.table_version < self.version)
+            && lane.peers.get(self.node).is_some_and(|peer| {
+                peer.table_version < self.version && !(self.is_follower && peer.has_ended_reads)
+            })
     }
 }
 
 /// The key hash under which a record that affects all keys is marked as pending.
-const WHOLE_PARTITION: u64 = 0;
+pub(super) const WHOLE_PARTITION: u64 = 0;
 
 /// The result of an attempt to execute an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -265,6 +269,15 @@ impl Partition {
             .fold(u64::from(primary.pending.is_empty()), |read, follower| read ^ follower.acked.0)
     }
 
+    /// Counts a read at a follower as a use of its key.
+    pub(crate) fn count_use(&mut self, lane: &mut LaneState, prefix: u32) {
+        let Some((primary, cx)) = self.as_primary(lane) else { return };
+        if !primary.has_paused_script() {
+            let (now, entropy) = (cx.lane.view.now, cx.lane.random());
+            cx.replica.shard.count_use(&mut cx.lane.memory.arena, prefix, now, entropy);
+        }
+    }
+
     /// Sends the effects executed since the last flush to the followers, and advances the commit position.
     pub fn flush(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
@@ -327,7 +340,7 @@ pub(super) fn keyspace_context(
 
 /// The first key of an operation. Reuses the key's hash if it is already known.
 #[inline(always)]
-fn first_key<'a>(op: &Op<'_>, key: &'a [u8]) -> KeyRef<'a> {
+pub(super) fn first_key<'a>(op: &Op<'_>, key: &'a [u8]) -> KeyRef<'a> {
     match op.key_hash {
         Some(hash) => KeyRef { map: op.map, key, hash },
         None => KeyRef::new(op.map, key),

@@ -50,6 +50,7 @@ impl Peers {
     pub(super) fn may_lease(&self, node: NodeId, batch: &Batch) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.sealed.is_empty())
             && batch.table_version >= self.epochs_version
+            && !self.is_installing
     }
 
     /// Acknowledges a batch from `node` now, normally with a read lease. `must_lease` is only true for a mutant.
@@ -105,6 +106,14 @@ impl Peers {
     pub fn end_lease(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.lease_until_us = 0;
+            self.note(node);
+        }
+    }
+
+    /// Notes that the followers of `node` will never answer a read again.
+    pub fn end_reads(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.has_ended_reads = true;
             self.note(node);
         }
     }

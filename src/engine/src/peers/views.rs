@@ -24,6 +24,8 @@ pub enum Returns {
 pub struct PeerView {
     /// Whether the link to the peer is up.
     pub linked: bool,
+    /// Whether the peer's followers will never answer a read again.
+    pub has_ended_reads: bool,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// Whether the peer has reported that it has no memory limit.

@@ -139,6 +139,8 @@ pub struct NodeConfig {
     pub local_keyspace: bool,
     /// Whether transactions that span several slots run as pipelines, which is faster but not atomic.
     pub split_transactions: bool,
+    /// Whether this node answers reads from all its in-sync replicas, and not only where it is the primary.
+    pub replica_reads: bool,
     /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
     /// be rolled back.
     pub hold_level: bool,
@@ -260,6 +262,7 @@ impl Default for NodeConfig {
             resp_redirect: false,
             local_keyspace: false,
             split_transactions: false,
+            replica_reads: true,
             hold_level: false,
             enable_debug_command: false,
             memory_bytes_max: 0,
@@ -407,6 +410,7 @@ impl NodeConfig {
             resp_redirect: given.resp_redirect.is_some_and(|on| on.0),
             local_keyspace: given.local_keyspace.is_some_and(|on| on.0),
             split_transactions: given.split_transactions.is_some_and(|on| on.0),
+            replica_reads: given.replica_reads.is_none_or(|on| on.0),
             hold_level: given.hold_level.is_some_and(|on| on.0),
             enable_debug_command: given.enable_debug_command.is_some_and(|on| on.0),
             memory_bytes_max: given.max_memory.map_or(default.memory_bytes_max, |size| size.0),

@@ -334,6 +334,11 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         split_transactions: Switch,
+        /// Answer reads from any in-sync replica on this node, instead of forwarding them to the primary. Such reads are
+        /// never stale [default: true]
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Clients")]
+        replica_reads: Switch,
         /// Allow DEBUG SLEEP and DEBUG STALL-JOB, which delay commands on purpose
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]

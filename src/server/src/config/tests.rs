@@ -150,6 +150,7 @@ fn every_setting_can_come_from_every_source() {
         ("resp-redirect", "true"),
         ("local-keyspace", "true"),
         ("split-transactions", "true"),
+        ("replica-reads", "false"),
         ("enable-debug-command", "true"),
         ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),

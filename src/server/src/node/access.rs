@@ -6,7 +6,7 @@
 //! | the client needs | the access uses |
 //! |---|---|
 //! | the partition table, or a setting | its copy of the engine's [`Summary`], without a lock |
-//! | a partition that this node leads | the lock of that partition's lane |
+//! | a partition that this node leads, or can read as a follower | the lock of that partition's lane |
 //! | anything else, or a lane that declines | the node lock |
 //!
 //! An access holds at most one of these locks, and keeps it until it needs another. If the lanes are not shared, an
@@ -283,7 +283,7 @@ impl Access<'_> {
     #[inline(never)]
     fn submit_in_lane(&mut self, OpId(number): OpId, op: &Op<'_>, out: &mut Vec<u8>) -> Option<Submitted> {
         let locks = self.locks.get_mut();
-        let Some(id) = self.summary.get().led_lane(op.partition) else {
+        let Some(id) = self.summary.get().serving_lane(op.partition, op.may_use_replica) else {
             locks.node();
             locks.is_forwarding = true;
             return None;
@@ -303,8 +303,10 @@ impl Access<'_> {
         self.lanes.filter(|_| !self.locks.borrow().is_forwarding)
     }
 
-    fn led_lanes(&self, partitions: impl Iterator<Item = PartitionId>) -> LaneSet {
-        partitions.filter_map(|id| self.summary().led_lane(id)).fold(LaneSet::default(), LaneSet::with)
+    fn serving_lanes(&self, partitions: impl Iterator<Item = PartitionId>) -> LaneSet {
+        partitions
+            .filter_map(|id| self.summary().serving_lane(id, true))
+            .fold(LaneSet::default(), LaneSet::with)
     }
 }
 
@@ -345,14 +347,14 @@ impl Backend for Access<'_> {
         self.unlock();
         // Holding several lanes cannot deadlock, because this thread waits for none of them.
         let (mut entered, mut held) = (SmallVec::<[Entered<'_, Lane>; 16]>::new(), LaneSet::default());
-        for id in self.led_lanes(keys.iter().map(|key| key.0)) {
+        for id in self.serving_lanes(keys.iter().map(|key| key.0)) {
             if let Some(lane) = lanes.try_enter(id.index()) {
                 entered.push(lane);
                 held = held.with(id);
             }
         }
         let lane_of = |partition| {
-            let id = self.summary().led_lane(partition).filter(|&id| held.contains(id))?;
+            let id = self.summary().serving_lane(partition, true).filter(|&id| held.contains(id))?;
             let lanes_before = (held.0 & ((1 << id.0) - 1)).count_ones();
             Some(&*entered[lanes_before as usize])
         };
@@ -362,7 +364,7 @@ impl Backend for Access<'_> {
     fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
         let Some(lanes) = self.lanes_for_prefetch() else { return self.engine().view().find_hints(lookups) };
         self.unlock();
-        for id in self.led_lanes(lookups.iter().flatten().map(|lookup| lookup.key.0)) {
+        for id in self.serving_lanes(lookups.iter().flatten().map(|lookup| lookup.key.0)) {
             if let Some(lane) = lanes.try_enter(id.index()) {
                 lane.find_hints(lookups);
             }
@@ -375,7 +377,7 @@ impl Backend for Access<'_> {
             return locks.node().locked.engine.view().use_hints(next, later);
         };
         // The next operation needs this lane anyway.
-        if let Some(id) = next.or(later).and_then(|lookup| self.summary().led_lane(lookup.key.0))
+        if let Some(id) = next.or(later).and_then(|lookup| self.summary().serving_lane(lookup.key.0, false))
             && let Some(lane) = locks.lane(lanes, id)
         {
             lane.use_hints(next, later);

@@ -412,6 +412,9 @@ fn counters(engine: EngineView<'_>) -> BTreeMap<String, u64> {
     [
         ("operations", stats.operations),
         ("forwarded", stats.forwarded),
+        ("local_reads", stats.local_reads),
+        ("remote_reads", stats.remote_reads),
+        ("replica_reads", stats.replica_reads),
         ("jobs", stats.jobs),
         ("transactions", stats.transactions),
         ("transactions_aborted", stats.transactions_aborted),

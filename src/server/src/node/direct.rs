@@ -219,7 +219,7 @@ impl Seat {
             }
             _ => return None,
         };
-        let submitted = self.submit(&Op::new(spec, partition, map, PROTO, args), spread, reading, out)?;
+        let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), spread, reading, out)?;
         Some(match submitted.outcome() {
             Some(outcome) => self.done(outcome),
             None => Ran::Pending(self.await_reply()),
@@ -233,7 +233,8 @@ impl Seat {
 
     /// Runs an operation in its lane. If the result is pending, the caller must call [`Seat::await_reply`].
     #[inline(always)]
-    fn submit(&self, op: &Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
+    fn submit(&self, mut op: Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
+        op.may_use_replica = op.spec.suits_replicas();
         // The lane declines if it cannot serve the partition. Asking the table first would cost a cache miss.
         let id = self.summary.get().lane_of(op.partition);
         let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;
@@ -241,7 +242,7 @@ impl Seat {
         if lane.state.view.table.settings.partitions != spread.partitions {
             return None;
         }
-        let submitted = lane.submit(reading, self.next, op, out);
+        let submitted = lane.submit(reading, self.next, &op, out);
         let wants_flush = lane.wants_flush();
         drop(lane);
         if wants_flush {
@@ -273,15 +274,17 @@ impl Seat {
     ) -> Option<()> {
         let (&name, keys) = args.split_first()?;
         let partitions = || keys.iter().map(|key| spread.partition(key));
-        let is_led = |partition: PartitionId| self.summary.get().led_lane(partition).is_some();
-        if spec.keys.step != 1 || keys.len() > SPLIT_KEYS_MAX || !partitions().all(is_led) {
+        let is_served = |partition: PartitionId| {
+            self.summary.get().serving_lane(partition, spec.suits_replicas()).is_some()
+        };
+        if spec.keys.step != 1 || keys.len() > SPLIT_KEYS_MAX || !partitions().all(is_served) {
             return None;
         }
         // Keys of one slot are read atomically.
         let is_atomic = keys.iter().all(|key| spread.slot(key) == spread.slot(keys[0]));
         let mut run = |args: &[&[u8]], partition: PartitionId, out: &mut Vec<u8>| {
             let submitted =
-                self.submit(&Op::new(spec, partition, spread.map, PROTO, args), spread, reading, out)?;
+                self.submit(Op::new(spec, partition, spread.map, PROTO, args), spread, reading, out)?;
             if submitted.outcome().is_none() {
                 drop(self.await_reply());
             }

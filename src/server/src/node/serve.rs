@@ -326,6 +326,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             .unwrap_or(EngineConfig::default().level_after_us),
         mode: config.announce_mode,
         keeps_journal: config.data.is_some(),
+        reads_replicas: config.replica_reads,
         rebuild_after_us: config.rebuild_after.as_micros() as u64,
         limits: record::Limits {
             key_bytes_max: config.limits.key_bytes_max,

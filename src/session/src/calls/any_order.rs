@@ -70,7 +70,7 @@ impl Calls {
         if let Some(refused) = oversee(spec, args, backend, out) {
             return Ok(refused);
         }
-        let command = Command { spec, map, proto: PROTO, large: None, args };
+        let command = Command { spec, map, proto: PROTO, large: None, args, may_use_replica: true };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
             Dispatch::Distributed => {
@@ -87,7 +87,11 @@ impl Calls {
             }
             Dispatch::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
-                let op = Op { exactly_once, ..Op::new(spec, partition, map, PROTO, args) };
+                let op = Op {
+                    exactly_once,
+                    may_use_replica: spec.suits_replicas(),
+                    ..Op::new(spec, partition, map, PROTO, args)
+                };
                 return Ok(backend.submit(op_id, op, out));
             }
             Dispatch::Script(slot) => {

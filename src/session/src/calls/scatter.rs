@@ -38,6 +38,8 @@ pub(crate) struct Scatter {
     is_computing: bool,
     /// If set, the partitions with another primary count as empty.
     primary: Option<NodeId>,
+    /// Whether followers may answer the parts.
+    may_use_replica: bool,
 }
 
 impl Scatter {
@@ -56,6 +58,7 @@ impl Scatter {
             may_have_run: false,
             is_computing: false,
             primary: None,
+            may_use_replica: false,
         }
     }
 
@@ -75,6 +78,7 @@ impl Scatter {
     ) -> Dispatch {
         let &Command { spec, map, proto, large, args, .. } = command;
         let (start, partition_count) = (out.len(), backend.partition_count());
+        let may_use_replica: bool = command.may_use_replica && spec.suits_replicas();
         let parts = args[usize::from(spec.keys.first)..].chunks_exact(usize::from(spec.keys.step));
         let mut inline = InlineGather::begin(gathering, parts.len(), proto, out);
         let mut keys: SmallVec<[Key; PREFETCH_KEYS]> = SmallVec::new();
@@ -88,7 +92,12 @@ impl Scatter {
             let (partition, hash) = keys[index % PREFETCH_KEYS];
             let mut words = SmallVec::<[&[u8]; 3]>::from_slice(&args[..1]);
             words.extend_from_slice(part);
-            let op = Op { key_hash: Some(hash), large, ..Op::new(spec, partition, map, proto, &words) };
+            let op = Op {
+                key_hash: Some(hash),
+                large,
+                may_use_replica,
+                ..Op::new(spec, partition, map, proto, &words)
+            };
             let at = out.len();
             let submitted = backend.submit(OpId(first.0 + index as u64), op, out);
             if submitted == Submitted::Done && inline.take(at, out) {
@@ -97,7 +106,7 @@ impl Scatter {
             let body = &out[inline.body_at()..at];
             let gather = Gather::after(inline, spec, args, proto, partition_count, body);
             let mut scatter = Scatter::new(Box::new(gather), command, first);
-            scatter.may_have_run = index > 0;
+            (scatter.may_have_run, scatter.may_use_replica) = (index > 0, may_use_replica);
             if let Some(outcome) = submitted.outcome() {
                 scatter.note(index as u32, outcome, &out[at..], backend);
             }
@@ -164,7 +173,10 @@ impl Scatter {
                     out.extend_from_slice(part.reply_without_keys());
                     (part.index, Submitted::Done)
                 } else {
-                    let op = Op::new(part.spec, part.partition, self.map, self.proto, &part.args);
+                    let op = Op {
+                        may_use_replica: self.may_use_replica,
+                        ..Op::new(part.spec, part.partition, self.map, self.proto, &part.args)
+                    };
                     (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
                 }
             };

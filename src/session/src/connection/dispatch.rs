@@ -11,6 +11,7 @@ use crate::{Backend, Host, OpId, cluster};
 use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, resolve};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Limit, ProtocolError, ReplyWriter};
 
 impl Pipeline {
@@ -98,7 +99,14 @@ impl Pipeline {
         let (proto, first) = (self.session.proto(), op_id(self.next, 0));
         let out = if direct { &mut self.output } else { &mut self.scratch };
         let before = out.len();
-        let command = Command { spec, map: self.session.info.map, proto, large: Some(&self.large), args };
+        let command = Command {
+            spec,
+            map: self.session.info.map,
+            proto,
+            large: Some(&self.large),
+            args,
+            may_use_replica: direct,
+        };
         let dispatch = match spec.flags.has(Flags::LISTING) && host.has_local_keyspace() {
             true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
             false => calls::begin(&command, first, host.backend(), out)?,
@@ -161,6 +169,8 @@ impl Pipeline {
             return Err(cluster::moved(slot(), address));
         }
         let (proto, op_id) = (self.session.proto(), op_id(self.next, 0));
+        let may_use_replica: bool = spec.suits_replicas()
+            && (self.may_use_replica(partition) || host.backend().mutation().is(Mutant::ReplicaOvertakes));
         let direct = self.pending.is_empty();
         if direct {
             self.reply_of(self.read);
@@ -169,7 +179,12 @@ impl Pipeline {
         let before = out.len();
         self.large.open(direct);
         let large = Some(&self.large);
-        let op = Op { key_hash, large, ..Op::new(spec, partition, self.session.info.map, proto, args) };
+        let op = Op {
+            key_hash,
+            large,
+            may_use_replica,
+            ..Op::new(spec, partition, self.session.info.map, proto, args)
+        };
         let submitted = host.backend().submit(op_id, op, out);
         // Call `take` even if the reply has no large value. It also closes `large`, so that the next operation cannot
         // store a value there by accident.
@@ -182,7 +197,7 @@ impl Pipeline {
             }
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
-                self.push(State::Waiting(bytes), wants_reply);
+                self.push_for(State::Waiting(bytes), wants_reply, Some(partition));
             }
             _ if direct => {
                 self.sent_directly(spec, before, wants_reply);
@@ -251,7 +266,8 @@ impl Pipeline {
             Answer::Watch => self.watch(args, wants_reply, host)?,
             Answer::Translate(op) => {
                 let (map, proto, first) = (self.session.info.map, self.session.proto(), op_id(self.next, 0));
-                let command = Command { spec, map, proto, large: Some(&self.large), args };
+                let command =
+                    Command { spec, map, proto, large: Some(&self.large), args, may_use_replica: false };
                 let (translation, submitted) =
                     Translation::begin(op, &command, first, host, &mut self.scratch)?;
                 self.follow(Some(Task::Olric(translation)), submitted, wants_reply);

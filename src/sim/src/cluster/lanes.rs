@@ -89,7 +89,7 @@ pub fn submit_in_lane(
     let store = engine.view().partitions().store()?.clone();
     let id = engine
         .summary()
-        .led_lane(op.partition)
+        .serving_lane(op.partition, op.may_use_replica)
         .filter(|_| !engine.view().partitions().is_busy(op.partition))?;
     engine.release_lanes();
     let mut lane = store.take(id);

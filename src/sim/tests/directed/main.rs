@@ -40,6 +40,7 @@ mod pubsub;
 mod recovery;
 mod refusal;
 mod replica_count;
+mod replica_reads;
 mod resizing;
 mod reuse;
 mod script;

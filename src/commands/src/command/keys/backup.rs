@@ -28,7 +28,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::SCAN_MAPS),
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does")
         .with_work(estimates::UP_TO_BYTES),
-    CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),
+    CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),
 ];
 
 /// `RD.LIMITS key` replies with the maximum bytes of a key and of a value.

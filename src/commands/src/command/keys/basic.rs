@@ -38,7 +38,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
-    CommandSpec::key(G, "touch", -2, READ, touch, "3.2.1", "Alters the last access time of a key(s)")
+    CommandSpec::key(G, "touch", -2, READ.and(Flags::AT_PRIMARY), touch, "3.2.1", "Alters the last access time of a key(s)")
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
@@ -72,15 +72,15 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")
         .with_categories(&["keyspace"])
         .with_subcommands(&[
-            CommandSpec::key(G, "object|encoding", 3, Flags::READONLY, encoding, "2.2.3", "Inspect the internal encoding of a Redis object")
+            CommandSpec::key(G, "object|encoding", 3, Flags::READONLY.and(Flags::AT_PRIMARY), encoding, "2.2.3", "Inspect the internal encoding of a Redis object")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::key(G, "object|freq", 3, Flags::READONLY, freq, "4.0.0", "Get the logarithmic access frequency counter of a Redis object")
+            CommandSpec::key(G, "object|freq", 3, Flags::READONLY.and(Flags::AT_PRIMARY), freq, "4.0.0", "Get the logarithmic access frequency counter of a Redis object")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::key(G, "object|idletime", 3, Flags::READONLY, idletime, "2.2.3", "Get the time since a Redis object was last accessed")
+            CommandSpec::key(G, "object|idletime", 3, Flags::READONLY.and(Flags::AT_PRIMARY), idletime, "2.2.3", "Get the time since a Redis object was last accessed")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
@@ -93,7 +93,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(Group::SERVER, "memory", -2, Flags::NONE, SessionOp::Help, "4.0.0", "A container for memory diagnostics commands")
         .with_categories(&[])
         .with_subcommands(&[
-            CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY, memory_usage, "4.0.0", "Estimate the memory usage of a key")
+            CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY.and(Flags::AT_PRIMARY), memory_usage, "4.0.0", "Estimate the memory usage of a key")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),

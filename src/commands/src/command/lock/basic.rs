@@ -31,7 +31,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Deleted),
     CommandSpec::key(R, "rd.extend", 4, WRITE, extend, "0.1.0", "Renew the lease of a lock that the owner holds")
         .with_events(Events::Changed("expire")),
-    CommandSpec::key(R, "rd.lockinfo", 2, READ.and(Flags::RETURNS_VALUES), lockinfo, "0.1.0", "The owner, fencing token and remaining milliseconds of a lock"),
+    CommandSpec::key(R, "rd.lockinfo", 2, READ.and(Flags::RETURNS_VALUES).and(Flags::AT_PRIMARY), lockinfo, "0.1.0", "The owner, fencing token and remaining milliseconds of a lock"),
 ];
 
 /// The lock at a key, with the end of its lease.

@@ -19,11 +19,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(G, "xinfo", -2, Flags::NONE, SessionOp::Help, "5.0.0", "A container for commands that describe streams")
         .with_categories(&["stream"])
         .with_subcommands(&[
-            CommandSpec::key(G, "xinfo|stream", -3, READ, stream, "5.0.0", "Describe a stream").with_keys(KeySpec::SECOND)
+            CommandSpec::key(G, "xinfo|stream", -3, READ.and(Flags::AT_PRIMARY), stream, "5.0.0", "Describe a stream").with_keys(KeySpec::SECOND)
                 .with_work(work::INFO),
             CommandSpec::key(G, "xinfo|groups", 3, READ, groups, "5.0.0", "Describe the consumer groups of a stream").with_keys(KeySpec::SECOND)
                 .with_work(work::GROUPS),
-            CommandSpec::key(G, "xinfo|consumers", 4, READ, consumers, "5.0.0", "Describe the consumers of a group").with_keys(KeySpec::SECOND)
+            CommandSpec::key(G, "xinfo|consumers", 4, READ.and(Flags::AT_PRIMARY), consumers, "5.0.0", "Describe the consumers of a group").with_keys(KeySpec::SECOND)
                 .with_work(work::CONSUMERS),
             CommandSpec::session(G, "xinfo|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands"),
         ]),

@@ -21,7 +21,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "xnack", -7, WRITE.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Silent),
-    CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED), xpending, "5.0.0", "Summarize or list the pending entries of a group")
+    CommandSpec::key(G, "xpending", -3, READ.and(Flags::METERED).and(Flags::AT_PRIMARY), xpending, "5.0.0", "Summarize or list the pending entries of a group")
         .with_work(work::PENDING),
 ];
 

@@ -23,7 +23,7 @@ const R: Group = Group::RINGDOVE;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Get the value of a key and its version"),
-    CommandSpec::key(R, "rd.version", -2, READ, version, "0.1.0", "Get the versions of keys, whatever they hold; 0 where there is none")
+    CommandSpec::key(R, "rd.version", -2, READ.and(Flags::AT_PRIMARY), version, "0.1.0", "Get the versions of keys, whatever they hold; 0 where there is none")
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat))

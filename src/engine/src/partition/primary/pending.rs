@@ -10,7 +10,7 @@ const FEW: usize = 2;
 /// Maps the hash of each key with uncommitted writes to the sequence of its last record. A hash collision only makes a
 /// reader wait. Keys may remain here after their writes have been committed.
 #[derive(Default)]
-pub(super) struct Pending {
+pub(in crate::partition) struct Pending {
     few: ArrayVec<(u64, Sequence), FEW>,
     /// The other keys.
     more: HashedMap<Sequence>,
@@ -18,12 +18,12 @@ pub(super) struct Pending {
 
 impl Pending {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::partition) fn is_empty(&self) -> bool {
         self.few.is_empty()
     }
 
     /// The sequence of the last record of a pending key.
-    pub(super) fn get(&self, hash: u64) -> Option<Sequence> {
+    pub(in crate::partition) fn get(&self, hash: u64) -> Option<Sequence> {
         let among_few = self.few.iter().find(|(key, _)| *key == hash).map(|(_, sequence)| *sequence);
         among_few.or_else(|| self.more.get(&hash).copied())
     }
@@ -31,7 +31,7 @@ impl Pending {
     /// Marks the key as pending until `sequence`, the latest record so far. Committed keys are removed when room is
     /// needed.
     #[inline]
-    pub(super) fn insert(&mut self, hash: u64, sequence: Sequence, commit: Sequence) {
+    pub(in crate::partition) fn insert(&mut self, hash: u64, sequence: Sequence, commit: Sequence) {
         if let Some((_, last)) = self.few.iter_mut().find(|(key, _)| *key == hash) {
             *last = sequence;
         } else if let Some(committed) = self.few.iter_mut().find(|(_, last)| *last <= commit) {
@@ -57,7 +57,7 @@ impl Pending {
 
     /// Removes all keys. Called when every write is committed.
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub(in crate::partition) fn clear(&mut self) {
         self.few.clear();
         if !self.more.is_empty() {
             self.more.clear();

@@ -1,0 +1,277 @@
+//! Linearizable reads at in-sync followers.
+//!
+//! **Invariant:** while a follower may answer reads, no write is committed without it.
+//!
+//! A follower answers only if each other replica in the ack set has granted it a lease, and has the same partition table as
+//! the follower. Each of those replicas therefore knows who may be reading. When it installs a table that changes that, it
+//! remembers the former readers as [`OldLease`]s, which end when the reader shows the new table or its lease expires:
+//!
+//! - A primary commits nothing while a former reader is outside the in-sync set.
+//! - No learner becomes complete while there is a former reader. The learner has granted it no lease, and could otherwise
+//!   become a primary that does not wait.
+//!
+//! The follower thus has every acknowledged write. It returns only committed values, which all other readers have too, so no
+//! later read returns an older value. `tests/model/reads.pml` checks these rules.
+
+use super::primary::{OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
+use super::{Partition, Replica, Role};
+use crate::context::LaneState;
+use crate::message::Use;
+use ringdove_commands::command::{self, Flags, Request, Sources, Stored};
+use ringdove_commands::op::Op;
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Sequence};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::notifications::Classes;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::table::{Assignment, MemberStatus, Table};
+use ringdove_store::Keyspace;
+use ringdove_store::record::{self, Effect, RecordLog};
+use smallvec::SmallVec;
+
+/// Only the primary decides on expiry. This margin is for the difference between the clocks of two nodes.
+const EXPIRY_MARGIN_MS: u64 = 2_000;
+/// With more uncommitted bytes than this, a follower forwards reads instead of searching the records for their keys.
+const UNCOMMITTED_BYTES_MAX: usize = 256 << 10;
+
+/// What a follower needs in order to answer reads.
+#[derive(Default)]
+pub(super) struct Reader {
+    /// The other replicas in the ack set.
+    lessors: SmallVec<[NodeId; 2]>,
+    /// The keys of the uncommitted records up to `indexed`. Only reads fill this index, so writes do not pay for it.
+    pending: Pending,
+    indexed: Sequence,
+}
+
+/// The followers that may answer reads of a partition under `table`. While there are eligible replicas, a recovery could
+/// choose a primary that has granted no lease.
+fn readers(table: &Table, id: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
+    let has_readers = |held: &&Assignment| table.level >= Level::REPLICA_READS && held.eligible.is_empty();
+    let is_up =
+        |node: &NodeId| table.members.get(node).is_some_and(|member| member.status == MemberStatus::Up);
+    let held = table.partitions.get(id.index()).map(|held| &**held).filter(has_readers);
+    held.into_iter()
+        .flat_map(|held| held.isr.iter().copied().filter(|&node| node != held.primary))
+        .filter(is_up)
+}
+
+impl Reader {
+    #[inline(always)]
+    fn is_leased(&self, lane: &LaneState) -> bool {
+        let (now_us, version, mutation) =
+            (lane.view.now.mono_us, lane.view.table.version, lane.view.config.mutation);
+        let is_leased_by = |&node: &NodeId| {
+            lane.peers.get(node).is_some_and(|peer| {
+                now_us < peer.lease_until_us
+                    && (peer.table_version == version || mutation.is(Mutant::ReplicaIgnoresTable))
+            })
+        };
+        (self.lessors.iter().all(is_leased_by) && !lane.view.may_be_deposed())
+            || mutation.is(Mutant::ReplicaIgnoresLease)
+    }
+
+    /// Adds the new uncommitted records to the index. Returns false if they are not all known, or too many.
+    #[inline(never)]
+    fn index(&mut self, replica: &Replica) -> bool {
+        if replica.tail.bytes() > UNCOMMITTED_BYTES_MAX || replica.kept_after() > replica.commit {
+            return false;
+        }
+        if self.indexed <= replica.commit {
+            self.pending.clear();
+        }
+        let first: Sequence = self.indexed.next().max(replica.tail.first().unwrap_or_default());
+        let Some(groups) = replica.tail.from(first) else { return false };
+        for group in groups {
+            for effect in
+                record::effects(group.records).filter(|effect| !matches!(effect, Effect::Remember(_)))
+            {
+                let hash: u64 = effect.key_ref().map_or(WHOLE_PARTITION, |key| key.hash);
+                self.pending.insert(hash, group.last(), replica.commit);
+            }
+        }
+        self.indexed = replica.last;
+        true
+    }
+
+    /// Whether the key with this hash may have an uncommitted write.
+    #[inline(always)]
+    fn is_uncommitted(&mut self, replica: &Replica, hash: u64) -> bool {
+        replica.commit < replica.last
+            && ((self.indexed != replica.last && !self.index(replica))
+                || self.pending.get(hash).max(self.pending.get(WHOLE_PARTITION)) > Some(replica.commit))
+    }
+}
+
+impl Partition {
+    /// Remembers the followers that may still answer reads under the table `before`, which the lane has just replaced. If
+    /// the lane `has_skipped` tables that its node has announced, any node may have been a reader under those.
+    pub(crate) fn note_readers(&mut self, lane: &LaneState, before: &Table, has_skipped: bool) {
+        let table: &Table = &lane.view.table;
+        let (Some(old), Some(new)) = (before.assignment(self.id), table.assignment(self.id)) else { return };
+        let has_new_replica: bool =
+            before.incarnation != table.incarnation || new.ack_set().any(|node| !old.holds(node));
+        let is_former =
+            |node: &NodeId| has_new_replica || readers(table, self.id).all(|reader| reader != *node);
+        let former: SmallVec<[NodeId; 4]> =
+            match has_skipped && old != new && table.level >= Level::REPLICA_READS {
+                true => lane.peers.nodes().collect(),
+                false => readers(before, self.id).filter(is_former).collect(),
+            };
+        if !lane.view.config.mutation.is(Mutant::ForgetReaders) {
+            former.into_iter().for_each(|node| {
+                self.note_old_lease(lane, OldLease { is_follower: true, ..OldLease::of(lane, node) })
+            });
+        }
+    }
+
+    /// Begins or ends this node's reads as a follower, as the lane's table says.
+    pub(crate) fn update_reader(&mut self, lane: &LaneState) {
+        let (me, table) = (lane.view.me, &lane.view.table);
+        let held: Option<&Assignment> =
+            table.assignment(self.id).filter(|_| readers(table, self.id).any(|node| node == me));
+        self.reader = held.map(|held| {
+            Box::new(Reader {
+                lessors: held.ack_set().filter(|&node| node != me).collect(),
+                ..Reader::default()
+            })
+        });
+    }
+
+    /// Whether this node is the primary, or a follower that may answer reads.
+    #[inline]
+    pub fn serves_clients(&self) -> bool {
+        self.is_primary() || self.reader.is_some()
+    }
+
+    /// Answers a read from this follower's replica. Returns false, and has written nothing, if the primary has to answer.
+    pub fn read_replica(&mut self, lane: &mut LaneState, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
+        let is_sealed: bool = self.is_sealed();
+        let (Some(reader), Some(replica), &Role::Follower { primary, in_sync: true }) =
+            (&mut self.reader, &mut self.replica, &self.role)
+        else {
+            return false;
+        };
+        if !lane.view.followers_may_read(op.map) {
+            return false;
+        }
+        lane.replica_read_us = Some(lane.view.now.mono_us);
+        let mutation = lane.view.config.mutation;
+        // A distributed transaction replies before its participants have applied it.
+        let has_prepared: bool =
+            replica.shard.len_of(MapId::TRANSACTIONS) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared);
+        if is_sealed || has_prepared || !replica.is_current(self.epoch) || !reader.is_leased(lane) {
+            return false;
+        }
+
+        let now_ms: u64 = lane.view.now.wall_ms;
+        let by_ms: u64 = match mutation.is(Mutant::ReplicaIgnoresExpiry) {
+            true => now_ms,
+            false => now_ms.max(replica.hlc.last().wall_ms()) + EXPIRY_MARGIN_MS,
+        };
+        // One report for each tick of the access clock is enough, unless eviction counts the uses.
+        let (reports_all, mut unreported): (bool, SmallVec<[KeyRef<'_>; 2]>) =
+            (lane.view.config.eviction.is_lfu(), SmallVec::new());
+        let mut first: Option<KeyRef<'_>> = None;
+        for name in op.spec.keys.of(op.args) {
+            let key: KeyRef<'_> =
+                if first.is_none() { *first.insert(first_key(op, name)) } else { KeyRef::new(op.map, name) };
+            if reader.is_uncommitted(replica, key.hash) && !mutation.is(Mutant::ReplicaReadsUncommitted) {
+                return false;
+            }
+            match replica.shard.usage_and_expiry(&lane.memory.arena, &key, by_ms) {
+                Some((_, true)) => return false,
+                None if lane.view.table.notifications.has(Classes::MISS) => return false,
+                Some((usage, _)) if !op.no_touch && (reports_all || !usage.is_current(now_ms)) => {
+                    unreported.push(key)
+                }
+                Some(_) | None => {}
+            }
+        }
+        let Some(first) = first else { return false };
+
+        let is_plain: bool =
+            op.spec.flags.has(Flags::PLAIN_READ) && read_string(replica, lane, op, &first, out);
+        if !is_plain && !run_read(replica, lane, (self.id, op), out) {
+            return false;
+        }
+        lane.stats.operations += 1;
+        lane.stats.replica_reads += 1;
+        for key in unreported {
+            // Commands such as EXISTS do not count as uses.
+            let entry = || replica.shard.usage_and_expiry(&lane.memory.arena, &key, 0);
+            if is_plain || entry().is_some_and(|(usage, _)| usage.is_current(now_ms)) {
+                lane.uses.push(
+                    primary,
+                    Use { partition: self.id, prefix: (key.hash >> 32) as u32 },
+                    &mut lane.outbox,
+                );
+            }
+        }
+        true
+    }
+}
+
+/// The fast path of a [`Flags::PLAIN_READ`]. Returns false if the read has to take the normal path.
+#[inline(always)]
+fn read_string(
+    replica: &Replica,
+    lane: &mut LaneState,
+    op: &Op<'_>,
+    key: &KeyRef<'_>,
+    out: &mut Vec<u8>,
+) -> bool {
+    if op.args.len() != 2 || op.map != MapId(0) || op.no_touch {
+        return false;
+    }
+    let (now, entropy) = (lane.view.now, lane.random());
+    let Some(value) = replica.shard.plain_string(&mut lane.memory.arena, key, now, entropy) else {
+        return false;
+    };
+    lane.stats.hits += 1;
+    let mut reply = ReplyWriter::new(out, op.proto);
+    if op.spec.keys != KeySpec::FIRST {
+        reply.array(1);
+    }
+    reply.bulk(value);
+    true
+}
+
+/// Runs a read of keys that do not expire soon. Returns false if the read needs a job.
+#[inline(never)]
+fn run_read(
+    replica: &mut Replica,
+    lane: &mut LaneState,
+    (id, op): (PartitionId, &Op<'_>),
+    out: &mut Vec<u8>,
+) -> bool {
+    let Op { spec, args, map, proto, key_hash, large, .. } = *op;
+    let stored = Stored {
+        shard: &replica.shard,
+        arena: &lane.memory.arena,
+        now_ms: lane.view.now.wall_ms,
+        may_share: false,
+    };
+    if spec.may_be_long(args) && spec.steps(args, map, stored) > lane.short_steps_max() {
+        return false;
+    }
+    let (entropy, mut log): (u64, RecordLog) = (lane.random(), RecordLog::counting());
+    let arena_bytes_max: u64 = if spec.flags.has(Flags::METERED) { lane.arena_bytes_max() } else { u64::MAX };
+    let context = keyspace_context(&lane.view, (id, replica.epoch), replica.last.next(), entropy);
+    let mut keys =
+        Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, &mut log, context);
+    (keys.mutation, keys.eviction, keys.counts_uses) =
+        (lane.view.config.mutation, lane.view.config.eviction, !op.no_touch);
+    command::execute(
+        spec,
+        Request { args, map, proto, key_hash, large, sources: Sources::All },
+        &mut keys,
+        out,
+    );
+    let (lookups, hits) = keys.lookups_and_hits();
+    lane.stats.hits += hits;
+    lane.stats.misses += lookups - hits;
+    debug_assert_eq!(log.count(), 0, "{} has changed a follower's replica", spec.name);
+    true
+}

@@ -1,0 +1,332 @@
+//! Reads at followers: when a follower answers, and that it never answers with a stale or uncommitted value.
+
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::Engine;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, formed_with, submit_call};
+use ringdove_sim::workload::Connections;
+
+const PARTITIONS: u16 = 16;
+const KEY: &str = "{k}";
+
+struct Stage {
+    cluster: Cluster,
+    connections: Connections,
+    /// The replicas of [`KEY`].
+    primary: NodeId,
+    follower: NodeId,
+    other: NodeId,
+}
+
+fn partition_of(key: &str) -> PartitionId {
+    Slot::of(key.as_bytes()).partition(PARTITIONS)
+}
+
+/// Checks that `holds` is true, and is false with the mutant.
+fn needs(mutant: Mutant, holds: impl Fn(Stage) -> bool) {
+    assert!(holds(Stage::new(EngineConfig::default())));
+    assert!(
+        !holds(Stage::new(EngineConfig { mutation: Mutation::of(mutant), ..EngineConfig::default() })),
+        "{mutant:?}"
+    );
+}
+
+impl Stage {
+    fn new(config: EngineConfig) -> Stage {
+        Stage::of_size(config, 3)
+    }
+
+    fn of_size(config: EngineConfig, nodes: usize) -> Stage {
+        let settings =
+            ClusterSettings { partitions: PARTITIONS, replicas: 3, min_copies: 2, survival: Survival::Auto };
+        let (mut cluster, _) = formed_with(7, config, settings, nodes);
+        cluster.run(5 * SECOND_US);
+        let (held, leader) = (
+            cluster.agreed().unwrap().partitions[partition_of(KEY).index()].clone(),
+            cluster.latest_log().unwrap().leader,
+        );
+        let mut followers: Vec<NodeId> =
+            held.isr.iter().copied().filter(|&node| node != held.primary).collect();
+        followers.sort_by_key(|&node| Some(node) == leader);
+        let mut stage = Stage {
+            cluster,
+            connections: Connections::default(),
+            primary: held.primary,
+            follower: followers[0],
+            other: followers[1],
+        };
+        stage.write("SET {k} old");
+        stage
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.connections.serve_for(&mut self.cluster, ms * 1_000);
+    }
+
+    fn send(&mut self, node: NodeId, command: &str) -> ConnectionId {
+        let id = self.connections.connect(&self.cluster, node);
+        self.connections.send(&mut self.cluster, id, command);
+        id
+    }
+
+    /// Waits for a reply, and no longer.
+    fn wait(&mut self, id: ConnectionId) -> String {
+        for _ in 0..200_000 {
+            if let Some(reply) = self.connections.take(id).pop() {
+                return reply;
+            }
+            self.connections.serve_for(&mut self.cluster, 50);
+        }
+        panic!("no reply has arrived");
+    }
+
+    fn ask(&mut self, node: NodeId, command: &str) -> String {
+        let id = self.send(node, command);
+        self.wait(id)
+    }
+
+    /// Runs a command at the primary, and waits until the followers know that it is committed.
+    fn write(&mut self, command: &str) {
+        assert!(!self.ask(self.primary, command).starts_with('-'), "{command}");
+        self.pass(400);
+    }
+
+    /// The reply of the follower's node, if that node has needed no other one.
+    fn local(&mut self, command: &str) -> Option<String> {
+        let id = self.send(self.follower, command);
+        self.connections.take(id).pop()
+    }
+
+    fn cut_off(&mut self, node: NodeId) {
+        for other in self.cluster.live() {
+            self.cluster.network.cut(node, other);
+            self.cluster.network.cut(other, node);
+        }
+    }
+
+    /// Gives these nodes the next table, in which the follower is no longer in sync.
+    fn remove_follower_at(&mut self, nodes: &[NodeId]) {
+        let mut table = (**self.cluster.engine(self.primary).table()).clone();
+        table.version = table.version.next();
+        std::sync::Arc::make_mut(&mut table.partitions[partition_of(KEY).index()])
+            .isr
+            .retain(|&node| node != self.follower);
+        let mut frame = Vec::new();
+        ringdove_engine::message::begin(table.incarnation, &mut frame);
+        ringdove_engine::message::append(
+            &ringdove_engine::message::Message::Table(Box::new(table)),
+            &mut frame,
+        );
+        let (frame, from) = (bytes::Bytes::from(frame), self.follower);
+        nodes.iter().for_each(|&node| {
+            self.cluster.input(node, |engine: &mut Engine, now| engine.frame(now, from, &frame))
+        });
+    }
+}
+
+#[test]
+fn a_follower_answers_reads_of_all_types_like_the_primary() {
+    let mut stage = Stage::new(EngineConfig::default());
+    for command in [
+        "HSET {k}h f v",
+        "RPUSH {k}l a b",
+        "SADD {k}s m",
+        "ZADD {k}z 1 m",
+        "XADD {k}x 1-1 f v",
+        "PFADD {k}p a",
+        "SET {k}t v EX 100",
+    ] {
+        stage.write(command);
+    }
+    for command in [
+        "GET {k}",
+        "GET {k}none",
+        "GET {k}h",
+        "GET {k}t",
+        "MGET {k} {k}t",
+        "MGET {k} a b c",
+        "HGETALL {k}h",
+        "LRANGE {k}l 0 -1",
+        "SMEMBERS {k}s",
+        "ZSCORE {k}z m",
+        "XRANGE {k}x - +",
+        "PFCOUNT {k}p",
+        "EXISTS {k} {k}none",
+        "TYPE {k}z",
+    ] {
+        assert_eq!(stage.local(command), Some(stage.ask(stage.primary, command)), "{command}");
+    }
+    let call = submit_call(
+        &mut stage.cluster,
+        stage.follower,
+        RequestId { sink: 1 << 40, number: 1 },
+        &["GET", KEY],
+    );
+    assert_eq!(call.unwrap(), b"$3\r\nold\r\n");
+    for command in ["RD.GETFENCED {k}", "TTL {k}t", "OBJECT IDLETIME {k}", "WATCH {k}", "TOUCH {k}"] {
+        assert_eq!(stage.local(command), None, "{command}");
+    }
+    let stats = stage.cluster.engine(stage.follower).stats();
+    assert!(
+        stats.replica_reads >= 15 && stats.local_reads >= stats.replica_reads && stats.remote_reads >= 4,
+        "{stats:?}"
+    );
+}
+
+#[test]
+fn a_setting_turns_the_reads_off() {
+    let mut stage = Stage::new(EngineConfig { reads_replicas: false, ..EngineConfig::default() });
+    assert_eq!(stage.local("GET {k}"), None);
+}
+
+#[test]
+fn the_followers_of_a_large_cluster_obtain_leases_on_demand() {
+    let mut stage = Stage::of_size(EngineConfig::default(), 9);
+    stage.pass(5_000);
+    stage.local("GET {k}");
+    for _ in 0..10 {
+        stage.pass(1_000);
+        assert_eq!(stage.local("GET {k}").as_deref(), Some("$3 old"));
+    }
+}
+
+#[test]
+fn a_follower_that_was_cut_off_and_removed_answers_nothing() {
+    needs(Mutant::ReplicaIgnoresLease, |mut stage| {
+        stage.cut_off(stage.follower);
+        stage.write("SET {k} new");
+        stage.local("GET {k}").is_none_or(|reply| reply.starts_with('-'))
+    });
+}
+
+#[test]
+fn writes_wait_for_the_lease_of_a_removed_follower() {
+    needs(Mutant::ForgetReaders, |mut stage| {
+        stage.cut_off(stage.follower);
+        stage.remove_follower_at(&[stage.primary, stage.other]);
+        assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
+        stage.local("GET {k}").as_deref() != Some("$3 old")
+    });
+}
+
+#[test]
+fn a_lease_from_a_later_table_allows_no_read() {
+    needs(Mutant::ReplicaIgnoresTable, |mut stage| {
+        let Stage { follower, other, .. } = stage;
+        // The follower learns of the table, but its request for that table is lost.
+        let mut table_version = stage.cluster.engine(follower).table().version;
+        table_version = table_version.next();
+        let ack = ringdove_engine::message::Ack {
+            number: 0,
+            echo_us: 0,
+            granted: false,
+            table_version,
+            refused: Vec::new(),
+        };
+        let mut frame = Vec::new();
+        ringdove_engine::message::begin(stage.cluster.engine(follower).table().incarnation, &mut frame);
+        ringdove_engine::message::append(&ringdove_engine::message::Message::Ack(ack), &mut frame);
+        stage.cluster.input(follower, |engine, now| engine.frame(now, other, &frame.into()));
+        stage.local("GET {k}").is_none()
+    });
+}
+
+#[test]
+fn an_uncommitted_write_is_not_read() {
+    for write in ["SET {k} new", "DEL {k}"] {
+        needs(Mutant::ReplicaReadsUncommitted, |mut stage| {
+            stage.write("SET {k}2 kept");
+            stage.cluster.network.cut(stage.primary, stage.other);
+            stage.send(stage.primary, write);
+            stage.pass(100);
+            assert_eq!(stage.local("GET {k}2").as_deref(), Some("$4 kept"));
+            stage.local("GET {k}").is_none()
+        });
+    }
+}
+
+#[test]
+fn only_the_primary_reads_what_expires_soon() {
+    for (write, read) in
+        [("PEXPIRE {k} 1900", "GET {k}"), ("HSETEX {k}h PX 1900 FIELDS 1 f v", "HGET {k}h f")]
+    {
+        needs(Mutant::ReplicaIgnoresExpiry, |mut stage| {
+            stage.write(write);
+            stage.local(read).is_none()
+        });
+    }
+}
+
+#[test]
+fn a_read_follows_the_earlier_write_of_its_connection() {
+    needs(Mutant::ReplicaOvertakes, |mut stage| {
+        let id = stage.send(stage.follower, "SET {k} new");
+        let before = stage.cluster.engine(stage.follower).stats().replica_reads;
+        stage.connections.send(&mut stage.cluster, id, "GET a");
+        assert_eq!(stage.cluster.engine(stage.follower).stats().replica_reads, before + 1);
+        stage.connections.send(&mut stage.cluster, id, "GET {k}");
+        stage.pass(100);
+        stage.connections.take(id) == ["+OK", "$-1", "$3 new"]
+    });
+}
+
+#[test]
+fn a_prepared_transaction_sends_reads_to_the_primary() {
+    needs(Mutant::ReplicaIgnoresPrepared, |mut stage| {
+        let table = stage.cluster.agreed().unwrap();
+        let is_elsewhere = |key: &String| table.partitions[partition_of(key).index()].primary == stage.other;
+        let first = (0..).map(|number| format!("a{number}")).find(is_elsewhere).unwrap();
+        let id = stage.send(stage.other, "MULTI");
+        for command in [&format!("SET {first} new"), "SET {k} new", "EXEC"] {
+            stage.connections.take(id);
+            stage.connections.send(&mut stage.cluster, id, command);
+        }
+        assert_eq!(stage.wait(id), "*2 +OK +OK");
+        let replica =
+            stage.cluster.engine(stage.follower).partitions()[partition_of(KEY).index()].replica.as_ref();
+        assert!(replica.unwrap().shard.len_of(MapId::TRANSACTIONS) > 0, "the reply precedes the commit step");
+        stage.local("GET {k}").as_deref() != Some("$3 old")
+    });
+}
+
+#[test]
+fn no_follower_reads_while_a_client_tracks_keys() {
+    let mut stage = Stage::new(EngineConfig::default());
+    let id = stage.send(stage.other, "HELLO 3");
+    stage.wait(id);
+    stage.connections.send(&mut stage.cluster, id, "CLIENT TRACKING ON BCAST");
+    assert_eq!(stage.wait(id), "+OK");
+    assert_eq!(stage.local("GET {k}"), None);
+}
+
+#[test]
+fn a_read_at_a_follower_counts_as_a_use() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.pass(10_000);
+    assert!(stage.local("EXISTS {k}").is_some());
+    assert_eq!(stage.ask(stage.follower, "OBJECT IDLETIME {k}"), ":10");
+    assert!(stage.local("GET {k}").is_some());
+    assert_eq!(stage.ask(stage.follower, "OBJECT IDLETIME {k}"), ":0");
+    stage.pass(10_000);
+    assert!(stage.local("STRLEN {k}").is_some());
+    stage.pass(400);
+    assert_eq!(stage.ask(stage.primary, "OBJECT IDLETIME {k}"), ":0");
+}
+
+#[test]
+fn writes_do_not_wait_for_a_follower_that_has_announced_its_stop() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.cluster.input(stage.follower, |engine, now| engine.admin(now).prepare_stop());
+    assert_eq!(stage.local("GET {k}"), None);
+    stage.pass(100);
+    stage.cluster.crash(stage.follower);
+    stage.remove_follower_at(&[stage.primary, stage.other]);
+    let began_us = stage.cluster.now().mono_us;
+    assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
+    assert!(stage.cluster.now().mono_us - began_us < 100_000);
+}
