@@ -263,6 +263,7 @@ fn run_read(
         Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, &mut log, context);
     (keys.mutation, keys.eviction, keys.counts_uses) =
         (lane.view.config.mutation, lane.view.config.eviction, !op.no_touch);
+    keys.arena_bytes_max = arena_bytes_max;
     command::execute(
         spec,
         Request { args, map, proto, key_hash, large, sources: Sources::All },
