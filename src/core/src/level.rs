@@ -96,7 +96,7 @@ impl Level {
     pub const PLACEMENT_BY_BYTES: Level = Level(5);
     /// From this level on, a learner reuses any data that it has of a partition, and the parts of a large value.
     pub const OUTLINES: Level = Level(5);
-    /// From this level on, in-sync followers answer reads, and a change of the replicas waits for their leases.
+    /// From this level on, in-sync followers answer reads, and a change of the replicas waits for their grants.
     pub const REPLICA_READS: Level = Level(5);
 
     /// The next level.

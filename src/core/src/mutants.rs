@@ -230,9 +230,9 @@ pub enum Mutant {
     LeaseWhenQueued,
     /// Any number of batches may wait in the inboxes.
     UnboundedInbox,
-    /// A follower answers reads without a lease from the other replicas.
-    ReplicaIgnoresLease,
-    /// A follower uses the lease of a replica that has a later partition table.
+    /// A follower answers reads without grants from the other replicas.
+    ReplicaIgnoresGrants,
+    /// A follower uses grants for an earlier partition table.
     ReplicaIgnoresTable,
     /// A primary commits without a removed follower at once, although that follower may still answer reads.
     ForgetReaders,
@@ -244,6 +244,12 @@ pub enum Mutant {
     ReplicaIgnoresPrepared,
     /// A read at a follower overtakes an earlier command of its connection.
     ReplicaOvertakes,
+    /// A primary gives a full read grant although it has old writes that are not committed.
+    GrantDespiteLag,
+    /// A write is reported as in doubt while followers may still read without it.
+    ReportDoubtAtOnce,
+    /// `SWAPDB` does not wait for the end of the reads at followers.
+    SwapUnderReaders,
 }
 
 impl Mutant {

@@ -158,6 +158,9 @@ pub struct PeerConfig {
     pub lease_us: u64,
     /// Subtracted from a lease, as clocks run at slightly different rates.
     pub lease_margin_us: u64,
+    /// The length of a grant, under which a follower answers reads. It is shorter than the detection of a death, so that the
+    /// grants of a dead node delay no write.
+    pub grant_us: u64,
     /// A peer on which this node depends gets a heartbeat this often.
     pub heartbeat_us: u64,
     /// In a cluster of up to this many live members, every member sends heartbeats to every other.
@@ -179,6 +182,7 @@ impl Default for PeerConfig {
             batch_timeout_us: 1_000_000,
             lease_us: 1_500_000,
             lease_margin_us: 50_000,
+            grant_us: 1_000_000,
             heartbeat_us: 300_000,
             small_cluster_max: 5,
             crowd_links: 16,

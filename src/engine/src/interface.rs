@@ -239,6 +239,7 @@ impl Engine {
 
     #[inline(never)]
     fn copy_views(&mut self) {
+        self.peer_views.peers.earlier_grants_end_us = self.node.earlier_grants_end_us();
         let (Node { view, peers, .. }, known) = (&mut self.node, &mut self.peer_views);
         for (node, peer_view) in peers.take_changed_views() {
             known.peers.set_view(node, peer_view);

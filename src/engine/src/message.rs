@@ -12,6 +12,7 @@ mod attestation;
 mod bounds;
 mod directories;
 mod feeds;
+mod grants;
 mod load;
 mod rivals;
 mod uses;
@@ -19,6 +20,7 @@ mod uses;
 pub use attestation::{Attestation, MemberReport, MembersDigest, TopicsLease};
 pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
 pub use feeds::{FeedHeader, Interest};
+pub use grants::GrantMessage;
 pub use load::{DatabaseLoad, Load};
 pub(crate) use rivals::Stance;
 pub use rivals::{Rival, RivalNotice};
@@ -478,8 +480,8 @@ pub enum Message<'a> {
     },
     /// The keys that the sender has read from its followers, and whose primary is the receiver.
     Uses(#[serde(serialize_with = "at_once")] &'a [u8]),
-    /// The sender is about to stop, and its followers will never answer a read again.
-    ReadsEnded,
+    /// Concerns the reads at followers.
+    Grants(GrantMessage),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -516,7 +518,7 @@ impl Message<'_> {
             Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
             Message::Outline { .. } => Level::OUTLINES,
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
-            Message::Uses(_) | Message::ReadsEnded => Level::REPLICA_READS,
+            Message::Uses(_) | Message::Grants(_) => Level::REPLICA_READS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

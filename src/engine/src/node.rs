@@ -26,6 +26,7 @@ mod contact;
 mod cross_slot;
 mod departure;
 pub mod directories;
+mod doubts;
 mod events;
 mod forget;
 mod join;
@@ -38,6 +39,7 @@ mod progress;
 mod pubsub;
 mod queues;
 mod quorum;
+mod reading;
 pub mod recovery;
 mod reports;
 mod rivals;
@@ -129,6 +131,10 @@ pub struct Node {
     pub(crate) waiting: Waiting,
     /// The questions and publications that wait for the answers of other nodes.
     pub(crate) surveys: Surveys,
+    /// The replies that report writes as in doubt, and are not due yet.
+    pub(crate) doubts: doubts::Doubts,
+    /// The demand for reads at followers.
+    pub(crate) reading: reading::Reading,
     /// Subscriptions.
     pub(crate) pubsub: PubSub,
     /// The cached scripts, and the SCRIPT and FUNCTION commands in progress.
@@ -186,6 +192,8 @@ impl Node {
             router: Router::default(),
             waiting: Waiting::default(),
             surveys: Surveys::default(),
+            doubts: doubts::Doubts::default(),
+            reading: reading::Reading::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
             clients: Clients::default(),
@@ -221,6 +229,9 @@ impl Node {
         self.waiting.recall_earlier(work.to_retry.drain(..));
         self.waiting.add_steps(&mut work.steps);
         self.queues.append(&mut work);
+        for (request_id, age_us) in work.doubts {
+            self.report_doubt(request_id, age_us);
+        }
         if let Some(failed) = work.cross_slot_script {
             self.cross_slot_scripts.note(*failed, self.view.now.mono_us);
         }

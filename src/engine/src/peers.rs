@@ -19,6 +19,7 @@
 mod backlog;
 mod batches;
 pub mod builds;
+mod grants;
 mod heartbeats;
 mod leases;
 mod outgoing;
@@ -27,6 +28,7 @@ mod tables;
 mod views;
 
 pub use batches::Mark;
+pub use grants::Grant;
 pub use heartbeats::Attested;
 pub use leases::Received;
 pub use outgoing::ToPeer;
@@ -68,7 +70,7 @@ pub struct Peer {
     /// When the link came up.
     pub linked_us: u64,
     /// When anything was last received from the peer.
-    heard_us: u64,
+    pub heard_us: u64,
     /// The address at which other nodes reach the peer.
     pub quic: Option<SocketAddr>,
     /// The latest time at which the peer's process can have started, according to the uptime in its heartbeats.
@@ -77,8 +79,6 @@ pub struct Peer {
     pub leads: bool,
     /// Whether the peer's latest heartbeat came with [`Message::VotersChanging`].
     pub is_changing_voters: bool,
-    /// Whether the peer has sent [`Message::ReadsEnded`].
-    has_ended_reads: bool,
     /// The incarnation (cluster identity and generation) in the peer's latest frame on this link. It is 0 if the peer
     /// belongs to no cluster.
     pub stated: Option<Incarnation>,
@@ -116,6 +116,7 @@ pub struct Peer {
     tables: tables::TablePacing,
     lease_until_us: u64,
     granted_until_us: u64,
+    grants: grants::Grants,
     /// Partitions of which the peer was the primary, and for which the local node has promised a later epoch. Each
     /// stays here until the partition table shows the change.
     sealed: BTreeMap<PartitionId, Epoch>,
@@ -201,9 +202,6 @@ pub struct Peers {
     /// The version of the latest partition table that ended an epoch. A peer with an older table gets no lease, because
     /// it may still consider itself primary in that epoch, even if the local table no longer lists it.
     epochs_version: TableVersion,
-    /// True while some lanes have a later table than `table_version`. No lease is granted then, because those lanes have
-    /// already noted when the leases under the announced table end.
-    pub is_installing: bool,
     /// The highest Raft term that this node knows, which is sent in every batch.
     pub term: u64,
     /// The Raft leader of `term`, which is sent in every batch.
@@ -304,7 +302,8 @@ impl Peers {
     pub fn retain(&mut self, now_us: u64, mut keep: impl FnMut(NodeId) -> bool) {
         let Peers { peers, changed, .. } = self;
         peers.retain(|&node, peer| {
-            let stays = peer.linked || now_us < peer.granted_until_us || keep(node);
+            let stays =
+                peer.linked || now_us < peer.granted_until_us.max(peer.grants.given_until_us) || keep(node);
             if !stays {
                 changed.push(node);
             }
@@ -684,6 +683,7 @@ impl Peers {
             peer.clear();
             peer.foreign_since_us = None;
             peer.table_version = TableVersion(0);
+            peer.grants.held = Grant::default();
             // The epochs of the new incarnation may be lower, and never reach those that were promised.
             peer.sealed.clear();
         }
@@ -723,7 +723,6 @@ impl Peer {
     fn peer_view(&self) -> PeerView {
         PeerView {
             linked: self.linked,
-            has_ended_reads: self.has_ended_reads,
             returns: self.returns,
             has_no_memory_limit: self.has_reported && self.load.bytes_max == 0,
             table_version: self.table_version,
@@ -732,6 +731,8 @@ impl Peer {
             receiving_bulk_us: self.receiving_bulk_us,
             lease_until_us: self.lease_until_us,
             granted_until_us: self.granted_until_us,
+            grant: self.grants.held,
+            given_until_us: self.grants.given_until_us,
         }
     }
 

@@ -48,8 +48,7 @@ pub struct NodeView {
     pub processes: Arc<[NodeId]>,
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
-    /// Whether this node is about to stop, and has told the others that its followers answer no more reads.
-    pub has_ended_reads: bool,
+
     /// Whether that disk has no room for the Raft log to grow.
     pub is_raft_log_full: bool,
     /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
@@ -94,7 +93,7 @@ impl NodeView {
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,
-            has_ended_reads: false,
+
             is_raft_log_full: false,
             disk_free_bytes: None,
             full_disks: SmallVec::new(),
@@ -212,19 +211,11 @@ impl NodeView {
     ///
     /// - A client tracks keys. An invalidation leaves when a write is executed, so the client could read the old value
     ///   again at a follower, and cache it for good.
-    /// - The map is a database that `SWAPDB` accepts. Only the primaries stop serving it before the swap.
     /// - The map has an idle timeout, so that reads log records.
     #[inline(always)]
     pub fn followers_may_read(&self, map: MapId) -> bool {
-        let is_plain_map = || {
-            map.database().is_none()
-                && !self.table.is_destroyed(map)
-                && self.table.map_defaults(map).idle_ms == 0
-        };
-        self.config.reads_replicas
-            && !self.has_ended_reads
-            && !self.reported.writes
-            && (map == MapId(0) || is_plain_map())
+        let is_plain_map = || !self.table.is_destroyed(map) && self.table.map_defaults(map).idle_ms == 0;
+        self.config.reads_replicas && !self.reported.writes && (map == MapId(0) || is_plain_map())
     }
 
     /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0

@@ -44,6 +44,8 @@ pub struct ForNode {
     pub steps: VecDeque<Parked>,
     /// The answers to such steps.
     pub answers: VecDeque<(StepId, ReplyBytes)>,
+    /// The writes of local clients that are in doubt, each with its age.
+    pub doubts: Vec<(RequestId, u64)>,
     /// Partitions whose parked operations may run now.
     pub runnable: BTreeSet<PartitionId>,
     /// Reports to the controller.
@@ -149,6 +151,11 @@ impl Outbox {
             None => self.completions.push_back((request_id, reply)),
             Some(call) => self.for_node().answers.push_back((call, reply)),
         }
+    }
+
+    /// Tells a local client that its write is in doubt (`node/doubts.rs`).
+    pub fn report_doubt(&mut self, request_id: RequestId, age_us: u64) {
+        self.for_node().doubts.push((request_id, age_us));
     }
 
     /// Sends a step of a distributed transaction to its partition.

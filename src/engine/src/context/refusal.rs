@@ -13,13 +13,26 @@ pub(crate) enum Refusal {
     /// The operation has had no effect, and never will.
     NotRun(WaitReason),
     /// The operation may have had an effect.
-    InDoubt,
+    InDoubt {
+        /// If the operation was executed, that was at least this long ago.
+        age_us: u64,
+    },
 }
 
 impl Refusal {
     /// The refusal of an operation that cannot wait any longer, and of which an earlier attempt `may_have_run`.
     pub(crate) fn of(may_have_run: bool, reason: WaitReason) -> Refusal {
-        if may_have_run { Refusal::InDoubt } else { Refusal::NotRun(reason) }
+        if may_have_run { Refusal::InDoubt { age_us: 0 } } else { Refusal::NotRun(reason) }
+    }
+
+    /// Whether the operation may have had an effect.
+    pub(crate) fn is_in_doubt(self) -> bool {
+        matches!(self, Refusal::InDoubt { .. })
+    }
+
+    /// The age in the [answer](Refusal::answer) that an operation is in doubt. Earlier builds send none.
+    pub(crate) fn age_us_in(answer: &[u8]) -> u64 {
+        answer.try_into().map_or(0, u64::from_le_bytes)
     }
 
     /// Like [`Refusal::of`], for the receiver `reply_to`. A node that has forwarded an operation knows its earlier attempts
@@ -31,7 +44,7 @@ impl Refusal {
     /// The reply for a local requester. The step of a transaction receives the reason in the form that nodes use.
     pub(crate) fn reply(self, view: &NodeView, request_id: RequestId, partition: PartitionId) -> ReplyBytes {
         match (self, StepId::of(request_id)) {
-            (Refusal::InDoubt, _) => IN_DOUBT.into(),
+            (Refusal::InDoubt { .. }, _) => IN_DOUBT.into(),
             (Refusal::NotRun(reason), None) => view.refusal(partition, reason).into(),
             (Refusal::NotRun(reason), Some(_)) => {
                 ReplyBytes::of(OpOutcome::NotRun(reason.unavailable()), reason.encode(Level::WAIT_REASONS))
@@ -43,7 +56,8 @@ impl Refusal {
     pub(crate) fn answer(self, level: Level) -> (ForwardOutcome, Vec<u8>) {
         match self {
             Refusal::NotRun(reason) => (ForwardOutcome::Expired(reason.unavailable()), reason.encode(level)),
-            Refusal::InDoubt => (ForwardOutcome::InDoubt, Vec::new()),
+            Refusal::InDoubt { .. } if level < Level::REPLICA_READS => (ForwardOutcome::InDoubt, Vec::new()),
+            Refusal::InDoubt { age_us } => (ForwardOutcome::InDoubt, age_us.to_le_bytes().into()),
         }
     }
 }
@@ -51,9 +65,14 @@ impl Refusal {
 impl LaneState {
     /// Refuses an operation that one of the lane's primaries has held.
     pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
-        self.stats.in_doubt += u64::from(refusal == Refusal::InDoubt && reply_to != ReplyTo::Nobody);
+        self.stats.in_doubt += u64::from(refusal.is_in_doubt() && reply_to != ReplyTo::Nobody);
         match reply_to {
             ReplyTo::Nobody => {}
+            ReplyTo::Local(request_id)
+                if let (Refusal::InDoubt { age_us }, None) = (refusal, StepId::of(request_id)) =>
+            {
+                self.outbox.report_doubt(request_id, age_us)
+            }
             ReplyTo::Local(request_id) => {
                 self.outbox.complete(request_id, refusal.reply(&self.view, request_id, partition))
             }

@@ -1,6 +1,6 @@
 //! A reply that a primary holds back, and the conditions for its release.
 
-use crate::context::Refusal;
+use crate::context::{LaneState, Refusal};
 use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::op::{OwnedOp, ReplyBytes};
 use ringdove_core::ids::Sequence;
@@ -40,7 +40,12 @@ pub(crate) struct Waiter {
 
 impl Waiter {
     /// The answer if the reply cannot be released. A read has not run, and the outcome of a write is unknown.
-    pub(crate) fn refusal(&self, reason: WaitReason) -> Refusal {
-        Refusal::of(self.release.condition == ReleaseCondition::Commit, reason)
+    pub(crate) fn refusal(&self, lane: &LaneState, reason: WaitReason) -> Refusal {
+        match self.release.condition {
+            ReleaseCondition::Commit => {
+                Refusal::InDoubt { age_us: lane.undelayed_us().saturating_sub(self.since_us) }
+            }
+            ReleaseCondition::Leases | ReleaseCondition::Fence(_) => Refusal::NotRun(reason),
+        }
     }
 }

@@ -95,7 +95,8 @@ impl Admin<'_> {
     /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
     /// Once it returns 0, the node can stop without affecting the clients of other nodes.
     pub fn prepare_stop(&mut self) -> usize {
-        self.engine.end_replica_reads();
+        self.engine.node.end_reading();
+        self.engine.update_lanes();
         let Node { shutdown, view, peers, queues, voting, .. } = &mut self.engine.node;
         let left = shutdown.advance(view, peers, queues, voting.is_leader());
         self.engine.node.tick_voters(self.engine.node.view.now);

@@ -226,6 +226,7 @@ fn is_routine(message: &Message<'_>) -> bool {
             | Message::Time { .. }
             | Message::Databases(_)
             | Message::Uses(_)
+            | Message::Grants(_)
             | Message::Digest { .. }
             | Message::Offers { .. }
             | Message::Store(DirectoryMessage::Reached(_))

@@ -324,7 +324,7 @@ impl Engine {
         if is_behind && !self.node.view.config.mutation.is(Mutant::ReturnWithOldTable) {
             // The replay must apply this table to the job's records too, which follow its first copy in the journal.
             self.journal().write_table(&table, table.version);
-            self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table, true));
+            self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table));
         }
         self.journal_state.apply_sync(&mut self.lanes);
     }

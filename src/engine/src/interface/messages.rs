@@ -37,7 +37,7 @@ impl Engine {
             Message::Reserve { partition, attempt, bytes } => self.reserve(from, partition, attempt, bytes),
             Message::Ack(ack) => self.acked(from, ack),
             Message::Uses(uses) => self.count_uses(uses),
-            Message::ReadsEnded => self.node.peers.end_reads(from),
+            Message::Grants(message) => self.handle_grant_message(from, message),
             Message::Forward { id, patience_ms, op } => {
                 let arrival = self.node.peers.arrived(from, id);
                 let (reply_to, op, patience_us) =

@@ -1,11 +1,11 @@
-//! The node's part in reads at followers (`partition/reads.rs`): the uses that followers report, their heartbeats, and the
-//! end of their reads before a stop.
+//! The node's part in reads at followers (`partition/reads.rs`): their grants, and the uses that followers report.
 
 use super::Engine;
 use crate::lane;
-use crate::message::{Message, Use};
+use crate::message::{GrantMessage, Use};
 use crate::partition::Partition;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
 
 impl Engine {
     /// Counts the reads that another node has reported as uses of their keys.
@@ -32,26 +32,49 @@ impl Engine {
         }
     }
 
-    /// Tells the node when its clients have last wanted a follower's answer. The leases for that are renewed on demand.
-    pub(super) fn note_replica_reads(&mut self) {
-        self.node.contact.replica_read_us =
-            self.lanes.lanes().filter_map(|lane| lane.state.replica_read_us).max();
+    /// Renews the grants if clients have lately asked followers for reads.
+    pub(super) fn tick_replica_reads(&mut self) {
+        self.node.renew_grants();
+        if let Some(read_us) = self.lanes.lanes().filter_map(|lane| lane.state.replica_read_us).max() {
+            self.node.note_replica_read(read_us);
+        }
     }
 
-    /// Ends the reads at this node's followers for good, and says so. Writes then need not wait for this node's leases once it
-    /// has stopped.
-    pub(super) fn end_replica_reads(&mut self) {
-        if self.node.view.has_ended_reads || self.table().level < Level::REPLICA_READS {
-            return;
+    pub(super) fn handle_grant_message(&mut self, from: NodeId, message: GrantMessage) {
+        let now_us: u64 = self.node.view.now.mono_us;
+        match message {
+            GrantMessage::Request { sent_us, table_version } => {
+                if table_version == self.node.peers.table_version
+                    && let Some(committed_us) = self.committed_until_us()
+                {
+                    let has_lag: bool = !self.config().mutation.is(Mutant::GrantDespiteLag);
+                    let lag_us: u64 = if has_lag { now_us.saturating_sub(committed_us) } else { 0 };
+                    self.node.peers.give_grant(from, now_us, sent_us, lag_us);
+                }
+            }
+            GrantMessage::Grant { echo_us, table_version, lag_us } => {
+                self.node.peers.take_grant(from, echo_us, table_version, lag_us);
+                self.update_lanes();
+            }
+            GrantMessage::Recall => {
+                self.node.peers.release_grant(from, now_us);
+                self.update_lanes();
+            }
+            GrantMessage::Release { sent_us } => {
+                self.node.peers.grant_released(from, sent_us);
+                self.tick_seals();
+            }
         }
-        self.node.view.edit().has_ended_reads = true;
-        self.update_lanes();
-        let peers = &mut self.node.peers;
-        let nodes: Vec<NodeId> = peers
-            .iter()
-            .map(|(node, _)| node)
-            .filter(|&node| peers.level(node) >= Level::REPLICA_READS)
-            .collect();
-        nodes.into_iter().for_each(|node| peers.send(node, &Message::ReadsEnded));
+    }
+
+    /// The time before which all writes of this node's primaries are committed. `None` if the node may give no grant, because
+    /// a lane has another table than the node, could miss one, or has a primary that is sealed.
+    fn committed_until_us(&mut self) -> Option<u64> {
+        if self.installation.is_some() || self.lanes.has_busy() {
+            return None;
+        }
+        self.lanes()
+            .lanes_mut()
+            .try_fold(u64::MAX, |until_us, lane| Some(lane.committed_until_us()?.min(until_us)))
     }
 }

@@ -16,8 +16,8 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 impl Engine {
-    /// Runs an operation if this node is the primary of its partition, or a follower that can answer it. Otherwise, an operation of a local client is
-    /// forwarded. Never returns [`Executed::Full`] or [`Executed::Long`].
+    /// Runs an operation if this node is the primary of its partition, or a follower that can answer it. Otherwise, an
+    /// operation of a local client is forwarded. Never returns [`Executed::Full`] or [`Executed::Long`].
     #[inline]
     pub(super) fn attempt(
         &mut self,
@@ -40,6 +40,9 @@ impl Engine {
             Some((partition, lane)) => {
                 if op.may_use_replica && partition.read_replica(lane, op, out) {
                     return Executed::Done;
+                }
+                if let Some(read_us) = lane.replica_read_us {
+                    self.node.note_replica_read(read_us);
                 }
                 if op.spec.flags.has(Flags::AT_PRIMARY) {
                     self.report_uses(op.partition);

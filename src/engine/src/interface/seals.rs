@@ -121,6 +121,9 @@ impl Engine {
         let node = &self.node;
         let ready_us = node.peers.granted_until_us(deposed).max(node.view.now.mono_us);
         let ready_us = ready_us.max(node.earlier_leases_end_us());
+        if deposed == node.view.me {
+            self.node.peers.recall_grants(self.node.view.now.mono_us);
+        }
         self.seals.insert(PendingSeal { controller, deposed, recovery, partitions, ready_us });
         self.tick_seals();
     }
@@ -128,7 +131,14 @@ impl Engine {
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
         let (me, now) = (self.node.view.me, self.node.view.now);
-        let ready = self.seals.pending.extract_if(.., |seal| seal.ready_us <= now.mono_us);
+        // A primary seals its own partition for `SWAPDB`, which must also end the reads at its followers.
+        let has_readers = || {
+            self.node.peers.grant_holders(now.mono_us).next().is_some()
+                && !self.node.view.config.mutation.is(Mutant::SwapUnderReaders)
+        };
+        let is_ready =
+            |seal: &mut PendingSeal| seal.ready_us <= now.mono_us && !(seal.deposed == me && has_readers());
+        let ready = self.seals.pending.extract_if(.., is_ready);
         for mut seal in ready.collect::<Vec<PendingSeal>>() {
             let PendingSeal { controller, deposed, recovery, .. } = seal;
             let partitions: Vec<(PartitionId, Epoch)> =

@@ -145,12 +145,9 @@ impl Engine {
             self.node.router.routes.follow(&table);
             self.journal().write_table(&table, since);
             // A busy lane installs the node's table when it returns.
-            due.for_each(|id| {
-                self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table, false))
-            });
+            due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));
         }
-        self.node.peers.is_installing = due_us.iter().any(Option::is_some);
-        if self.node.peers.is_installing {
+        if due_us.iter().any(Option::is_some) {
             self.installation = Some(Installation { before, table, due_us });
             return;
         }

@@ -86,6 +86,7 @@ impl Engine {
             engine.lanes().lanes_mut().for_each(|lane| lane.tick());
             let node = &mut engine.node;
             node.tick_parked();
+            node.tick_doubts();
             node.catalog.tick(&node.view, &mut node.peers, &mut node.queues);
             node.tick_surveys();
 
@@ -115,7 +116,7 @@ impl Engine {
     }
 
     fn tick_slow(&mut self, now: Now) {
-        self.note_replica_reads();
+        self.tick_replica_reads();
         let node = &mut self.node;
         node.view.update_majority(&node.peers);
         node.quorum.log_majority_change(&node.view, &node.peers);

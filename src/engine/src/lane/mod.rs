@@ -140,9 +140,8 @@ impl Lane {
         }
     }
 
-    /// Applies a newer partition table to the partitions. The table must already be in the journal. `was_busy` is true if the
-    /// node has announced tables without this lane.
-    pub(crate) fn install(&mut self, table: &Arc<Table>, was_busy: bool) {
+    /// Applies a newer partition table to the partitions. The table must already be in the journal.
+    pub(crate) fn install(&mut self, table: &Arc<Table>) {
         // Release committed notifications first, because a demoted primary discards its notifications.
         self.release_notifications();
         self.observe(table.notifications);
@@ -153,7 +152,7 @@ impl Lane {
         let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
         self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
         self.state.outbox.incarnation = table.incarnation;
-        let has_skipped: bool = was_busy && table.version != before.version.next();
+
         let has_same_members: bool = before.level == table.level && before.members == table.members;
         for partition in &mut self.partitions {
             let Some(assignment) = table.partitions.get(partition.id.index()) else { continue };
@@ -163,7 +162,7 @@ impl Lane {
             // An old replica may have become unnecessary through a change elsewhere in the table.
             let is_kept = matches!(partition.role, Role::Unassigned) && partition.replica.is_some();
             if !is_unchanged || !has_same_members {
-                partition.note_readers(&self.state, &before, has_skipped);
+                partition.note_readers(&self.state, &before);
                 partition.update_reader(&self.state);
             }
             if !is_unchanged || is_kept {

@@ -255,6 +255,14 @@ impl Lane {
         survey
     }
 
+    /// The earliest [`Partition::committed_until_us`] in this lane.
+    pub(crate) fn committed_until_us(&mut self) -> Option<u64> {
+        let now_us: u64 = self.state.view.now.mono_us;
+        self.partitions
+            .iter_mut()
+            .try_fold(now_us, |until_us, partition| Some(partition.committed_until_us(now_us)?.min(until_us)))
+    }
+
     /// Whether no partition waits for a timer, and nothing is left to be freed.
     pub fn is_idle(&self) -> bool {
         self.state.needs_tick.is_empty() && self.state.memory.is_tidy()

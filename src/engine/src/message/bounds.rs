@@ -97,7 +97,7 @@ impl Message<'_> {
             | Message::ForwardReply { .. }
             | Message::Attached { .. }
             | Message::Reserved { .. }
-            | Message::ReadsEnded
+            | Message::Grants(_)
             | Message::SnapshotAck { .. }
             | Message::Base { .. }
             | Message::MissingKeys { .. }

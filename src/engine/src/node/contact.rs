@@ -25,8 +25,6 @@ use ringdove_core::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The leases for reads at followers are renewed for this long after the last such read.
-const READING_US: u64 = 30_000_000;
 /// A node that asks many members sends a heartbeat about this often, unless a lease would be too short for that.
 const POLL_US: u64 = 15_000;
 /// In a crowd, the time between the heartbeats from and to nodes that are not live members.
@@ -54,10 +52,6 @@ pub(crate) struct Contact {
     digest: MembersDigest,
     /// The nodes whose leases this node needs as a primary.
     lessors: BTreeSet<NodeId>,
-    /// The other replicas of the partitions of which this node is an in-sync follower. They grant the leases for its reads.
-    fellows: BTreeSet<NodeId>,
-    /// When a client last asked a follower on this node for a read.
-    pub replica_read_us: Option<u64>,
     /// The primaries of this node's replicas.
     primaries: BTreeSet<NodeId>,
 
@@ -140,8 +134,6 @@ impl Node {
             let voters: Vec<NodeId> = recorded_voters(&self.view).all();
             lessors.extend(if voters.is_empty() { &members[..] } else { &voters[..] });
         }
-        let followed = table.partitions.iter().filter(|held| held.primary != me && held.isr.contains(&me));
-        let fellows: BTreeSet<NodeId> = followed.flat_map(|held| held.ack_set()).collect();
         let primaries =
             table.partitions.iter().filter(|held| held.holds(me)).map(|held| held.primary).collect();
         self.contact = Contact {
@@ -150,7 +142,6 @@ impl Node {
             members,
             digest: MembersDigest::of(table),
             lessors,
-            fellows,
             primaries,
             ..std::mem::take(&mut self.contact)
         };
@@ -228,9 +219,6 @@ impl Node {
         awaited.chain(wanted).chain(self.peers.leader).for_each(|node| need(node, config.heartbeat_us));
         let renewal_us: u64 = config.heartbeat_us * if is_crowd && is_large { 2 } else { 1 };
         self.contact.lessors.iter().for_each(|&node| need(node, renewal_us));
-        if self.contact.replica_read_us.is_some_and(|read_us| self.view.now.mono_us < read_us + READING_US) {
-            self.contact.fellows.iter().for_each(|&node| need(node, renewal_us));
-        }
 
         // Clients that wait need the majority at once. Otherwise, the other members should not be slowed down further.
         let is_urgent: bool =

@@ -10,6 +10,7 @@ use super::addresses::Addresses;
 use super::availability::linked_peers;
 use super::succession::Log;
 use super::{Marks, Node, Output, send_build};
+use crate::config::PeerConfig;
 use crate::context::NodeView;
 use crate::controller::Controller;
 use crate::journal::ancestry::{Ancestry, Descent, PeerAncestry};
@@ -433,6 +434,12 @@ impl Node {
             _ if self.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
             _ => self.process.started_us() + self.view.config.peers.lease_us,
         }
+    }
+
+    /// Like [`Node::earlier_leases_end_us`], for the read grants of followers.
+    pub(crate) fn earlier_grants_end_us(&self) -> u64 {
+        let PeerConfig { lease_us, grant_us, .. } = self.view.config.peers;
+        (self.earlier_leases_end_us() + grant_us).saturating_sub(lease_us)
     }
 
     /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is

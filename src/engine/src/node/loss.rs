@@ -116,6 +116,7 @@ impl Node {
     pub(super) fn may_hold_leases(&self, survivors: &Survivors) -> bool {
         let (peers, now_us) = (&self.peers, self.view.now.mono_us);
         survivors.gone.iter().any(|&node| now_us < peers.granted_until_us(node) || peers.linked(node))
+            || peers.grant_holders(now_us).any(|node| survivors.gone.contains(&node))
     }
 
     /// The survivors with which an operator may continue the cluster. Only one node may start a new incarnation: a

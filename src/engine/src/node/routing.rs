@@ -6,7 +6,7 @@ use crate::context::Refusal;
 use crate::message::{ForwardOutcome, Message};
 use crate::partition::primary::Executed;
 use crate::router::{Claim, Forwarded};
-use crate::waiting::{Parked, ReplyTo, Ticket, WaitReason};
+use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::Request;
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp, ReplyBytes, append_error};
@@ -123,7 +123,6 @@ impl Node {
         let patience_ms = (deadline_us.saturating_sub(self.view.now.mono_us) / 1_000) as u32;
         let (id, op) = self.router.forward(forwarded);
         self.stats.forwarded += 1;
-
         self.peers.send(to, &Message::Forward { id, patience_ms, op: op.encoded().0 });
     }
 
@@ -194,7 +193,7 @@ impl Node {
 
     /// The number of operations that are in flight to another node, or have not run yet.
     pub(crate) fn pending_operations(&self) -> usize {
-        self.router.in_flight() + self.waiting.len()
+        self.router.in_flight() + self.waiting.len() + self.doubts.len()
     }
 
     /// Whether one more operation may wait.
@@ -257,7 +256,10 @@ impl Node {
 
     pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
         if let ReplyTo::Local(request_id) = reply_to {
-            self.stats.in_doubt += u64::from(refusal == Refusal::InDoubt);
+            self.stats.in_doubt += u64::from(refusal.is_in_doubt());
+            if let (Refusal::InDoubt { age_us }, None) = (refusal, StepId::of(request_id)) {
+                return self.report_doubt(request_id, age_us);
+            }
             return self.queues.complete(request_id, refusal.reply(&self.view, request_id, partition));
         }
         let (outcome, detail) = refusal.answer(self.view.table.level);
@@ -273,7 +275,12 @@ impl Node {
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
     /// writes fail with an unknown outcome.
     pub(crate) fn abort_forwarded_to(&mut self, node: NodeId) {
-        self.router.lost(node).into_iter().for_each(|forwarded| self.abort_forwarded(forwarded));
+        let (now_us, heard_us) =
+            (self.view.now.mono_us, self.peers.get(node).map_or(0, |peer| peer.heard_us));
+        for forwarded in self.router.lost(node) {
+            let age_us: u64 = now_us.saturating_sub(forwarded.sent_us.max(heard_us));
+            self.abort_forwarded(forwarded, age_us);
+        }
     }
 
     /// Keeps the earlier operations of a write's connection from being repeated, because the write may have run.
@@ -284,15 +291,15 @@ impl Node {
         }
     }
 
-    /// Tells a local client that the outcome of its forwarded write is unknown.
-    pub(super) fn leave_in_doubt(&mut self, write: &Forwarded) {
+    /// Tells a local client that the outcome of its forwarded write is unknown. `age_us` is that of [`Refusal::InDoubt`].
+    pub(super) fn leave_in_doubt(&mut self, write: &Forwarded, age_us: u64) {
         if !write.op.encoded().is_distributed() {
             self.note_write(write);
         }
-        self.refuse(write.reply_to, write.partition(), Refusal::InDoubt);
+        self.refuse(write.reply_to, write.partition(), Refusal::InDoubt { age_us });
     }
 
-    fn abort_forwarded(&mut self, mut forwarded: Forwarded) {
+    fn abort_forwarded(&mut self, mut forwarded: Forwarded, age_us: u64) {
         let writes = forwarded.op.encoded().writes();
         let ReplyTo::Local(_) = forwarded.reply_to else {
             let stale = ForwardOutcome::Stale(self.view.table.version);
@@ -300,7 +307,7 @@ impl Node {
             return self.answer(forwarded.reply_to, outcome, &[]);
         };
         if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
-            self.leave_in_doubt(&forwarded);
+            self.leave_in_doubt(&forwarded, age_us);
         } else if forwarded.is_cancelled {
             self.refuse_forwarded(&forwarded, WaitReason::Cancelled);
         } else {
@@ -380,7 +387,7 @@ impl Node {
             ForwardOutcome::Expired(kind) => {
                 self.refuse_forwarded(&forwarded, WaitReason::decode(kind, reply))
             }
-            ForwardOutcome::InDoubt => self.abort_forwarded(forwarded),
+            ForwardOutcome::InDoubt => self.abort_forwarded(forwarded, Refusal::age_us_in(reply)),
         }
     }
 }

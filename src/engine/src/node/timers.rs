@@ -67,7 +67,10 @@ impl Node {
                 self.stats.expired_patience += 1;
                 let refusal = Refusal::NotRun(WaitReason::NoPrimary);
                 match forwarded.op.encoded().writes() {
-                    true => self.leave_in_doubt(&forwarded),
+                    true => self.leave_in_doubt(
+                        &forwarded,
+                        now.mono_us - forwarded.deadline_us - forwarded.extension_us,
+                    ),
                     false => self.refuse(forwarded.reply_to, forwarded.partition(), refusal),
                 }
             }

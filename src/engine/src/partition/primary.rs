@@ -112,6 +112,7 @@ pub struct Primary {
     pub(super) has_gap: bool,
     /// See [`Primary::began_with`].
     began_with: (Epoch, Sequence, u64),
+    pub(super) progress: super::reads::Progress,
 }
 
 /// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
@@ -157,11 +158,18 @@ impl OldLease {
         OldLease { node, until_us, version, in_sync: false, is_follower: false }
     }
 
+    /// Like [`OldLease::of`], for the read grant of a follower.
+    pub(super) fn of_follower(lane: &LaneState, node: NodeId) -> OldLease {
+        OldLease { until_us: lane.peers.given_until_us(node), is_follower: true, ..OldLease::of(lane, node) }
+    }
+
     pub(super) fn may_read(&self, lane: &LaneState) -> bool {
-        lane.view.now.mono_us < self.until_us
-            && lane.peers.get(self.node).is_some_and(|peer| {
-                peer.table_version < self.version && !(self.is_follower && peer.has_ended_reads)
-            })
+        let now_us: u64 = lane.view.now.mono_us;
+        let holds: bool = match self.is_follower {
+            true => now_us < lane.peers.given_until_us(self.node),
+            false => lane.peers.get(self.node).is_some(),
+        };
+        holds && now_us < self.until_us && !lane.peers.has_table(self.node, self.version)
     }
 }
 

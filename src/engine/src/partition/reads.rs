@@ -2,12 +2,12 @@
 //!
 //! **Invariant:** while a follower may answer reads, no write is committed without it.
 //!
-//! A follower answers only if each other replica in the ack set has granted it a lease, and has the same partition table as
-//! the follower. Each of those replicas therefore knows who may be reading. When it installs a table that changes that, it
-//! remembers the former readers as [`OldLease`]s, which end when the reader shows the new table or its lease expires:
+//! A follower answers only if it holds a grant for its partition table from each other replica in the ack set
+//! (`peers/grants.rs`). Each of those replicas therefore knows who may be reading. When it installs a table that changes that,
+//! it remembers the former readers as [`OldLease`]s, which end when the reader shows the new table or its grant ends:
 //!
 //! - A primary commits nothing while a former reader is outside the in-sync set.
-//! - No learner becomes complete while there is a former reader. The learner has granted it no lease, and could otherwise
+//! - No learner becomes complete while there is a former reader. The learner has given it no grant, and could otherwise
 //!   become a primary that does not wait.
 //!
 //! The follower thus has every acknowledged write. It returns only committed values, which all other readers have too, so no
@@ -39,14 +39,23 @@ const UNCOMMITTED_BYTES_MAX: usize = 256 << 10;
 #[derive(Default)]
 pub(super) struct Reader {
     /// The other replicas in the ack set.
-    lessors: SmallVec<[NodeId; 2]>,
+    givers: SmallVec<[NodeId; 2]>,
     /// The keys of the uncommitted records up to `indexed`. Only reads fill this index, so writes do not pay for it.
     pending: Pending,
     indexed: Sequence,
 }
 
+/// How far a primary has committed its writes, as a time. Writes carry no times, so it is sampled when a grant is requested.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// All writes that were executed before this time are committed. It is 0 while inherited records may be uncommitted.
+    committed_until_us: u64,
+    /// The last record at an earlier sample, and the time of that sample.
+    sample: (Sequence, u64),
+}
+
 /// The followers that may answer reads of a partition under `table`. While there are eligible replicas, a recovery could
-/// choose a primary that has granted no lease.
+/// choose a primary that has given no grant.
 fn readers(table: &Table, id: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
     let has_readers = |held: &&Assignment| table.level >= Level::REPLICA_READS && held.eligible.is_empty();
     let is_up =
@@ -59,17 +68,17 @@ fn readers(table: &Table, id: PartitionId) -> impl Iterator<Item = NodeId> + '_ 
 
 impl Reader {
     #[inline(always)]
-    fn is_leased(&self, lane: &LaneState) -> bool {
+    fn has_grants(&self, lane: &LaneState) -> bool {
         let (now_us, version, mutation) =
             (lane.view.now.mono_us, lane.view.table.version, lane.view.config.mutation);
-        let is_leased_by = |&node: &NodeId| {
+        let has_grant = |&node: &NodeId| {
             lane.peers.get(node).is_some_and(|peer| {
-                now_us < peer.lease_until_us
-                    && (peer.table_version == version || mutation.is(Mutant::ReplicaIgnoresTable))
+                now_us < peer.grant.until_us
+                    && (peer.grant.table_version == version || mutation.is(Mutant::ReplicaIgnoresTable))
             })
         };
-        (self.lessors.iter().all(is_leased_by) && !lane.view.may_be_deposed())
-            || mutation.is(Mutant::ReplicaIgnoresLease)
+        (self.givers.iter().all(has_grant) && !lane.view.may_be_deposed())
+            || mutation.is(Mutant::ReplicaIgnoresGrants)
     }
 
     /// Adds the new uncommitted records to the index. Returns false if they are not all known, or too many.
@@ -105,25 +114,51 @@ impl Reader {
 }
 
 impl Partition {
-    /// Remembers the followers that may still answer reads under the table `before`, which the lane has just replaced. If
-    /// the lane `has_skipped` tables that its node has announced, any node may have been a reader under those.
-    pub(crate) fn note_readers(&mut self, lane: &LaneState, before: &Table, has_skipped: bool) {
-        let table: &Table = &lane.view.table;
-        let (Some(old), Some(new)) = (before.assignment(self.id), table.assignment(self.id)) else { return };
-        let has_new_replica: bool =
-            before.incarnation != table.incarnation || new.ack_set().any(|node| !old.holds(node));
-        let is_former =
-            |node: &NodeId| has_new_replica || readers(table, self.id).all(|reader| reader != *node);
-        let former: SmallVec<[NodeId; 4]> =
-            match has_skipped && old != new && table.level >= Level::REPLICA_READS {
-                true => lane.peers.nodes().collect(),
-                false => readers(before, self.id).filter(is_former).collect(),
-            };
-        if !lane.view.config.mutation.is(Mutant::ForgetReaders) {
-            former.into_iter().for_each(|node| {
-                self.note_old_lease(lane, OldLease { is_follower: true, ..OldLease::of(lane, node) })
-            });
+    /// Remembers the followers that may still answer reads under the table `before`, which the lane has just replaced.
+    pub(crate) fn note_readers(&mut self, lane: &LaneState, before: &Table) {
+        let (id, table): (PartitionId, &Table) = (self.id, &lane.view.table);
+        if lane.view.config.mutation.is(Mutant::ForgetReaders) || table.level < Level::REPLICA_READS {
+            return;
         }
+        let has_no_new_replica: bool = before.incarnation == table.incarnation
+            && before
+                .assignment(id)
+                .zip(table.assignment(id))
+                .is_some_and(|(old, new)| new.ack_set().all(|node| old.holds(node)));
+        let is_former =
+            |node: &NodeId| !has_no_new_replica || readers(table, id).all(|reader| reader != *node);
+        // The process that this node has replaced may have given grants under tables that this node has not seen.
+        let is_restarted: bool = lane.view.now.mono_us < lane.peers.earlier_grants_end_us;
+        let unknown = is_restarted.then(|| table.members.keys().copied()).into_iter().flatten();
+        for node in readers(before, id)
+            .chain(unknown)
+            .filter(|node| is_former(node) && !lane.view.processes.contains(node))
+        {
+            self.note_old_lease(lane, OldLease::of_follower(lane, node));
+        }
+    }
+
+    /// The time before which all writes that this node has executed as the primary are committed, or need not be because no
+    /// follower reads. `None` if the primary is sealed.
+    pub(crate) fn committed_until_us(&mut self, now_us: u64) -> Option<u64> {
+        let is_sealed: bool = self.is_sealed();
+        let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else {
+            return Some(now_us);
+        };
+        if is_sealed {
+            return None;
+        }
+        // The writes of a paused script have no records yet.
+        if !primary.has_paused_script() {
+            let Progress { committed_until_us, sample } = &mut primary.progress;
+            if replica.commit >= sample.0 {
+                *committed_until_us = if replica.commit == replica.last { now_us } else { sample.1 };
+                *sample = (replica.last, now_us);
+            }
+        }
+        let has_readers: bool =
+            !primary.replaceable && primary.followers.iter().any(|follower| follower.is_in_sync());
+        Some(if has_readers { primary.progress.committed_until_us } else { now_us })
     }
 
     /// Begins or ends this node's reads as a follower, as the lane's table says.
@@ -133,7 +168,7 @@ impl Partition {
             table.assignment(self.id).filter(|_| readers(table, self.id).any(|node| node == me));
         self.reader = held.map(|held| {
             Box::new(Reader {
-                lessors: held.ack_set().filter(|&node| node != me).collect(),
+                givers: held.ack_set().filter(|&node| node != me).collect(),
                 ..Reader::default()
             })
         });
@@ -161,7 +196,7 @@ impl Partition {
         // A distributed transaction replies before its participants have applied it.
         let has_prepared: bool =
             replica.shard.len_of(MapId::TRANSACTIONS) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared);
-        if is_sealed || has_prepared || !replica.is_current(self.epoch) || !reader.is_leased(lane) {
+        if is_sealed || has_prepared || !replica.is_current(self.epoch) || !reader.has_grants(lane) {
             return false;
         }
 

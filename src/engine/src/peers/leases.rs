@@ -50,7 +50,6 @@ impl Peers {
     pub(super) fn may_lease(&self, node: NodeId, batch: &Batch) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.sealed.is_empty())
             && batch.table_version >= self.epochs_version
-            && !self.is_installing
     }
 
     /// Acknowledges a batch from `node` now, normally with a read lease. `must_lease` is only true for a mutant.
@@ -89,6 +88,7 @@ impl Peers {
         self.trusted_from_us = now_us;
         let answered_us = now_us.saturating_sub(self.config.lease_us);
         for peer in self.peers.values_mut() {
+            peer.grants.release(now_us);
             peer.lease_until_us = 0;
             peer.answered_us = peer.answered_us.min(answered_us);
         }
@@ -105,15 +105,7 @@ impl Peers {
     /// Invalidates the read lease that this node holds from `node`, even if it has not expired yet.
     pub fn end_lease(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.lease_until_us = 0;
-            self.note(node);
-        }
-    }
-
-    /// Notes that the followers of `node` will never answer a read again.
-    pub fn end_reads(&mut self, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.has_ended_reads = true;
+            (peer.lease_until_us, peer.grants.held.until_us) = (0, 0);
             self.note(node);
         }
     }

@@ -1,5 +1,6 @@
 //! The information about other nodes of which each lane (group of partitions) has a copy.
 
+use super::Grant;
 use ringdove_core::ids::{NodeId, TableVersion};
 
 /// Whether a node can come back with its replicas after its process has ended.
@@ -24,8 +25,6 @@ pub enum Returns {
 pub struct PeerView {
     /// Whether the link to the peer is up.
     pub linked: bool,
-    /// Whether the peer's followers will never answer a read again.
-    pub has_ended_reads: bool,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// Whether the peer has reported that it has no memory limit.
@@ -42,6 +41,10 @@ pub struct PeerView {
     pub lease_until_us: u64,
     /// Until when the peer may believe that it holds a read lease from the local node.
     pub granted_until_us: u64,
+    /// The latest read grant from the peer.
+    pub grant: Grant,
+    /// Until when the peer may use a read grant from the local node.
+    pub given_until_us: u64,
 }
 
 /// The views of all peers. The node-wide part of the engine keeps them up to date.
@@ -53,6 +56,8 @@ pub struct PeerViews {
     pub leader: Option<NodeId>,
     /// The version of the latest partition table that ended an epoch of any partition.
     pub epochs_version: TableVersion,
+    /// Until when any node may use a read grant from the process that this node has replaced.
+    pub earlier_grants_end_us: u64,
 }
 
 impl PeerViews {
@@ -60,6 +65,7 @@ impl PeerViews {
     pub fn copy_from(&mut self, other: &PeerViews) {
         self.peers.clone_from(&other.peers);
         (self.leader, self.epochs_version) = (other.leader, other.epochs_version);
+        self.earlier_grants_end_us = other.earlier_grants_end_us;
     }
 
     /// Updates a peer; `None` removes it.
@@ -112,6 +118,15 @@ impl PeerViews {
     /// Until when `node` may believe that it holds a read lease from the local node.
     pub fn granted_until_us(&self, node: NodeId) -> u64 {
         self.get(node).map_or(0, |peer| peer.granted_until_us)
+    }
+
+    /// Until when `node` may use a read grant from the local node.
+    pub fn given_until_us(&self, node: NodeId) -> u64 {
+        let peer: PeerView = self.get(node).copied().unwrap_or_default();
+        match peer.returns {
+            Returns::As { .. } => 0,
+            Returns::Never | Returns::Perhaps => peer.given_until_us.max(self.earlier_grants_end_us),
+        }
     }
 
     /// Whether `node` has reported this partition table, or a newer one.

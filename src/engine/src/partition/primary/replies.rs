@@ -52,7 +52,7 @@ pub(super) fn retry_waiters(
         waiters.iter().enumerate().filter_map(|(at, waiter)| Some((writer_of(waiter)?, at))).collect();
     let mut reads: Vec<Parked> = Vec::new();
     for (at, waiter) in waiters.into_iter().enumerate() {
-        let refusal: Refusal = waiter.refusal(reason);
+        let refusal: Refusal = waiter.refusal(lane, reason);
         match (waiter.reply_to, waiter.again) {
             (ReplyTo::Local(id), Some(_))
                 if last_writes.get(&id.sink) > Some(&at)
@@ -66,7 +66,7 @@ pub(super) fn retry_waiters(
                 let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
                 reads.push(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
             }
-            (ReplyTo::Node(node, id), _) if refusal != Refusal::InDoubt => {
+            (ReplyTo::Node(node, id), _) if !refusal.is_in_doubt() => {
                 lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
             }
             (reply_to, _) => lane.refuse(reply_to, partition, refusal),
@@ -95,7 +95,7 @@ impl Partition {
         };
         while lane.waiters.front(&primary.waiters).is_some_and(|waiter| waiter.since_us < before_us) {
             let Some(waiter) = next_waiter(lane, &mut primary.waiters) else { break };
-            lane.refuse(waiter.reply_to, id, waiter.refusal(reason));
+            lane.refuse(waiter.reply_to, id, waiter.refusal(lane, reason));
         }
     }
 }
@@ -230,7 +230,7 @@ impl Primary {
             let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
             match is_committed {
                 true => deliver(lane, waiter.reply_to, waiter.reply),
-                false => lane.refuse(waiter.reply_to, *id, waiter.refusal(WaitReason::NoReplicas)),
+                false => lane.refuse(waiter.reply_to, *id, waiter.refusal(lane, WaitReason::NoReplicas)),
             }
         }
     }

@@ -124,7 +124,7 @@ impl Primary {
         if let Some(running) = self.attempt_of(op.exactly_once) {
             // The client has given up on its earlier request, whose attempt now answers the retry.
             let earlier: Parked = std::mem::replace(&mut running.client, client);
-            cx.lane.refuse(earlier.reply_to, cx.id, Refusal::InDoubt);
+            cx.lane.refuse(earlier.reply_to, cx.id, Refusal::InDoubt { age_us: 0 });
             return Executed::Waiting(0);
         }
         // The client's node may have learned of that level first.

@@ -1,0 +1,51 @@
+//! Delays the replies that report a write as in doubt.
+//!
+//! **Invariant:** once a client has such a reply, no follower answers a read as if the write had not been executed. A follower
+//! may read without a write for the length of a grant (`peers/grants.rs`), so the reply waits until the write is that old.
+
+use super::Node;
+use ringdove_commands::op::IN_DOUBT;
+use ringdove_core::ids::Level;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::RequestId;
+use std::collections::BTreeMap;
+
+/// The requests whose replies are delayed.
+#[derive(Debug, Default)]
+pub(crate) struct Doubts {
+    /// The requests by the time at which their replies are due.
+    held: BTreeMap<u64, Vec<RequestId>>,
+    count: usize,
+}
+
+impl Doubts {
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+}
+
+impl Node {
+    /// Tells a local client that its write is in doubt. If the write was executed, that was at least `age_us` ago.
+    pub(crate) fn report_doubt(&mut self, request_id: RequestId, age_us: u64) {
+        let (table, config) = (&self.view.table, &self.view.config);
+        let has_readers: bool = table.level >= Level::REPLICA_READS && table.members.len() > 1;
+        let delay_us: u64 = config.peers.grant_us.saturating_sub(age_us);
+        if delay_us == 0 || !has_readers || config.mutation.is(Mutant::ReportDoubtAtOnce) {
+            return self.queues.complete(request_id, IN_DOUBT.into());
+        }
+        self.doubts.held.entry(self.view.now.mono_us + delay_us).or_default().push(request_id);
+        self.doubts.count += 1;
+    }
+
+    /// Sends the replies that are due.
+    pub(crate) fn tick_doubts(&mut self) {
+        while let Some(due) =
+            self.doubts.held.first_entry().filter(|first| *first.key() <= self.view.now.mono_us)
+        {
+            for request_id in due.remove() {
+                self.doubts.count -= 1;
+                self.queues.complete(request_id, IN_DOUBT.into());
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Renews the read grants of this node's followers while its clients read (`peers/grants.rs`).
+
+use super::Node;
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use std::collections::BTreeSet;
+
+/// Grants are renewed for this long after a client has last asked a follower for a read.
+const READING_US: u64 = 30_000_000;
+
+/// The demand for read grants.
+#[derive(Debug, Default)]
+pub(crate) struct Reading {
+    /// Until when grants are renewed.
+    until_us: u64,
+    /// Whether this node is about to stop, and reads at its followers no more.
+    has_ended: bool,
+    /// The other replicas of the partitions of which this node is an in-sync follower.
+    givers: BTreeSet<NodeId>,
+    /// The partition table from which `givers` is derived.
+    table: (Incarnation, TableVersion),
+}
+
+impl Node {
+    /// Notes that a client has asked a follower for a read at `read_us`. The first such read requests the grants.
+    #[inline]
+    pub(crate) fn note_replica_read(&mut self, read_us: u64) {
+        let was_reading: bool = self.view.now.mono_us < self.reading.until_us;
+        self.reading.until_us = self.reading.until_us.max(read_us + READING_US);
+        if !was_reading {
+            self.renew_grants();
+        }
+    }
+
+    /// Requests the grants that are due.
+    pub(crate) fn renew_grants(&mut self) {
+        let (me, now_us, table, reading) =
+            (self.view.me, self.view.now.mono_us, &self.view.table, &mut self.reading);
+        if now_us >= reading.until_us || reading.has_ended {
+            return;
+        }
+        if reading.table != (table.incarnation, table.version) {
+            let followed =
+                table.partitions.iter().filter(|held| held.primary != me && held.isr.contains(&me));
+            reading.givers = followed.flat_map(|held| held.ack_set()).filter(|&node| node != me).collect();
+            reading.table = (table.incarnation, table.version);
+        }
+        reading.givers.iter().for_each(|&node| self.peers.request_grant(node, now_us));
+    }
+
+    /// Releases all grants for good, so that writes need not wait for them once this node has stopped.
+    pub(crate) fn end_reading(&mut self) {
+        if !std::mem::replace(&mut self.reading.has_ended, true) {
+            let nodes: Vec<NodeId> = self.peers.iter().map(|(node, _)| node).collect();
+            nodes.into_iter().for_each(|node| self.peers.release_grant(node, self.view.now.mono_us));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Read grants, under which followers answer reads (`partition/reads.rs`). A grant is valid for one partition table, and makes
+//! two promises:
+//!
+//! - Until the grant ends, its giver commits no write without a follower that may read under that table.
+//! - The giver has committed every write that is older than [`PeerConfig::grant_us`](super::PeerConfig::grant_us). For that,
+//!   the holder shortens the grant by the giver's lag.
+//!
+//! As with leases, the holder measures a grant from its request, and the giver from the request's arrival.
+
+use super::Peers;
+use crate::message::{GrantMessage, Message};
+use ringdove_core::ids::{Level, NodeId, TableVersion};
+
+/// A grant is renewed this many times during its length.
+const RENEWALS: u64 = 5;
+
+/// A grant that this node holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Grant {
+    /// The partition table for which the grant is valid.
+    pub table_version: TableVersion,
+    /// When the grant ends.
+    pub until_us: u64,
+}
+
+/// The grants from and to one peer.
+#[derive(Debug, Default)]
+pub(super) struct Grants {
+    pub held: Grant,
+    /// The table and the time of this node's latest request.
+    requested: (TableVersion, u64),
+    /// Answers to requests up to this time are ignored.
+    released_us: u64,
+    /// Until when the peer may use a grant from this node.
+    pub given_until_us: u64,
+    /// The latest request that this node has granted, in the peer's time.
+    given_for_us: u64,
+}
+
+impl Grants {
+    /// Stops using the grants that were requested up to now.
+    pub fn release(&mut self, now_us: u64) {
+        (self.held, self.released_us) = (Grant::default(), now_us);
+    }
+}
+
+impl Peers {
+    /// Asks `node` for a grant, unless the last request is recent.
+    pub(crate) fn request_grant(&mut self, node: NodeId, now_us: u64) {
+        let (table_version, is_known) = (self.table_version, self.level(node) >= Level::REPLICA_READS);
+        let Some(peer) = self.peers.get_mut(&node).filter(|peer| is_known && peer.linked) else { return };
+        let (version, requested_us) = peer.grants.requested;
+        let is_refused: bool = peer.grants.held.table_version != table_version;
+        if version != table_version || is_refused || now_us >= requested_us + self.config.grant_us / RENEWALS
+        {
+            peer.grants.requested = (table_version, now_us);
+            self.send(node, &Message::Grants(GrantMessage::Request { sent_us: now_us, table_version }));
+        }
+    }
+
+    /// Answers the request that `node` has sent at `echo_us`, with a grant for this node's table.
+    pub(crate) fn give_grant(&mut self, node: NodeId, now_us: u64, echo_us: u64, lag_us: u64) {
+        let Some(peer) = self.peers.get_mut(&node).filter(|_| lag_us < self.config.grant_us) else { return };
+        peer.grants.given_until_us = now_us + self.config.grant_us;
+        peer.grants.given_for_us = peer.grants.given_for_us.max(echo_us);
+        self.note(node);
+        let grant = GrantMessage::Grant { echo_us, table_version: self.table_version, lag_us };
+        self.send_control(node, &Message::Grants(grant));
+    }
+
+    /// Takes the answer to the request of `echo_us`.
+    pub(crate) fn take_grant(
+        &mut self,
+        node: NodeId,
+        echo_us: u64,
+        table_version: TableVersion,
+        lag_us: u64,
+    ) {
+        let Some(grants) = self.peers.get_mut(&node).map(|peer| &mut peer.grants) else { return };
+        if (grants.released_us + 1..=grants.requested.1).contains(&echo_us)
+            && table_version == self.table_version
+        {
+            let length_us: u64 = (self.config.grant_us - self.config.lease_margin_us).saturating_sub(lag_us);
+            let until_us: u64 = match grants.held.table_version == table_version {
+                true => grants.held.until_us.max(echo_us + length_us),
+                false => echo_us + length_us,
+            };
+            grants.held = Grant { table_version, until_us };
+            self.note(node);
+        }
+    }
+
+    /// Stops using the grant from `node`, and says so. The lanes must learn of that before the message leaves.
+    pub(crate) fn release_grant(&mut self, node: NodeId, now_us: u64) {
+        if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.grants.requested.1 > 0) {
+            peer.grants.release(now_us);
+            self.note(node);
+            self.send_control(node, &Message::Grants(GrantMessage::Release { sent_us: now_us }));
+        }
+    }
+
+    /// Notes that `node` uses no grant that it has requested up to `sent_us`.
+    pub(crate) fn grant_released(&mut self, node: NodeId, sent_us: u64) {
+        if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.grants.given_for_us <= sent_us) {
+            peer.grants.given_until_us = 0;
+            self.note(node);
+        }
+    }
+
+    /// The nodes that may be using a grant from this node.
+    pub(crate) fn grant_holders(&self, now_us: u64) -> impl Iterator<Item = NodeId> + '_ {
+        self.iter().filter(move |(_, peer)| now_us < peer.grants.given_until_us).map(|(node, _)| node)
+    }
+
+    /// Asks all holders to release their grants.
+    pub(crate) fn recall_grants(&mut self, now_us: u64) {
+        for node in self.grant_holders(now_us).collect::<Vec<NodeId>>() {
+            self.send_control(node, &Message::Grants(GrantMessage::Recall));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::PeerConfig;
+
+    const PEER: NodeId = NodeId(7);
+    const VERSION: TableVersion = TableVersion(3);
+
+    fn peers() -> Peers {
+        let mut peers = Peers::new(PeerConfig::default());
+        peers.link_up(PEER, 1);
+        peers.table_version = VERSION;
+        peers.peers.get_mut(&PEER).unwrap().grants.requested = (VERSION, 500);
+        peers
+    }
+
+    #[test]
+    fn a_grant_counts_only_for_a_request_that_was_sent_and_not_released() {
+        for (echo_us, version, lag_us, until_us) in [
+            (400, VERSION, 0, 950_400),
+            (400, VERSION, 900_000, 50_400),
+            (400, VERSION, u64::MAX, 400),
+            (400, VERSION.next(), 0, 0),
+            (300, VERSION, 0, 0),
+            (u64::MAX, VERSION, 0, 0),
+        ] {
+            let mut peers = peers();
+            peers.release_grant(PEER, 300);
+            peers.take_grant(PEER, echo_us, version, lag_us);
+            assert_eq!(peers.peers[&PEER].grants.held.until_us, until_us, "{echo_us} {version} {lag_us}");
+        }
+    }
+
+    #[test]
+    fn a_late_release_ends_no_later_grant() {
+        let mut peers = peers();
+        peers.give_grant(PEER, 1_000, 70, 0);
+        for (sent_us, holders) in [(69, 1), (70, 0)] {
+            peers.grant_released(PEER, sent_us);
+            assert_eq!(peers.grant_holders(2_000).count(), holders);
+        }
+    }
+}
