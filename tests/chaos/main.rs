@@ -8,6 +8,7 @@
 mod bank;
 mod links;
 mod queues;
+mod reads;
 mod sentinel;
 
 use ringdove_testkit::faults::stage::{Effort, Settings, run};

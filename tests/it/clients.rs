@@ -5,7 +5,9 @@ use ringdove::{Client, ClientConfig, Error, Node};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::permits::busy_permits;
+use ringdove_testkit::process::Process;
 use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -128,6 +130,63 @@ fn ioredis() {
             .args(cluster.resp().iter().map(|at| at.to_string())),
     );
     assert!(said.contains("content"), "{said}");
+}
+
+/// Three nodes with three replicas, in the zones a, b and c.
+fn three_zones(flags: &[&str]) -> Cluster {
+    let in_zone = |zone: &'static str| [flags, &["--replicas", "3", "--zone", zone]].concat();
+    let mut cluster = Cluster::with_flags(1, &in_zone("a"));
+    for zone in ["b", "c"] {
+        cluster.flags = in_zone(zone).into_iter().map(str::to_owned).collect();
+        cluster.add();
+    }
+    cluster.settle();
+    cluster.nodes.iter().for_each(Process::serve);
+    cluster
+}
+
+#[test]
+fn clients_that_read_from_replicas_find_them() {
+    let (Some(python), Some(node)) = (tools::find(&["python3", "python"]), tools::find(&["node", "nodejs"]))
+    else {
+        return;
+    };
+    if !run(Command::new(&python).args(["-c", "import redis, glide"])).status.success()
+        || !scripts().join("node_modules/ioredis").is_dir()
+    {
+        return tools::missing("a library is not installed; tests/clients/README.md names them");
+    }
+    for (mode, flag) in [("cluster", "--partitions=64"), ("standalone", "--standalone")] {
+        let cluster = three_zones(&["--announce-replicas", flag]);
+        for (program, script) in [(&python, "replica_reads.py"), (&node, "replica_reads.js")] {
+            let addresses = cluster.resp().into_iter().map(|at| at.to_string());
+            let said = content(Command::new(program).arg(scripts().join(script)).arg(mode).args(addresses));
+            assert!(said.contains("content"), "{said}");
+        }
+    }
+}
+
+#[test]
+fn the_rust_client_reads_in_its_zone() {
+    let cluster = three_zones(&[]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let config = ClientConfig::new([cluster.nodes[0].quic.to_string()]).zone("b");
+    let map = runtime.block_on(Client::connect(config)).unwrap().unnamed::<str, u64>();
+    let local_reads = || cluster.nodes[1].status().unwrap().counters["local_reads"];
+    runtime.block_on(async {
+        for number in 0..100 {
+            map.set(&number.to_string(), &number).await.unwrap();
+            assert_eq!(map.get(&number.to_string()).await.unwrap(), Some(number));
+        }
+    });
+    eventually("the node in the zone answers all reads", Duration::from_secs(30), || {
+        let before = local_reads();
+        (0..100).for_each(|number| {
+            assert_eq!(runtime.block_on(map.get(&number.to_string())).unwrap(), Some(number))
+        });
+        let local = local_reads() - before;
+        if local == 100 { Ok(()) } else { Err(format!("{local} of 100")) }
+    });
 }
 
 /// The replies exceed the node's output buffer. The node must send the remainder without waiting for another

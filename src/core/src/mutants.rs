@@ -254,7 +254,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 46] = [
+    pub const ALL: [Mutant; 51] = [
         Mutant::RepeatOvertaken,
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
@@ -301,6 +301,11 @@ impl Mutant {
         Mutant::AbortUndecided,
         Mutant::ForgetDecisionEarly,
         Mutant::OvertakeTransaction,
+        Mutant::ReplicaIgnoresGrants,
+        Mutant::ForgetReaders,
+        Mutant::ReplicaReadsUncommitted,
+        Mutant::ReplicaIgnoresPrepared,
+        Mutant::ReplicaOvertakes,
     ];
 
     /// The mutants that must be detected by simulating random outages of nodes with data directories.

@@ -482,6 +482,8 @@ pub enum Message<'a> {
     Uses(#[serde(serialize_with = "at_once")] &'a [u8]),
     /// Concerns the reads at followers.
     Grants(GrantMessage),
+    /// Like [`Message::Subscribe`], from a node with clients that use `CLIENT TRACKING` with `BCAST`.
+    SubscribeForBroadcast(Interest),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -518,7 +520,7 @@ impl Message<'_> {
             Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
             Message::Outline { .. } => Level::OUTLINES,
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
-            Message::Uses(_) | Message::Grants(_) => Level::REPLICA_READS,
+            Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

@@ -176,7 +176,7 @@ pub(crate) fn answer(
         // Freed memory is returned every second anyway.
         Op::MemoryPurge => cx.reply.ok(),
         Op::MemoryStats => monitoring::memory_stats(cx.host, &mut cx.reply),
-        Op::Role => monitoring::role(&mut cx.reply),
+        Op::Role => monitoring::role(cx.host, &mut cx.reply),
         Op::SlowlogGet => monitoring::slow_commands(cx, &args[2..])?,
         Op::SlowlogLen => cx.reply.count(cx.telemetry.with_logs(|logs| logs.slow.entries().len()) as u64),
         Op::SlowlogReset => {

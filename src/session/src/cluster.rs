@@ -1,9 +1,10 @@
 //! CLUSTER: the partition table in the form that cluster-aware Redis clients expect.
 //!
-//! Every member is shown as a master of the slots that it is the primary of. No replicas are shown, because a node
-//! holds replicas for many other nodes, which Redis's model cannot express.
+//! Every member is shown as a master of the slots that it is the primary of. Only CLUSTER SLOTS can show replicas
+//! (`replicas.rs`), because a node holds replicas for many other nodes, and the other replies give each node a single role.
 
 use super::host::{LinkInfo, NodeInfo};
+use super::replicas;
 use super::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
@@ -12,25 +13,37 @@ use ringdove_core::table::{Member, MemberStatus, Table};
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-/// Consecutive slots with one primary.
-struct SlotRange {
+/// Consecutive slots with the same primary, and the same replicas to show.
+struct SlotRange<'a> {
     first: Slot,
     last: Slot,
     primary: NodeId,
+    replicas: Vec<&'a Member>,
 }
 
 /// All slots that have a live primary, in order.
-fn ranges(table: &Table) -> Vec<SlotRange> {
-    let mut ranges: Vec<SlotRange> = Vec::new();
-    for (index, assignment) in table.partitions.iter().enumerate() {
+fn ranges(table: &Table) -> Vec<SlotRange<'_>> {
+    ranges_with(table, |_| Vec::new())
+}
+
+fn ranges_with<'a>(
+    table: &Table,
+    replicas_of: impl Fn(PartitionId) -> Vec<&'a Member>,
+) -> Vec<SlotRange<'a>> {
+    let mut ranges: Vec<SlotRange<'a>> = Vec::new();
+    for (partition, assignment) in (0..).map(PartitionId).zip(&table.partitions) {
         let primary = assignment.primary;
         if assignment.epoch.0 == 0 || !table.is_live(primary) {
             continue;
         }
-        let (first, last) = PartitionId(index as u16).slots(table.settings.partitions);
+        let ((first, last), replicas) = (partition.slots(table.settings.partitions), replicas_of(partition));
         match ranges.last_mut() {
-            Some(range) if range.primary == primary && range.last.0 + 1 == first.0 => range.last = last,
-            _ => ranges.push(SlotRange { first, last, primary }),
+            Some(range)
+                if range.primary == primary && range.last.0 + 1 == first.0 && range.replicas == replicas =>
+            {
+                range.last = last
+            }
+            _ => ranges.push(SlotRange { first, last, primary, replicas }),
         }
     }
     ranges
@@ -140,18 +153,28 @@ pub(crate) fn nodes(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
 
 pub(crate) fn slots(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let table = node_info.table();
-    let ranges = ranges(table);
+    let ranges = ranges_with(table, |partition| replicas::of_partition(node_info, partition));
     reply.array(ranges.len());
-    for range in &ranges {
-        reply.array(3);
-        reply.integer(i64::from(range.first.0));
-        reply.integer(i64::from(range.last.0));
-        let resp = table.members.get(&range.primary).map(|member| member.resp);
-        reply.array(4);
-        reply.bulk(resp.map(host_of).unwrap_or_default().as_bytes());
-        reply.integer(resp.map_or(0, |address| i64::from(address.port())));
-        reply.bulk(redis_id(range.primary).as_bytes());
-        reply.map(0);
+    for SlotRange { first, last, primary, replicas } in ranges {
+        let members: Vec<&Member> = table.members.get(&primary).into_iter().chain(replicas).collect();
+        reply.array(2 + members.len());
+        reply.integer(i64::from(first.0));
+        reply.integer(i64::from(last.0));
+        for member in members {
+            reply.array(4);
+            reply.bulk(host_of(member.resp).as_bytes());
+            reply.integer(i64::from(member.resp.port()));
+            reply.bulk(redis_id(member.node).as_bytes());
+            reply.map(usize::from(member.zone.is_some()));
+            zone_field(member, reply);
+        }
+    }
+}
+
+/// Writes a member's zone under Valkey's name for the field, if the member has a zone.
+fn zone_field(member: &Member, reply: &mut ReplyWriter<'_>) {
+    if let Some(zone) = &member.zone {
+        reply.field("availability-zone").bulk(zone.as_bytes());
     }
 }
 
@@ -174,7 +197,7 @@ pub(crate) fn shards(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
 
 fn shard_node(member: &Member, reply: &mut ReplyWriter<'_>) {
     let host = host_of(member.resp);
-    reply.map(7);
+    reply.map(7 + usize::from(member.zone.is_some()));
     reply.field("id").bulk(redis_id(member.node).as_bytes());
     reply.field("port").integer(i64::from(member.resp.port()));
     reply.field("ip").bulk(host.as_bytes());
@@ -182,4 +205,5 @@ fn shard_node(member: &Member, reply: &mut ReplyWriter<'_>) {
     reply.field("role").bulk(b"master");
     reply.field("replication-offset").integer(0);
     reply.field("health").bulk(if member.status == MemberStatus::Down { b"fail" } else { b"online" });
+    zone_field(member, reply);
 }

@@ -667,7 +667,9 @@ impl Pipeline {
     /// Whether a follower may answer the next command, if that is a read of this partition.
     #[inline(always)]
     fn may_use_replica(&self, partition: PartitionId) -> bool {
-        self.pending.is_empty() || !self.awaited_partitions.concerns(partition, self.next, self.pending.len())
+        self.session.info.tracking.is_none()
+            && (self.pending.is_empty()
+                || !self.awaited_partitions.concerns(partition, self.next, self.pending.len()))
     }
 
     fn push(&mut self, state: State, wants_reply: bool) {

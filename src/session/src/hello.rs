@@ -53,14 +53,18 @@ pub(crate) fn hello(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(
     }
     cx.session.info.proto = proto;
     cx.reply.proto = proto;
-    cx.reply.map(7);
+    cx.reply.map(7 + usize::from(cx.host.zone().is_some()));
     cx.reply.field("server").bulk(b"redis");
     cx.reply.field("version").bulk(REDIS_VERSION.as_bytes());
     cx.reply.field("proto").integer(if proto == Proto::Resp3 { 3 } else { 2 });
     cx.reply.field("id").count(cx.session.info.id.0);
     cx.reply.field("mode").bulk(cx.host.mode().as_str().as_bytes());
-    cx.reply.field("role").bulk(b"master");
+    let role: &[u8] = if super::replicas::own_master(cx.host).is_some() { b"replica" } else { b"master" };
+    cx.reply.field("role").bulk(role);
     cx.reply.field("modules").array(0);
+    if let Some(zone) = cx.host.zone() {
+        cx.reply.field("availability_zone").bulk(zone.as_bytes());
+    }
     Ok(())
 }
 

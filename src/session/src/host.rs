@@ -124,6 +124,14 @@ pub trait NodeInfo {
     fn has_local_keyspace(&self) -> bool {
         false
     }
+    /// Whether the node tells clients of replicas, and may describe itself as one.
+    fn announces_replicas(&self) -> bool {
+        false
+    }
+    /// The zone of this node, once it is a member.
+    fn zone(&self) -> Option<&str> {
+        self.table().members.get(&self.me())?.zone.as_deref()
+    }
     /// Whether the node can serve clients.
     fn condition(&self) -> Condition {
         Condition::Serving

@@ -73,10 +73,13 @@ pub(crate) fn sentinel_info(names: &[&[u8]], node_info: &impl NodeInfo, reply: &
         text.line("sentinel_masters", master.map_or(0, |_| master_names.len()));
         let Some([ip, port]) = master.map(super::sentinel::address) else { return };
         let sentinels = table.members.len();
+        let replicas: usize = master.map_or(0, |master| super::replicas::of_master(node_info, master).len());
         for (index, name) in master_names.iter().enumerate() {
             text.line(
                 &format!("master{index}"),
-                format_args!("name={name},status=ok,address={ip}:{port},slaves=0,sentinels={sentinels}"),
+                format_args!(
+                    "name={name},status=ok,address={ip}:{port},slaves={replicas},sentinels={sentinels}"
+                ),
             );
         }
     };
@@ -95,6 +98,7 @@ fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     text.line("uptime_in_days", stats.uptime_s / 86_400);
     // Clients read this field to learn that there is no redis.conf.
     text.line("config_file", "");
+    text.line("availability_zone", node_info.zone().unwrap_or_default());
 }
 
 fn clients(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
@@ -224,9 +228,17 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
 }
 
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
-    text.line("role", "master");
     let (table, me) = (node_info.table(), node_info.me());
-    let count = super::cluster::replicas_in_sync(table);
+    let master: Option<[String; 2]> = super::replicas::own_master(*node_info).map(super::sentinel::address);
+    text.line("role", if master.is_some() { "slave" } else { "master" });
+    if let Some([host, port]) = &master {
+        text.line("master_host", host);
+        text.line("master_port", port);
+        text.line("master_link_status", "up");
+        text.line("slave_repl_offset", 0);
+        text.line("slave_read_only", 0);
+    }
+    let count = if master.is_some() { 0 } else { super::cluster::replicas_in_sync(table) };
     text.line("connected_slaves", count);
     // Every partition has that many other replicas, so those of the first partition stand for all.
     let in_sync = table.partitions.iter().take(1).flat_map(|assignment| &assignment.isr);

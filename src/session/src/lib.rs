@@ -48,6 +48,7 @@ mod olric;
 mod pubsub;
 #[cfg(test)]
 mod pubsub_tests;
+mod replicas;
 mod reply;
 mod script_cache;
 pub mod sentinel;

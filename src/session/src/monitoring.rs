@@ -2,6 +2,7 @@
 //! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
 
 use super::answer::Context;
+use super::host::NodeInfo;
 use super::host::{Host, NodeInfo};
 use super::reply::ReplyExt;
 use super::telemetry::{Logs, SlowCommand, Telemetry};
@@ -21,7 +22,16 @@ pub(crate) const LATENCY_DIAGNOSIS: &[u8] =
       LATENCY HISTOGRAM have the latencies of all.\n";
 
 /// ROLE. Each node is the primary of some partitions and a replica of others, which Redis's model cannot express.
-pub(crate) fn role(reply: &mut ReplyWriter<'_>) {
+pub(crate) fn role(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    if let Some(master) = super::replicas::own_master(node_info) {
+        let [host, _] = super::sentinel::address(master);
+        reply.array(5);
+        reply.bulk(b"slave");
+        reply.bulk(host.as_bytes());
+        reply.integer(i64::from(master.resp.port()));
+        reply.bulk(b"connected");
+        return reply.integer(0);
+    }
     reply.array(3);
     reply.bulk(b"master");
     reply.integer(0);

@@ -7,6 +7,7 @@
 use super::answer::Answer;
 use super::cluster::redis_id;
 use super::host::{Host, NodeInfo, NodeTask};
+use super::replicas;
 use super::reply::ReplyExt;
 use super::state::Session;
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SentinelOp, SessionOp};
@@ -154,7 +155,11 @@ fn write_reply(
         }
         (SentinelOp::MasterAddress, _, Some(master)) => reply.bulk_array(address(master).iter()),
         (SentinelOp::Master, Some(name), Some(master)) => describe_master(name, master, host, reply),
-        (SentinelOp::Replicas, ..) => reply.array(0),
+        (SentinelOp::Replicas, _, Some(master)) => {
+            let replicas: Vec<&Member> = replicas::of_master(host, master);
+            reply.array(replicas.len());
+            replicas.into_iter().for_each(|replica| describe_replica(replica, master, reply));
+        }
         (SentinelOp::Sentinels, ..) => {
             reply.array(others().count());
             others().for_each(|member| describe(&redis_id(member.node), member, "sentinel", &[], reply));
@@ -170,12 +175,25 @@ fn describe_master(name: &str, master: &Member, node_info: &impl NodeInfo, reply
     let fields = [
         ("role-reported", "master".to_owned()),
         ("config-epoch", epoch.to_string()),
-        ("num-slaves", "0".to_owned()),
+        ("num-slaves", replicas::of_master(node_info, master).len().to_string()),
         // Clients compare this with a configured minimum, so it counts members that are down, as Sentinel does.
         ("num-other-sentinels", table.members.len().saturating_sub(1).to_string()),
         ("quorum", (members / 2 + 1).to_string()),
     ];
     describe(name, master, "master", &fields, reply);
+}
+
+fn describe_replica(replica: &Member, master: &Member, reply: &mut ReplyWriter<'_>) {
+    let [host, port] = address(master);
+    let fields = [
+        ("role-reported", "slave".to_owned()),
+        ("master-link-status", "ok".to_owned()),
+        ("master-host", host),
+        ("master-port", port),
+        ("slave-priority", "100".to_owned()),
+        ("slave-repl-offset", "0".to_owned()),
+    ];
+    describe(&address(replica).join(":"), replica, "slave", &fields, reply);
 }
 
 fn describe(name: &str, member: &Member, flags: &str, more: &[(&str, String)], reply: &mut ReplyWriter<'_>) {

@@ -48,6 +48,7 @@ pub struct TestNode {
     pub is_sentinel_open: bool,
     pub sentinel_password: Option<Vec<u8>>,
     pub mode: super::ServerMode,
+    pub announces_replicas: bool,
     pub config: Vec<(String, String)>,
     pub others: Vec<ClientInfo>,
     pub killed: Vec<ConnectionId>,
@@ -107,6 +108,7 @@ impl TestNode {
             splits: false,
             condition: Default::default(),
             is_sentinel_open: false,
+            announces_replicas: false,
             sentinel_password: None,
             mode: super::ServerMode::Cluster,
             config: vec![
@@ -307,6 +309,9 @@ impl NodeInfo for TestNode {
     }
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
         self.others.iter().for_each(visit);
+    }
+    fn announces_replicas(&self) -> bool {
+        self.announces_replicas
     }
     fn mode(&self) -> super::ServerMode {
         self.mode

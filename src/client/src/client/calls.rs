@@ -3,7 +3,7 @@
 use super::config::ClientConfig;
 use super::dial::Dial;
 use super::link::{Answer, Link, Pending};
-use super::nodes::Nodes;
+use super::nodes::{NoAddressLeft, Nodes};
 use super::routing::Routing;
 use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
@@ -40,10 +40,14 @@ const REQUEST_BYTES_MAX: usize = frame_bytes_max(VALUE_BYTES_MAX);
 /// unknown (in doubt).
 const IN_DOUBT_ANSWERS_MAX: u32 = 4;
 
+/// A follower may read without a write for this long after the write was executed, unless the write has been acknowledged.
+const FOLLOWER_LAG: Duration = Duration::from_secs(1);
+
 /// A client of a cluster. Clones are cheap and share connections. Any task or thread may use the client; its
 /// connections run on the tokio runtime on which `connect` was called.
 ///
-/// Each command goes directly to the primary of its key, and many commands share one connection. If a command can't be
+/// Each command goes directly to the primary of its key, or a read to a [nearby replica](ClientConfig::zone). Many
+/// commands share one connection. If a command can't be
 /// answered yet, for example because its partition is moving or a node has failed, the client retries it until the
 /// deadline. A command fails immediately if its partition is offline and not expected to return.
 ///
@@ -65,6 +69,8 @@ struct Inner {
     in_flight_units: Semaphore,
     units_max: u32,
     maps: Mutex<HashMap<String, MapId>>,
+    /// When a write of this client was last left in doubt.
+    doubted: Mutex<Option<Instant>>,
 }
 
 /// The request of a call, which may be sent several times.
@@ -105,6 +111,8 @@ struct Attempts<'a> {
     partition: Option<PartitionId>,
     /// Whether the command runs only on `partition`.
     is_single_partition: bool,
+    /// Whether the call is a read that any replica of `partition` can answer.
+    suits_replicas: bool,
     /// Whether it is safe to resend the call even if it may already have run.
     repeatable: bool,
     number: Option<WriteNumber<'a>>,
@@ -163,6 +171,7 @@ impl Client {
                 in_flight_units: Semaphore::new(units),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
                 maps: Mutex::default(),
+                doubted: Mutex::default(),
             }),
         };
         client.fetch_table().await?;
@@ -414,6 +423,7 @@ impl Client {
             call,
             partition,
             is_single_partition: routing.is_single_partition,
+            suits_replicas: routing.is_single_partition && !routing.write && routing.wait.is_zero(),
             repeatable: !routing.write || number.is_some(),
             number,
             first_sent: None,
@@ -426,17 +436,21 @@ impl Client {
             avoided: Vec::new(),
             pause: BACKOFF_MIN,
         };
-        loop {
+        let result: Result<Success, Error> = loop {
             match timeout_at(deadline, attempts.once(inner)).await {
-                Ok(Next::Done(result)) => return result,
+                Ok(Next::Done(result)) => break result,
                 Ok(Next::Again(pause)) => {
                     if timeout_at(deadline, tokio::time::sleep(pause)).await.is_err() {
-                        return Err(attempts.give_up());
+                        break Err(attempts.give_up());
                     }
                 }
-                Err(_) => return Err(attempts.give_up()),
+                Err(_) => break Err(attempts.give_up()),
             }
+        };
+        if matches!(result, Err(Error::InDoubt)) {
+            *inner.doubted.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
+        result
     }
 }
 
@@ -449,7 +463,7 @@ impl std::fmt::Debug for Client {
 impl Attempts<'_> {
     /// Makes one attempt to send the call and to receive its answer.
     async fn once(&mut self, inner: &Inner) -> Next {
-        let link = match inner.nodes.link_for(self.partition, &mut self.avoided).await {
+        let link = match self.choose_link(inner).await {
             Ok(link) => link,
             Err(failures) => {
                 if let Some(reason) = failures.reason() {
@@ -502,6 +516,25 @@ impl Attempts<'_> {
                 Next::Again(Duration::ZERO)
             }
         }
+    }
+
+    /// Chooses the node for the next attempt. After a write in doubt, reads go to the primaries for a while, so that they
+    /// reveal the outcome of that write.
+    async fn choose_link(&mut self, inner: &Inner) -> Result<Link, NoAddressLeft> {
+        let is_settled = || {
+            inner
+                .doubted
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .is_none_or(|at| at.elapsed() >= FOLLOWER_LAG)
+        };
+        if let Some(partition) =
+            self.partition.filter(|_| self.suits_replicas && inner.nodes.has_zone() && is_settled())
+            && let Some(link) = inner.nodes.nearby_link(partition, &mut self.avoided).await
+        {
+            return Ok(link);
+        }
+        inner.nodes.link_for(self.partition, &mut self.avoided).await
     }
 
     fn send(&mut self, link: &Link) -> Option<Pending> {

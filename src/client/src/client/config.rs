@@ -24,6 +24,7 @@ pub struct ClientConfig {
     pub(super) in_flight_max: usize,
     pub(super) in_flight_bytes_max: usize,
     pub(super) reports_offline: bool,
+    pub(super) zone: Option<String>,
 }
 
 impl ClientConfig {
@@ -42,6 +43,7 @@ impl ClientConfig {
             in_flight_max: 1_024,
             in_flight_bytes_max: 64 << 20,
             reports_offline: false,
+            zone: None,
         }
     }
 
@@ -72,6 +74,13 @@ impl ClientConfig {
     /// compatibility with version 0.1.0. In both cases they fail immediately.
     pub fn tell_offline(mut self) -> ClientConfig {
         self.reports_offline = true;
+        self
+    }
+
+    /// Sends each read to a replica on a node whose `--zone` is `zone`, if its key has such a replica. The results are as
+    /// current as those of the primary. By default, every command goes to the primary.
+    pub fn zone(mut self, zone: impl Into<String>) -> ClientConfig {
+        self.zone = Some(zone.into());
         self
     }
 

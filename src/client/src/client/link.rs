@@ -9,6 +9,7 @@ use super::dial::Channel;
 use super::nodes::Views;
 use bytes::{Buf, BytesMut};
 use ringdove_core::client_wire::frame::{self, RequestHead, encode_request};
+use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{ClusterView, FromNode, Outcome, ToNode};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::{Reply, ReplyLimits};
@@ -125,6 +126,13 @@ impl Link {
     pub(super) fn request_table(&self) {
         ToNode::TableRequest.encode(&mut self.shared.state().outgoing);
         self.shared.appended.notify_one();
+    }
+
+    /// Asks for views that name the replicas in `zone`.
+    pub(super) fn state_zone(&self, zone: &str) {
+        let head = RequestHead { id: 0, map: MapId(0), partition: None, exactly_once: None };
+        let _unawaited: Option<Pending> = self.send(head, &[ZONE_REQUEST, zone.as_bytes()]);
+        self.request_table();
     }
 
     fn append(&self, encode: impl FnOnce(u64, &mut Vec<u8>)) -> Option<Pending> {

@@ -3,7 +3,7 @@
 use super::config::ClientConfig;
 use super::dial::{Channel, Dial, DialFailure};
 use super::link::Link;
-use ringdove_core::client_wire::ClusterView;
+use ringdove_core::client_wire::{ClusterView, ViewMember};
 use ringdove_core::ids::{PartitionId, TableVersion};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -91,6 +91,7 @@ pub(super) struct Nodes {
     pub(super) views: Arc<Views>,
     dialer: Arc<dyn Dial>,
     pub(super) seeds: Vec<String>,
+    zone: Option<String>,
     connect_timeout: Duration,
     silence_max: Duration,
     links: Mutex<HashMap<SocketAddr, LinkTask>>,
@@ -143,12 +144,27 @@ impl Nodes {
             views: Arc::new(Views::new()),
             dialer,
             seeds: config.seeds.clone(),
+            zone: config.zone.clone(),
             connect_timeout: config.connect_timeout,
             silence_max: config.silence_max,
             links: Mutex::default(),
             dialing: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         }
+    }
+
+    pub(super) fn has_zone(&self) -> bool {
+        self.zone.is_some()
+    }
+
+    /// The link to a replica of `partition` in the client's zone. An address that fails is added to `avoided`.
+    pub(super) async fn nearby_link(
+        &self,
+        partition: PartitionId,
+        avoided: &mut Vec<SocketAddr>,
+    ) -> Option<Link> {
+        let replica: ViewMember = self.views.current()?.nearby(partition)?;
+        self.try_link(replica.quic, avoided, &mut NoAddressLeft::default()).await
     }
 
     /// The best link for a command of `partition`: to its primary, or else to any node, which forwards the command.
@@ -274,6 +290,7 @@ impl Nodes {
             Ok(Ok(Ok(channel))) => {
                 *failed = None;
                 let (link, task) = Link::new(address, channel, self.views.clone(), self.silence_max);
+                self.zone.iter().for_each(|zone| link.state_zone(zone));
                 let task = self.runtime.spawn(task).abort_handle();
                 self.keep(LinkTask { link: link.clone(), task });
                 return Ok(link);

@@ -13,4 +13,4 @@ pub mod view;
 
 pub use frame::{FromNode, Outcome, Refusal, Request, RequestHead, ToNode, WireError};
 pub use session::{CallId, ClientHost, ClientSession, SessionLimits};
-pub use view::ClusterView;
+pub use view::{ClusterView, ViewMember};

@@ -19,7 +19,14 @@ pub struct ClusterView {
     members: Vec<ViewMember>,
     /// By partition: an index into `members`, or [`NO_PRIMARY`].
     primaries: Vec<u16>,
+    /// The same for a replica in the client's zone. It follows the other fields, and only after a [`ZONE_REQUEST`], because
+    /// released clients refuse further bytes.
+    #[serde(skip)]
+    nearby: Vec<u16>,
 }
+
+/// The name of the request with which a client states its zone, as the only argument. Released nodes reply with an error.
+pub const ZONE_REQUEST: &[u8] = b"RD.ZONE";
 
 /// A member that clients may talk to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,13 +61,39 @@ impl ClusterView {
                 found.map_or(NO_PRIMARY, |index| index as u16)
             })
             .collect();
-        ClusterView { incarnation: table.incarnation, version: table.version, members, primaries }
+        ClusterView {
+            incarnation: table.incarnation,
+            version: table.version,
+            members,
+            primaries,
+            nearby: Vec::new(),
+        }
+    }
+
+    /// The view of a table for a client in `zone`.
+    pub fn from_zone(table: &Table, zone: &str) -> ClusterView {
+        let mut view: ClusterView = ClusterView::of(table);
+        let is_near = |node: &&NodeId| {
+            table.members.get(node).is_some_and(|member| {
+                member.status == MemberStatus::Up && member.zone.as_deref() == Some(zone)
+            })
+        };
+        let nearby = table.partitions.iter().map(|held| {
+            let node: Option<&NodeId> = [&held.primary].into_iter().chain(&held.isr).find(is_near);
+            let index =
+                node.and_then(|node| view.members.binary_search_by_key(node, |member| member.node).ok());
+            index.map_or(NO_PRIMARY, |index| index as u16)
+        });
+        view.nearby = nearby.collect();
+        view
     }
 
     /// Encodes the view.
     pub fn encode(&self) -> Vec<u8> {
         // Writing plain numbers and addresses to memory has no way to fail.
-        postcard::to_stdvec(self).unwrap_or_default()
+        let mut bytes: Vec<u8> = postcard::to_stdvec(self).unwrap_or_default();
+        bytes.extend(self.nearby.iter().flat_map(|index| index.to_le_bytes()));
+        bytes
     }
 
     /// Decodes a view.
@@ -68,13 +101,18 @@ impl ClusterView {
     /// # Errors
     /// Fails if the bytes aren't a view, or name impossible members or partitions.
     pub fn decode(bytes: &[u8]) -> Result<ClusterView, ViewError> {
-        let (view, rest) = postcard::take_from_bytes::<ClusterView>(bytes).map_err(|_| ViewError)?;
+        let (mut view, rest) = postcard::take_from_bytes::<ClusterView>(bytes).map_err(|_| ViewError)?;
         let partitions = view.primaries.len();
-        let sound = rest.is_empty()
+        view.nearby = rest.as_chunks().0.iter().map(|&index| u16::from_le_bytes(index)).collect();
+        let sound = (rest.is_empty() || rest.len() == 2 * partitions)
             && partitions.is_power_of_two()
             && partitions <= usize::from(PARTITION_COUNT_MAX)
             && view.members.len() <= MEMBERS_MAX
-            && view.primaries.iter().all(|&at| at == NO_PRIMARY || usize::from(at) < view.members.len());
+            && view
+                .primaries
+                .iter()
+                .chain(&view.nearby)
+                .all(|&at| at == NO_PRIMARY || usize::from(at) < view.members.len());
         if sound { Ok(view) } else { Err(ViewError) }
     }
 
@@ -109,9 +147,15 @@ impl ClusterView {
         self.members.get(usize::from(index)).copied()
     }
 
-    /// Whether this view is newer than `other`.
+    /// An in-sync replica of a partition in the client's zone, preferably the primary.
+    pub fn nearby(&self, partition: PartitionId) -> Option<ViewMember> {
+        self.members.get(usize::from(*self.nearby.get(partition.index())?)).copied()
+    }
+
+    /// Whether this view is newer than `other`, or adds the replicas in the client's zone.
     pub fn supersedes(&self, other: &ClusterView) -> bool {
-        (self.incarnation, self.version) > (other.incarnation, other.version)
+        (self.incarnation, self.version, self.nearby.len())
+            > (other.incarnation, other.version, other.nearby.len())
     }
 }
 

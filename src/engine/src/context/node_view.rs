@@ -60,6 +60,8 @@ pub struct NodeView {
     pub is_tight: bool,
     /// What tracking and monitoring clients anywhere in the cluster need to hear of.
     pub reported: Interest,
+    /// Whether a client of any node uses `CLIENT TRACKING` with `BCAST`.
+    pub has_broadcast_clients: bool,
     /// The latest CLIENT PAUSE in the table.
     pub pause: Pause,
     /// The subscribers of all nodes.
@@ -99,6 +101,7 @@ impl NodeView {
             full_disks: SmallVec::new(),
             is_tight: false,
             reported: Interest::default(),
+            has_broadcast_clients: false,
             pause: Pause::default(),
             subscribers: Arc::default(),
             replicas_min: 1,
@@ -209,13 +212,14 @@ impl NodeView {
 
     /// Whether the followers on this node may answer reads of a map. The primaries have to do so in these cases:
     ///
-    /// - A client tracks keys. An invalidation leaves when a write is executed, so the client could read the old value
-    ///   again at a follower, and cache it for good.
+    /// - A client uses `BCAST`, and may read through any connection. An invalidation leaves when a write is executed, so the
+    ///   client could read the old value again at a follower, and cache it for good. Other tracking clients read through
+    ///   their tracking connections, which use no follower.
     /// - The map has an idle timeout, so that reads log records.
     #[inline(always)]
     pub fn followers_may_read(&self, map: MapId) -> bool {
         let is_plain_map = || !self.table.is_destroyed(map) && self.table.map_defaults(map).idle_ms == 0;
-        self.config.reads_replicas && !self.reported.writes && (map == MapId(0) || is_plain_map())
+        self.config.reads_replicas && !self.has_broadcast_clients && (map == MapId(0) || is_plain_map())
     }
 
     /// Whether code from the catalog has to wait for a later table. The client's node has chosen `required`, which is 0

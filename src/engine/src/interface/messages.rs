@@ -84,7 +84,8 @@ impl Engine {
                     self.node.peers.send(from, &Message::Published { number, receivers });
                 }
             }
-            Message::Subscribe(interest) => self.node.handle_subscribe(from, interest),
+            Message::Subscribe(interest) => self.node.handle_subscribe(from, interest, false),
+            Message::SubscribeForBroadcast(interest) => self.node.handle_subscribe(from, interest, true),
             Message::Feed { header, items } => self.node.handle_feed(from, header, items),
             Message::RedirectBroken(gone) => {
                 self.node.break_redirects(|node, id| (node, id) == (Some(from), gone))

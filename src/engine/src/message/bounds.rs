@@ -89,6 +89,7 @@ impl Message<'_> {
             | Message::ReceivingBulk
             | Message::Rival(_)
             | Message::Subscribe(_)
+            | Message::SubscribeForBroadcast(_)
             | Message::RedirectBroken(_)
             | Message::Answer { .. }
             | Message::Resume { .. }

@@ -231,8 +231,8 @@ impl Node {
     }
 
     /// Handles a node's request to start or renew its subscription to this node's feed.
-    pub(crate) fn handle_subscribe(&mut self, from: NodeId, interest: Interest) {
-        self.clients.feeds.subscribe(&self.view, &mut self.peers, from, interest);
+    pub(crate) fn handle_subscribe(&mut self, from: NodeId, interest: Interest, for_broadcast: bool) {
+        self.clients.feeds.subscribe(&self.view, &mut self.peers, from, interest, for_broadcast);
         self.update_interest();
     }
 
@@ -286,10 +286,13 @@ impl Node {
     /// Subscribes to the feeds that this node's clients need, and tells the lanes what to report.
     pub(super) fn update_interest(&mut self) {
         let local = self.clients.local_interest(self.surveys.interest());
-        self.clients.subscriptions.renew(&self.view, &mut self.peers, local);
-        let interest = local.and(self.clients.feeds.interest());
-        if self.view.reported != interest {
-            self.view.edit().reported = interest;
+        let has_broadcast: bool = self.clients.tracking.has_broadcast() || self.surveys.starts_broadcast();
+        self.clients.subscriptions.renew(&self.view, &mut self.peers, local, has_broadcast);
+        let needed =
+            (local.and(self.clients.feeds.interest()), has_broadcast || self.clients.feeds.has_broadcast());
+        if (self.view.reported, self.view.has_broadcast_clients) != needed {
+            let view = self.view.edit();
+            (view.reported, view.has_broadcast_clients) = needed;
         }
     }
 

@@ -100,6 +100,13 @@ impl Surveys {
         interest
     }
 
+    /// Whether a connection is about to use `CLIENT TRACKING` with `BCAST`.
+    pub(super) fn starts_broadcast(&self) -> bool {
+        self.0.values().any(|survey| {
+            matches!(&survey.purpose, Purpose::Client { then: Then::Track(options), .. } if !options.prefixes.is_empty())
+        })
+    }
+
     /// Drops the questions of a connection that has been closed.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.0.retain(|_, it| !matches!(it.purpose, Purpose::Client { request_id, .. } if request_id.sink == connection.0));

@@ -68,9 +68,8 @@ fn readers(table: &Table, id: PartitionId) -> impl Iterator<Item = NodeId> + '_ 
 
 impl Reader {
     #[inline(always)]
-    fn has_grants(&self, lane: &LaneState) -> bool {
-        let (now_us, version, mutation) =
-            (lane.view.now.mono_us, lane.view.table.version, lane.view.config.mutation);
+    fn has_grants(&self, lane: &LaneState, now_us: u64) -> bool {
+        let (version, mutation) = (lane.view.table.version, lane.view.config.mutation);
         let has_grant = |&node: &NodeId| {
             lane.peers.get(node).is_some_and(|peer| {
                 now_us < peer.grant.until_us
@@ -180,23 +179,29 @@ impl Partition {
         self.is_primary() || self.reader.is_some()
     }
 
+    /// Whether this follower would answer a read of a key without pending writes at the time `now_us`.
+    #[inline(always)]
+    pub fn may_read_replica(&self, lane: &LaneState, now_us: u64) -> bool {
+        matches!(self.role, Role::Follower { in_sync: true, .. })
+            && !self.is_sealed()
+            && self.replica.as_ref().is_some_and(|replica| replica.is_current(self.epoch))
+            && self.reader.as_ref().is_some_and(|reader| reader.has_grants(lane, now_us))
+    }
+
     /// Answers a read from this follower's replica. Returns false, and has written nothing, if the primary has to answer.
     pub fn read_replica(&mut self, lane: &mut LaneState, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
-        let is_sealed: bool = self.is_sealed();
-        let (Some(reader), Some(replica), &Role::Follower { primary, in_sync: true }) =
-            (&mut self.reader, &mut self.replica, &self.role)
+        if self.reader.is_none() || !lane.view.followers_may_read(op.map) {
+            return false;
+        }
+        let (now_us, mutation) = (lane.view.now.mono_us, lane.view.config.mutation);
+        lane.replica_read_us = Some(now_us);
+        let (true, Some(reader), Some(replica)) =
+            (self.may_read_replica(lane, now_us), &mut self.reader, &mut self.replica)
         else {
             return false;
         };
-        if !lane.view.followers_may_read(op.map) {
-            return false;
-        }
-        lane.replica_read_us = Some(lane.view.now.mono_us);
-        let mutation = lane.view.config.mutation;
         // A distributed transaction replies before its participants have applied it.
-        let has_prepared: bool =
-            replica.shard.len_of(MapId::TRANSACTIONS) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared);
-        if is_sealed || has_prepared || !replica.is_current(self.epoch) || !reader.has_grants(lane) {
+        if replica.shard.len_of(MapId::TRANSACTIONS) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared) {
             return false;
         }
 
@@ -238,7 +243,7 @@ impl Partition {
             let entry = || replica.shard.usage_and_expiry(&lane.memory.arena, &key, 0);
             if is_plain || entry().is_some_and(|(usage, _)| usage.is_current(now_ms)) {
                 lane.uses.push(
-                    primary,
+                    self.primary,
                     Use { partition: self.id, prefix: (key.hash >> 32) as u32 },
                     &mut lane.outbox,
                 );

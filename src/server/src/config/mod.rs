@@ -141,6 +141,8 @@ pub struct NodeConfig {
     pub split_transactions: bool,
     /// Whether this node answers reads from all its in-sync replicas, and not only where it is the primary.
     pub replica_reads: bool,
+    /// Whether this node tells Redis clients of replicas, and may describe itself as one.
+    pub announce_replicas: bool,
     /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
     /// be rolled back.
     pub hold_level: bool,
@@ -263,6 +265,7 @@ impl Default for NodeConfig {
             local_keyspace: false,
             split_transactions: false,
             replica_reads: true,
+            announce_replicas: false,
             hold_level: false,
             enable_debug_command: false,
             memory_bytes_max: 0,
@@ -411,6 +414,7 @@ impl NodeConfig {
             local_keyspace: given.local_keyspace.is_some_and(|on| on.0),
             split_transactions: given.split_transactions.is_some_and(|on| on.0),
             replica_reads: given.replica_reads.is_none_or(|on| on.0),
+            announce_replicas: given.announce_replicas.is_some_and(|on| on.0),
             hold_level: given.hold_level.is_some_and(|on| on.0),
             enable_debug_command: given.enable_debug_command.is_some_and(|on| on.0),
             memory_bytes_max: given.max_memory.map_or(default.memory_bytes_max, |size| size.0),

@@ -339,6 +339,11 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         replica_reads: Switch,
+        /// List replicas in CLUSTER SLOTS and SENTINEL REPLICAS, for clients that read from replicas. With --announce-mode
+        /// standalone, every node but the master also describes itself as a replica
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Clients")]
+        announce_replicas: Switch,
         /// Allow DEBUG SLEEP and DEBUG STALL-JOB, which delay commands on purpose
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]

@@ -151,6 +151,7 @@ fn every_setting_can_come_from_every_source() {
         ("local-keyspace", "true"),
         ("split-transactions", "true"),
         ("replica-reads", "false"),
+        ("announce-replicas", "true"),
         ("enable-debug-command", "true"),
         ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),

@@ -9,6 +9,7 @@ use super::status_requests::StatusRequests;
 use crate::admin_http::AdminSource;
 use ringdove_client::quic::ClientConnection;
 use ringdove_core::client_wire::frame::OFFLINE;
+use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
 };
@@ -39,9 +40,9 @@ pub async fn accept(
     }
 }
 
-/// Encodes the clients' view of the partition table.
-fn view_of(table: &Table) -> Arc<[u8]> {
-    ClusterView::of(table).encode().into()
+/// Encodes the view of the partition table for a client in `zone`.
+fn view_of(table: &Table, zone: Option<&str>) -> Arc<[u8]> {
+    zone.map_or_else(|| ClusterView::of(table), |zone| ClusterView::from_zone(table, zone)).encode().into()
 }
 
 async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connection: ClientConnection) {
@@ -50,7 +51,8 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
     let sink = ReplyQueue::new();
     let number = core.open_sink(sink.clone());
     let mut tables = core.tables();
-    let first_view = view_of(&tables.borrow_and_update());
+    let first_view = view_of(&tables.borrow_and_update(), None);
+    let mut zone: Option<String> = None;
     let mut session = ClientSession::new(limits, first_view);
     let mut calls = Calls::default();
     let mut maps = AwaitedMaps::default();
@@ -105,7 +107,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                     break Ok(());
                 }
                 let table = tables.borrow_and_update().clone();
-                session.push_view(view_of(&table));
+                session.push_view(view_of(&table, zone.as_deref()));
                 let awaited = maps.0.len();
                 maps.open(&table, &mut session);
                 // Wait until the new maps are on disk, so that their ids can't be given to other maps after a power
@@ -123,6 +125,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 maps: &mut maps,
                 leave_waiter: &mut leave_waiter,
                 status_requests: &mut status_requests,
+                zone: &mut zone,
                 core: &core,
                 access: core.access(&mut summary, number),
             };
@@ -161,6 +164,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
     ClientConnection::hang_up(&connection, if result.is_ok() { "done" } else { "protocol error" });
 }
 
+const ZONE_BYTES_MAX: usize = 1_024;
 const TOO_MANY_MAPS: &[u8] = b"there are too many maps";
 
 /// The names of the maps that a client is waiting for, with the ids of its requests.
@@ -206,6 +210,8 @@ struct Host<'a> {
     maps: &'a mut AwaitedMaps,
     leave_waiter: &'a mut LeaveWaiter,
     status_requests: &'a mut StatusRequests,
+    /// The zone that the client has stated.
+    zone: &'a mut Option<String>,
     core: &'a NodeCore,
     access: Access<'a>,
 }
@@ -236,6 +242,12 @@ impl ClientHost for Host<'_> {
             || self.status_requests.takes(request_id, &request.args)
         {
             return None;
+        }
+        if let [ZONE_REQUEST, zone] = request.args[..] {
+            // No member has a longer zone.
+            *self.zone = Some(String::from_utf8_lossy(&zone[..zone.len().min(ZONE_BYTES_MAX)]).into_owned());
+            reply.extend_from_slice(b"+OK\r\n");
+            return Some(Outcome::Ok);
         }
         let RequestHead { map, exactly_once, .. } = request.head;
         let table = self.access.table();
@@ -275,7 +287,7 @@ impl ClientHost for Host<'_> {
     }
 
     fn view(&mut self) -> Arc<[u8]> {
-        view_of(self.access.table())
+        view_of(self.access.table(), self.zone.as_deref())
     }
 }
 

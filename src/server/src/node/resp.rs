@@ -77,6 +77,7 @@ pub struct RespServer {
     password: Published<Option<Password>>,
     redirect: AtomicBool,
     has_local_keyspace: AtomicBool,
+    announces_replicas: bool,
     splits_transactions: AtomicBool,
     /// `None`: connections are plain TCP.
     tls: Mutex<Option<TlsAcceptor>>,
@@ -167,6 +168,7 @@ impl RespServer {
             password: Published::new(config.require_pass.clone()),
             redirect: AtomicBool::new(config.resp_redirect),
             has_local_keyspace: AtomicBool::new(config.local_keyspace),
+            announces_replicas: config.announce_replicas,
             splits_transactions: AtomicBool::new(config.split_transactions),
             tls: Mutex::default(),
             handshakes: Handshakes::default(),

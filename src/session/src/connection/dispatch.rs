@@ -105,7 +105,7 @@ impl Pipeline {
             proto,
             large: Some(&self.large),
             args,
-            may_use_replica: direct,
+            may_use_replica: direct && self.session.info.tracking.is_none(),
         };
         let dispatch = match spec.flags.has(Flags::LISTING) && host.has_local_keyspace() {
             true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
@@ -149,6 +149,14 @@ impl Pipeline {
         }
     }
 
+    /// Whether the command is a read after READONLY, and this node an in-sync replica of its partition.
+    #[cold]
+    fn reads_at_follower(&self, spec: &CommandSpec, partition: PartitionId, host: &impl Host) -> bool {
+        self.session.info.read_only
+            && !spec.is_write()
+            && host.table().assignment(partition).is_some_and(|held| held.isr.contains(&host.me()))
+    }
+
     /// Begins a command that runs in a single partition.
     #[allow(clippy::too_many_arguments)]
     #[inline(always)]
@@ -165,6 +173,7 @@ impl Pipeline {
         // Don't redirect a client that has selected a database other than 0, because it is not a cluster client.
         if let Some(address) = host.redirect(partition)
             && self.session.info.map == MapId(0)
+            && !self.reads_at_follower(spec, partition, host)
         {
             return Err(cluster::moved(slot(), address));
         }

@@ -19,6 +19,7 @@ mod memory;
 mod monitor;
 mod primaries;
 mod promises;
+mod readers;
 mod replicas;
 pub(crate) mod settled;
 mod stand_ins;
@@ -189,6 +190,7 @@ impl Checks {
         named("(d) a new primary has every committed write", self.commits.promoted(seen))?;
         named("(c) all in-sync replicas have every committed write", self.commits.check(seen))?;
         named("(j) no read lease is valid after a later epoch commits", self.leases.check(seen))?;
+        named("(o) a follower that may read has every committed write", readers::check(seen))?;
         named("(f) no complete replica is dropped early", self.replicas.check(seen, &self.commits))?;
         named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.check(seen))?;
         named(HISTORY, self.histories.check(seen.cluster, seen.incarnation, seen.partition))?;

@@ -23,6 +23,7 @@ struct Cache {
     cluster: Cluster,
     nodes: Vec<NodeId>,
     requests: u64,
+    uses_replicas: bool,
 }
 
 impl Cache {
@@ -36,7 +37,7 @@ impl Cache {
         let settings =
             ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
         let (cluster, nodes) = formed_with(seed, config, settings, nodes);
-        Cache { cluster, nodes, requests: 0 }
+        Cache { cluster, nodes, requests: 0, uses_replicas: true }
     }
 
     fn call(&mut self, database: u16, command: &str) -> String {
@@ -47,7 +48,8 @@ impl Cache {
             let (spec, table) = (command::resolve(&args).expect("a command"), engine.table());
             let spread = Spread { map: table.places.map_of(database), partitions: table.settings.partitions };
             let partition = spread.partition(spec.keys.of(&args).next().expect("a key"));
-            let op = Op::new(spec, partition, spread.map, Proto::Resp2, &args);
+            let may_use_replica = self.uses_replicas && spec.suits_replicas();
+            let op = Op { may_use_replica, ..Op::new(spec, partition, spread.map, Proto::Resp2, &args) };
             Some(EngineSink { engine, now, sink: 1 }.submit(OpId(number), op, &mut out))
         });
         if submitted.and_then(Submitted::outcome).is_none() {
@@ -152,6 +154,29 @@ fn a_skewed_workload_in_several_databases_hits_about_as_often_as_with_exact_lru(
             println!("{policy}, {reads_per_s} reads/s, {keys} keys: {ours:.1}%, with exact LRU {exact:.1}%");
             assert!(ours > exact - 2.0);
         }
+    }
+}
+
+#[test]
+fn reads_at_followers_keep_the_hit_rate() {
+    const REQUESTS: usize = 16_000;
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        let [at_primaries, at_followers] = [false, true].map(|uses_replicas| {
+            let (mut cache, mut random, mut hits) =
+                (Cache { uses_replicas, ..Cache::new(policy, 2) }, Random::new(1), 0);
+            for number in 0..REQUESTS {
+                let rank = 10f64.powf(random.below(1 << 20) as f64 / f64::from(1 << 18)) as usize;
+                match cache.call(0, &format!("STRLEN k{rank}")).as_str() {
+                    ":0" => cache.write(0, &format!("k{rank}"), 2_000, ""),
+                    _ => hits += usize::from(number >= REQUESTS / 2),
+                }
+            }
+            let replica_reads = cache.cluster.engine(cache.nodes[0]).stats().replica_reads as usize;
+            assert_eq!(replica_reads > REQUESTS / 4, uses_replicas);
+            200.0 * hits as f64 / REQUESTS as f64
+        });
+        println!("{policy}: {at_primaries:.1}% at the primaries, {at_followers:.1}% with followers");
+        assert!(at_followers > at_primaries - 2.0);
     }
 }
 

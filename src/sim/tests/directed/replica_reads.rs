@@ -4,7 +4,7 @@ use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
-use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_core::table::{Assignment, ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::Engine;
 use ringdove_sim::cluster::Cluster;
@@ -61,6 +61,8 @@ impl Stage {
             other: followers[1],
         };
         stage.write("SET {k} old");
+        stage.local("GET {k}");
+        stage.pass(400);
         stage
     }
 
@@ -111,19 +113,24 @@ impl Stage {
 
     /// Gives these nodes the next table, in which the follower is no longer in sync.
     fn remove_follower_at(&mut self, nodes: &[NodeId]) {
+        let follower = self.follower;
+        self.next_table_at(nodes, |held| held.isr.retain(|&node| node != follower));
+    }
+
+    fn next_table_at(&mut self, nodes: &[NodeId], change: impl FnOnce(&mut Assignment)) {
         let mut table = (**self.cluster.engine(self.primary).table()).clone();
         table.version = table.version.next();
-        std::sync::Arc::make_mut(&mut table.partitions[partition_of(KEY).index()])
-            .isr
-            .retain(|&node| node != self.follower);
+        change(std::sync::Arc::make_mut(&mut table.partitions[partition_of(KEY).index()]));
         let mut frame = Vec::new();
         ringdove_engine::message::begin(table.incarnation, &mut frame);
         ringdove_engine::message::append(
             &ringdove_engine::message::Message::Table(Box::new(table)),
             &mut frame,
         );
-        let (frame, from) = (bytes::Bytes::from(frame), self.follower);
+        let frame = bytes::Bytes::from(frame);
         nodes.iter().for_each(|&node| {
+            let from = if node == self.follower { self.primary } else { self.follower };
+
             self.cluster.input(node, |engine: &mut Engine, now| engine.frame(now, from, &frame))
         });
     }
@@ -185,10 +192,10 @@ fn a_setting_turns_the_reads_off() {
 }
 
 #[test]
-fn the_followers_of_a_large_cluster_obtain_leases_on_demand() {
+fn the_followers_of_a_large_cluster_obtain_grants_on_demand() {
     let mut stage = Stage::of_size(EngineConfig::default(), 9);
-    stage.pass(5_000);
-    stage.local("GET {k}");
+    stage.pass(40_000);
+    assert_eq!(stage.local("GET {k}"), None);
     for _ in 0..10 {
         stage.pass(1_000);
         assert_eq!(stage.local("GET {k}").as_deref(), Some("$3 old"));
@@ -197,7 +204,7 @@ fn the_followers_of_a_large_cluster_obtain_leases_on_demand() {
 
 #[test]
 fn a_follower_that_was_cut_off_and_removed_answers_nothing() {
-    needs(Mutant::ReplicaIgnoresLease, |mut stage| {
+    needs(Mutant::ReplicaIgnoresGrants, |mut stage| {
         stage.cut_off(stage.follower);
         stage.write("SET {k} new");
         stage.local("GET {k}").is_none_or(|reply| reply.starts_with('-'))
@@ -205,7 +212,7 @@ fn a_follower_that_was_cut_off_and_removed_answers_nothing() {
 }
 
 #[test]
-fn writes_wait_for_the_lease_of_a_removed_follower() {
+fn writes_wait_for_the_grant_of_a_removed_follower() {
     needs(Mutant::ForgetReaders, |mut stage| {
         stage.cut_off(stage.follower);
         stage.remove_follower_at(&[stage.primary, stage.other]);
@@ -215,25 +222,82 @@ fn writes_wait_for_the_lease_of_a_removed_follower() {
 }
 
 #[test]
-fn a_lease_from_a_later_table_allows_no_read() {
+fn a_grant_for_an_earlier_table_allows_no_read() {
     needs(Mutant::ReplicaIgnoresTable, |mut stage| {
-        let Stage { follower, other, .. } = stage;
-        // The follower learns of the table, but its request for that table is lost.
-        let mut table_version = stage.cluster.engine(follower).table().version;
-        table_version = table_version.next();
-        let ack = ringdove_engine::message::Ack {
-            number: 0,
-            echo_us: 0,
-            granted: false,
-            table_version,
-            refused: Vec::new(),
-        };
-        let mut frame = Vec::new();
-        ringdove_engine::message::begin(stage.cluster.engine(follower).table().incarnation, &mut frame);
-        ringdove_engine::message::append(&ringdove_engine::message::Message::Ack(ack), &mut frame);
-        stage.cluster.input(follower, |engine, now| engine.frame(now, other, &frame.into()));
+        stage.next_table_at(&[stage.follower], |_| {});
         stage.local("GET {k}").is_none()
     });
+}
+
+/// Grants overtake the records on a slow link.
+#[test]
+fn a_follower_does_not_read_without_an_old_uncommitted_write() {
+    needs(Mutant::GrantDespiteLag, |mut stage| {
+        stage.cluster.network.config.bytes_per_s = 200_000;
+        for _ in 0..10 {
+            stage.send(stage.primary, &format!("SET {{k}}large {}", "v".repeat(60_000)));
+        }
+        stage.send(stage.primary, "SET {k} new");
+        stage.pass(1_000);
+        stage.local("GET {k}").is_none()
+    });
+}
+
+/// Only the other follower receives the write, and may become the next primary.
+#[test]
+fn a_write_is_reported_in_doubt_only_once_no_follower_reads_without_it() {
+    needs(Mutant::ReportDoubtAtOnce, |mut stage| {
+        let Stage { primary, follower, other, .. } = stage;
+        stage.cluster.network.cut(primary, follower);
+        let id = stage.send(other, "APPEND {k} new");
+        stage.pass(50);
+        stage.cluster.crash(primary);
+        stage.cluster.input(other, |engine, now| engine.link_down(now, primary));
+        assert!(stage.wait(id).starts_with("-INDOUBT"));
+        stage.local("GET {k}").is_none()
+    });
+}
+
+#[test]
+fn swapdb_ends_the_reads_of_the_old_databases() {
+    needs(Mutant::SwapUnderReaders, |mut stage| {
+        let places = stage.cluster.agreed().unwrap().places.partitions_of([1, 2], PARTITIONS);
+        let table = stage.cluster.agreed().unwrap();
+        let leader = stage.cluster.latest_log().unwrap().leader;
+        let is_plain = |node: &NodeId| {
+            Some(*node) != leader && places.iter().all(|id| table.partitions[id.index()].primary != *node)
+        };
+        let reader = stage.cluster.live().into_iter().find(is_plain).expect("a node that leads nothing here");
+        let writer = table.partitions[places[0].index()].primary;
+        let [reading, writing] = [reader, writer].map(|node| {
+            let id = stage.send(node, "SELECT 1");
+            stage.wait(id);
+            id
+        });
+        let ask = |stage: &mut Stage, id, command: &str| {
+            stage.connections.send(&mut stage.cluster, id, command);
+            stage.wait(id)
+        };
+        assert_eq!(ask(&mut stage, writing, "SET k v"), "+OK");
+        assert_eq!(ask(&mut stage, reading, "GET k"), "$1 v");
+        stage.pass(400);
+        let is_read_locally = |stage: &mut Stage| {
+            stage.connections.send(&mut stage.cluster, reading, "GET k");
+            stage.connections.take(reading) == ["$1 v"]
+        };
+        assert!(is_read_locally(&mut stage));
+        stage.cut_off(reader);
+        assert_eq!(ask(&mut stage, writing, "SWAPDB 1 2"), "+OK");
+        !is_read_locally(&mut stage)
+    });
+}
+
+#[test]
+fn swapdb_does_not_wait_for_grants_to_expire() {
+    let mut stage = Stage::new(EngineConfig::default());
+    let began_us = stage.cluster.now().mono_us;
+    assert_eq!(stage.ask(stage.primary, "SWAPDB 1 2"), "+OK");
+    assert!(stage.cluster.now().mono_us - began_us < 300_000);
 }
 
 #[test]
@@ -295,13 +359,26 @@ fn a_prepared_transaction_sends_reads_to_the_primary() {
 }
 
 #[test]
-fn no_follower_reads_while_a_client_tracks_keys() {
-    let mut stage = Stage::new(EngineConfig::default());
-    let id = stage.send(stage.other, "HELLO 3");
-    stage.wait(id);
-    stage.connections.send(&mut stage.cluster, id, "CLIENT TRACKING ON BCAST");
-    assert_eq!(stage.wait(id), "+OK");
-    assert_eq!(stage.local("GET {k}"), None);
+fn no_cache_is_filled_from_a_follower() {
+    for (tracking, do_others_read) in [("CLIENT TRACKING ON", true), ("CLIENT TRACKING ON BCAST", false)] {
+        for is_at_follower in [false, true] {
+            let mut stage = Stage::new(EngineConfig::default());
+            let id = stage.send(if is_at_follower { stage.follower } else { stage.other }, "HELLO 3");
+            stage.wait(id);
+            stage.connections.send(&mut stage.cluster, id, tracking);
+            assert_eq!(stage.wait(id), "+OK");
+            assert_eq!(stage.local("GET {k}").is_some(), do_others_read, "{tracking}");
+            stage.pass(400);
+            for read in ["GET {k}", "MGET {k} a"] {
+                stage.connections.send(&mut stage.cluster, id, read);
+                assert!(stage.connections.take(id).is_empty(), "{tracking}: {read}");
+                stage.wait(id);
+            }
+            stage.connections.send(&mut stage.cluster, id, "CLIENT TRACKING OFF");
+            stage.pass(400);
+            assert!(stage.local("GET {k}").is_some());
+        }
+    }
 }
 
 #[test]

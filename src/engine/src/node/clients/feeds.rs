@@ -47,6 +47,8 @@ impl Item<'_> {
 #[derive(Default)]
 struct Feed {
     interest: Interest,
+    /// Whether the subscriber has clients that use `BCAST`.
+    for_broadcast: bool,
     until_us: u64,
     sent_us: u64,
     number: u64,
@@ -87,9 +89,22 @@ impl Feeds {
         self.0.values().fold(Interest::default(), |all, feed| all.and(feed.interest))
     }
 
+    /// Whether any subscriber has clients that use `BCAST`.
+    pub fn has_broadcast(&self) -> bool {
+        self.0.values().any(|feed| feed.for_broadcast && feed.interest.writes)
+    }
+
     /// Starts, renews or ends a subscription. A first message confirms the subscription at once.
-    pub fn subscribe(&mut self, view: &NodeView, peers: &mut Peers, node: NodeId, interest: Interest) {
+    pub fn subscribe(
+        &mut self,
+        view: &NodeView,
+        peers: &mut Peers,
+        node: NodeId,
+        interest: Interest,
+        for_broadcast: bool,
+    ) {
         let feed = self.0.entry(node).or_default();
+        feed.for_broadcast = for_broadcast;
         feed.set_interest(interest);
         feed.until_us = view.now.mono_us + SUBSCRIPTION_US;
         feed.send(view, peers, node, &[], false);

@@ -16,7 +16,8 @@ const RETRY_US: u64 = 100_000;
 /// The feed of one node.
 #[derive(Default)]
 struct Subscription {
-    requested: Interest,
+    /// The latest request, and whether it was for clients that use `BCAST`.
+    requested: (Interest, bool),
     requested_us: u64,
     /// The time until which the feed counts as working. It is 0 while the feed lacks writes.
     heard_until_us: u64,
@@ -53,7 +54,7 @@ impl Subscriptions {
     }
 
     /// Sends `interest` to each linked node that does not know it yet, or whose subscription is due for renewal.
-    pub fn renew(&mut self, view: &NodeView, peers: &mut Peers, interest: Interest) {
+    pub fn renew(&mut self, view: &NodeView, peers: &mut Peers, interest: Interest, has_broadcast: bool) {
         self.interest = interest;
         self.of_nodes.retain(|&node, _| peers.get(node).is_some());
         let linked = peers.iter().filter(|(node, peer)| peer.linked && peers.level(*node) >= Level::FEEDS);
@@ -61,9 +62,13 @@ impl Subscriptions {
             let period_us = if interest.writes && !self.hears(view, node) { RETRY_US } else { RENEWAL_US };
             let subscription = self.of_nodes.entry(node).or_default();
             let is_due = !interest.is_none() && view.now.mono_us >= subscription.requested_us + period_us;
-            if is_due || subscription.requested != interest {
-                (subscription.requested, subscription.requested_us) = (interest, view.now.mono_us);
-                peers.send(node, &Message::Subscribe(interest));
+            let for_broadcast: bool = has_broadcast && peers.level(node) >= Level::REPLICA_READS;
+            if is_due || subscription.requested != (interest, for_broadcast) {
+                (subscription.requested, subscription.requested_us) =
+                    ((interest, for_broadcast), view.now.mono_us);
+                let subscribe =
+                    if for_broadcast { Message::SubscribeForBroadcast } else { Message::Subscribe };
+                peers.send(node, &subscribe(interest));
             }
         }
     }

@@ -70,6 +70,11 @@ impl Tracking {
         !self.clients.is_empty() || !self.targets.is_empty()
     }
 
+    /// Whether a client of this node uses `BCAST`.
+    pub fn has_broadcast(&self) -> bool {
+        !self.prefixes.is_empty()
+    }
+
     pub fn counts(&self) -> TrackingCounts {
         TrackingCounts {
             keys: self.keys.key_count(),

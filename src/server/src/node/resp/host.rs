@@ -212,6 +212,7 @@ impl NodeInfo for RespHost<'_> {
         visit("cluster-enabled", yes_or_no(config.mode == ServerMode::Cluster));
         visit("announce-mode", config.mode.as_str());
         visit("ringdove-redirect", yes_or_no(self.front.redirect.load(Relaxed)));
+        visit("availability-zone", self.zone().unwrap_or_default());
         visit("local-keyspace", yes_or_no(self.has_local_keyspace()));
         visit("split-transactions", yes_or_no(self.splits_transactions()));
         let settings = self.cluster_settings();
@@ -269,6 +270,10 @@ impl NodeInfo for RespHost<'_> {
 
     fn has_local_keyspace(&self) -> bool {
         self.front.has_local_keyspace.load(Relaxed)
+    }
+
+    fn announces_replicas(&self) -> bool {
+        self.front.announces_replicas
     }
 
     fn condition(&self) -> Condition {
