@@ -2,7 +2,6 @@
 //! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
 
 use super::answer::Context;
-use super::host::NodeInfo;
 use super::host::{Host, NodeInfo};
 use super::reply::ReplyExt;
 use super::telemetry::{Logs, SlowCommand, Telemetry};
