@@ -35,7 +35,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
             row("sentinel|myid", 2, SentinelOp::MyId, "6.2.0", "Return the node id"),
             row("sentinel|primaries", 2, SentinelOp::Masters, "8.0.0", "As SENTINEL MASTERS"),
             row("sentinel|primary", 3, SentinelOp::Master, "8.0.0", "As SENTINEL MASTER"),
-            row("sentinel|replicas", 3, SentinelOp::Replicas, "5.0.0", "List the read-only replicas: there are none"),
+            row("sentinel|replicas", 3, SentinelOp::Replicas, "5.0.0", "List the replicas, if the node runs with --announce-replicas"),
             row("sentinel|sentinels", 3, SentinelOp::Sentinels, "2.8.4", "List the other members, all of which answer SENTINEL"),
             row("sentinel|slaves", 3, SentinelOp::Replicas, "2.8.0", "As SENTINEL REPLICAS"),
         ]),
