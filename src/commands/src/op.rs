@@ -39,6 +39,9 @@ pub struct Op<'a> {
     /// True if a follower on the client's node may answer a read, because it overtakes no earlier command of the client
     /// that way. This is not kept when the operation waits or is forwarded.
     pub may_use_replica: bool,
+    /// When the client connected. A follower only answers if it has all writes that were executed before then, because the
+    /// client may have lost an earlier connection in the middle of a write.
+    pub connected_us: u64,
     /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
@@ -127,6 +130,7 @@ impl<'a> Op<'a> {
             no_touch: false,
             is_cancellable: false,
             may_use_replica: false,
+            connected_us: 0,
             key_hash,
             args,
             large,

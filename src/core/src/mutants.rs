@@ -250,6 +250,8 @@ pub enum Mutant {
     ReportDoubtAtOnce,
     /// `SWAPDB` does not wait for the end of the reads at followers.
     SwapUnderReaders,
+    /// A follower answers a new connection without the writes that were executed before it.
+    ReplicaIgnoresConnection,
 }
 
 impl Mutant {

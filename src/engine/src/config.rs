@@ -172,6 +172,14 @@ pub struct PeerConfig {
     pub level_max: Level,
 }
 
+impl PeerConfig {
+    /// For how long its holder uses a grant from a node without lag.
+    #[inline]
+    pub fn held_grant_us(&self) -> u64 {
+        self.grant_us - self.lease_margin_us
+    }
+}
+
 impl Default for PeerConfig {
     fn default() -> PeerConfig {
         PeerConfig {

@@ -52,6 +52,8 @@ pub(crate) struct Command<'a> {
     pub args: &'a [&'a [u8]],
     /// See [`Op::may_use_replica`](ringdove_commands::op::Op::may_use_replica).
     pub may_use_replica: bool,
+    /// See [`Op::connected_us`](ringdove_commands::op::Op::connected_us).
+    pub connected_us: u64,
 }
 
 /// The state of a command after [`begin`].

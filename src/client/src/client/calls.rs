@@ -40,9 +40,6 @@ const REQUEST_BYTES_MAX: usize = frame_bytes_max(VALUE_BYTES_MAX);
 /// unknown (in doubt).
 const IN_DOUBT_ANSWERS_MAX: u32 = 4;
 
-/// A follower may read without a write for this long after the write was executed, unless the write has been acknowledged.
-const FOLLOWER_LAG: Duration = Duration::from_secs(1);
-
 /// A client of a cluster. Clones are cheap and share connections. Any task or thread may use the client; its
 /// connections run on the tokio runtime on which `connect` was called.
 ///
@@ -69,8 +66,6 @@ struct Inner {
     in_flight_units: Semaphore,
     units_max: u32,
     maps: Mutex<HashMap<String, MapId>>,
-    /// When a write of this client was last left in doubt.
-    doubted: Mutex<Option<Instant>>,
 }
 
 /// The request of a call, which may be sent several times.
@@ -171,7 +166,6 @@ impl Client {
                 in_flight_units: Semaphore::new(units),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
                 maps: Mutex::default(),
-                doubted: Mutex::default(),
             }),
         };
         client.fetch_table().await?;
@@ -448,7 +442,7 @@ impl Client {
             }
         };
         if matches!(result, Err(Error::InDoubt)) {
-            *inner.doubted.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            inner.nodes.repeat_zone();
         }
         result
     }
@@ -518,18 +512,9 @@ impl Attempts<'_> {
         }
     }
 
-    /// Chooses the node for the next attempt. After a write in doubt, reads go to the primaries for a while, so that they
-    /// reveal the outcome of that write.
+    /// Chooses the node for the next attempt.
     async fn choose_link(&mut self, inner: &Inner) -> Result<Link, NoAddressLeft> {
-        let is_settled = || {
-            inner
-                .doubted
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .is_none_or(|at| at.elapsed() >= FOLLOWER_LAG)
-        };
-        if let Some(partition) =
-            self.partition.filter(|_| self.suits_replicas && inner.nodes.has_zone() && is_settled())
+        if let Some(partition) = self.partition.filter(|_| self.suits_replicas && inner.nodes.has_zone())
             && let Some(link) = inner.nodes.nearby_link(partition, &mut self.avoided).await
         {
             return Ok(link);

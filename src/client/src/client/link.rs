@@ -128,11 +128,10 @@ impl Link {
         self.shared.appended.notify_one();
     }
 
-    /// Asks for views that name the replicas in `zone`.
+    /// Sends a [`ZONE_REQUEST`]. Later views then name the replicas in `zone`.
     pub(super) fn state_zone(&self, zone: &str) {
         let head = RequestHead { id: 0, map: MapId(0), partition: None, exactly_once: None };
         let _unawaited: Option<Pending> = self.send(head, &[ZONE_REQUEST, zone.as_bytes()]);
-        self.request_table();
     }
 
     fn append(&self, encode: impl FnOnce(u64, &mut Vec<u8>)) -> Option<Pending> {

@@ -153,6 +153,13 @@ impl Nodes {
         }
     }
 
+    /// Repeats the client's zone on all links, so that no follower answers a later read without the writes so far.
+    pub(super) fn repeat_zone(&self) {
+        if let Some(zone) = &self.zone {
+            lock(&self.links).values().for_each(|running| running.link.state_zone(zone));
+        }
+    }
+
     pub(super) fn has_zone(&self) -> bool {
         self.zone.is_some()
     }
@@ -290,7 +297,10 @@ impl Nodes {
             Ok(Ok(Ok(channel))) => {
                 *failed = None;
                 let (link, task) = Link::new(address, channel, self.views.clone(), self.silence_max);
-                self.zone.iter().for_each(|zone| link.state_zone(zone));
+                if let Some(zone) = &self.zone {
+                    link.state_zone(zone);
+                    link.request_table();
+                }
                 let task = self.runtime.spawn(task).abort_handle();
                 self.keep(LinkTask { link: link.clone(), task });
                 return Ok(link);

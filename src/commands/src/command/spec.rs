@@ -166,7 +166,8 @@ impl Flags {
     pub const READS_CLOCK: Flags = Flags(1 << 23);
     /// Reads a value for a command that runs in another partition.
     pub const LENDS: Flags = Flags(1 << 24);
-    /// The reply depends on what only the primary knows exactly, such as the last use of a key, so no follower answers.
+    /// No follower answers, because the reply can differ between replicas. Examples are the last use of a key, and the order
+    /// of a hash's fields, which has to be the same for `HKEYS` and `HVALS`.
     pub const AT_PRIMARY: Flags = Flags(1 << 25);
 
     const NAMES: [(Flags, &'static str); 10] = [

@@ -26,6 +26,9 @@ pub struct ClusterView {
 }
 
 /// The name of the request with which a client states its zone, as the only argument. Released nodes reply with an error.
+///
+/// Followers answer the reads of a connection only after this request, and only if they have all writes that were executed
+/// before it. A client therefore repeats the request when it leaves a write in doubt.
 pub const ZONE_REQUEST: &[u8] = b"RD.ZONE";
 
 /// A member that clients may talk to.

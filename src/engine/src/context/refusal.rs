@@ -14,7 +14,8 @@ pub(crate) enum Refusal {
     NotRun(WaitReason),
     /// The operation may have had an effect.
     InDoubt {
-        /// If the operation was executed, that was at least this long ago.
+        /// How long ago the operation was executed at the latest. A node that has forwarded the operation and gets no answer
+        /// counts from the deadline, or from the end of the contact with the primary.
         age_us: u64,
     },
 }

@@ -34,9 +34,8 @@ impl Engine {
 
     /// Renews the grants if clients have lately asked followers for reads.
     pub(super) fn tick_replica_reads(&mut self) {
-        self.node.renew_grants();
         if let Some(read_us) = self.lanes.lanes().filter_map(|lane| lane.state.replica_read_us).max() {
-            self.node.note_replica_read(read_us);
+            self.node.renew_grants(read_us, 0);
         }
     }
 

@@ -41,8 +41,10 @@ impl Engine {
                 if op.may_use_replica && partition.read_replica(lane, op, out) {
                     return Executed::Done;
                 }
-                if let Some(read_us) = lane.replica_read_us {
-                    self.node.note_replica_read(read_us);
+                if let Some(read_us) =
+                    lane.replica_read_us.filter(|_| op.may_use_replica && partition.serves_clients())
+                {
+                    self.node.renew_grants(read_us, op.connected_us);
                 }
                 if op.spec.flags.has(Flags::AT_PRIMARY) {
                     self.report_uses(op.partition);

@@ -10,8 +10,6 @@ const READING_US: u64 = 30_000_000;
 /// The demand for read grants.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
-    /// Until when grants are renewed.
-    until_us: u64,
     /// Whether this node is about to stop, and reads at its followers no more.
     has_ended: bool,
     /// The other replicas of the partitions of which this node is an in-sync follower.
@@ -21,21 +19,12 @@ pub(crate) struct Reading {
 }
 
 impl Node {
-    /// Notes that a client has asked a follower for a read at `read_us`. The first such read requests the grants.
-    #[inline]
-    pub(crate) fn note_replica_read(&mut self, read_us: u64) {
-        let was_reading: bool = self.view.now.mono_us < self.reading.until_us;
-        self.reading.until_us = self.reading.until_us.max(read_us + READING_US);
-        if !was_reading {
-            self.renew_grants();
-        }
-    }
-
-    /// Requests the grants that are due.
-    pub(crate) fn renew_grants(&mut self) {
+    /// Requests the grants that are due, for a client that has connected at `connected_us`, and has asked a follower for a
+    /// read at `read_us`.
+    pub(crate) fn renew_grants(&mut self, read_us: u64, connected_us: u64) {
         let (me, now_us, table, reading) =
             (self.view.me, self.view.now.mono_us, &self.view.table, &mut self.reading);
-        if now_us >= reading.until_us || reading.has_ended {
+        if now_us >= read_us + READING_US || reading.has_ended {
             return;
         }
         if reading.table != (table.incarnation, table.version) {
@@ -44,7 +33,7 @@ impl Node {
             reading.givers = followed.flat_map(|held| held.ack_set()).filter(|&node| node != me).collect();
             reading.table = (table.incarnation, table.version);
         }
-        reading.givers.iter().for_each(|&node| self.peers.request_grant(node, now_us));
+        reading.givers.iter().for_each(|&node| self.peers.request_grant(node, now_us, connected_us));
     }
 
     /// Releases all grants for good, so that writes need not wait for them once this node has stopped.

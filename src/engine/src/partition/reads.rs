@@ -195,8 +195,13 @@ impl Partition {
         }
         let (now_us, mutation) = (lane.view.now.mono_us, lane.view.config.mutation);
         lane.replica_read_us = Some(now_us);
+        // A grant that lasts until this time covers the writes before the client connected.
+        let until_us: u64 = match mutation.is(Mutant::ReplicaIgnoresConnection) {
+            true => now_us,
+            false => now_us.max(op.connected_us + lane.view.config.peers.held_grant_us()),
+        };
         let (true, Some(reader), Some(replica)) =
-            (self.may_read_replica(lane, now_us), &mut self.reader, &mut self.replica)
+            (self.may_read_replica(lane, until_us), &mut self.reader, &mut self.replica)
         else {
             return false;
         };

@@ -13,6 +13,8 @@ use ringdove_core::ids::{Level, NodeId, TableVersion};
 
 /// A grant is renewed this many times during its length.
 const RENEWALS: u64 = 5;
+/// The least time between two requests for one table. Each request makes the giver visit all its partitions.
+const RETRY_US: u64 = 10_000;
 
 /// A grant that this node holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,14 +47,16 @@ impl Grants {
 }
 
 impl Peers {
-    /// Asks `node` for a grant, unless the last request is recent.
-    pub(crate) fn request_grant(&mut self, node: NodeId, now_us: u64) {
+    /// Asks `node` for a grant, unless the last request is recent, and the grant covers the writes before `needed_us`.
+    pub(crate) fn request_grant(&mut self, node: NodeId, now_us: u64, needed_us: u64) {
         let (table_version, is_known) = (self.table_version, self.level(node) >= Level::REPLICA_READS);
         let Some(peer) = self.peers.get_mut(&node).filter(|peer| is_known && peer.linked) else { return };
         let (version, requested_us) = peer.grants.requested;
-        let is_refused: bool = peer.grants.held.table_version != table_version;
-        if version != table_version || is_refused || now_us >= requested_us + self.config.grant_us / RENEWALS
-        {
+        let held: Grant = peer.grants.held;
+        let suffices: bool =
+            held.table_version == table_version && held.until_us > needed_us + self.config.held_grant_us();
+        let pause_us: u64 = if suffices { self.config.grant_us / RENEWALS } else { RETRY_US };
+        if version != table_version || now_us >= requested_us + pause_us {
             peer.grants.requested = (table_version, now_us);
             self.send(node, &Message::Grants(GrantMessage::Request { sent_us: now_us, table_version }));
         }
@@ -80,7 +84,7 @@ impl Peers {
         if (grants.released_us + 1..=grants.requested.1).contains(&echo_us)
             && table_version == self.table_version
         {
-            let length_us: u64 = (self.config.grant_us - self.config.lease_margin_us).saturating_sub(lag_us);
+            let length_us: u64 = self.config.held_grant_us().saturating_sub(lag_us);
             let until_us: u64 = match grants.held.table_version == table_version {
                 true => grants.held.until_us.max(echo_us + length_us),
                 false => echo_us + length_us,

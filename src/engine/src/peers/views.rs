@@ -124,7 +124,7 @@ impl PeerViews {
     pub fn given_until_us(&self, node: NodeId) -> u64 {
         let peer: PeerView = self.get(node).copied().unwrap_or_default();
         match peer.returns {
-            Returns::As { .. } => 0,
+            Returns::As { .. } => peer.given_until_us,
             Returns::Never | Returns::Perhaps => peer.given_until_us.max(self.earlier_grants_end_us),
         }
     }

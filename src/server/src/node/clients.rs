@@ -54,7 +54,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
     let first_view = view_of(&tables.borrow_and_update(), None);
     let mut zone: Option<String> = None;
     let mut session = ClientSession::new(limits, first_view);
-    let mut calls = Calls::default();
+    let mut calls = Calls::at_primaries();
     let mut maps = AwaitedMaps::default();
     let mut leave_waiter = LeaveWaiter::new(core.clone());
     let mut status_requests = StatusRequests::new(admin);
@@ -246,6 +246,7 @@ impl ClientHost for Host<'_> {
         if let [ZONE_REQUEST, zone] = request.args[..] {
             // No member has a longer zone.
             *self.zone = Some(String::from_utf8_lossy(&zone[..zone.len().min(ZONE_BYTES_MAX)]).into_owned());
+            self.calls.use_followers(self.access.mono_us());
             reply.extend_from_slice(b"+OK\r\n");
             return Some(Outcome::Ok);
         }

@@ -47,9 +47,23 @@ pub struct Calls {
     /// index bits.
     fan_outs: HashedMap<(u64, FanOut)>,
     scripts: ScriptSender,
+    /// Whether all reads go to the primaries.
+    avoids_followers: bool,
+    /// See [`Op::connected_us`].
+    connected_us: u64,
 }
 
 impl Calls {
+    /// The calls of a client whose reads all go to the primaries, until [`Calls::use_followers`].
+    pub fn at_primaries() -> Calls {
+        Calls { avoids_followers: true, ..Calls::default() }
+    }
+
+    /// Lets a follower answer later reads, if it has all writes that were executed before `now_us`.
+    pub fn use_followers(&mut self, now_us: u64) {
+        (self.avoids_followers, self.connected_us) = (false, now_us);
+    }
+
     /// Runs a command. Unless it is pending, its RESP3 reply has been appended to `out`. The reply of a pending
     /// command comes from [`Calls::reply`].
     pub fn submit(&mut self, call: &Call<'_>, backend: &mut impl Backend, out: &mut Vec<u8>) -> Submitted {
@@ -70,7 +84,8 @@ impl Calls {
         if let Some(refused) = oversee(spec, args, backend, out) {
             return Ok(refused);
         }
-        let command = Command { spec, map, proto: PROTO, large: None, args, may_use_replica: true };
+        let (may_use_replica, connected_us) = (!self.avoids_followers, self.connected_us);
+        let command = Command { spec, map, proto: PROTO, large: None, args, may_use_replica, connected_us };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
             Dispatch::Distributed => {
@@ -89,7 +104,8 @@ impl Calls {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
                 let op = Op {
                     exactly_once,
-                    may_use_replica: spec.suits_replicas(),
+                    may_use_replica: may_use_replica && spec.suits_replicas(),
+                    connected_us,
                     ..Op::new(spec, partition, map, PROTO, args)
                 };
                 return Ok(backend.submit(op_id, op, out));

@@ -40,6 +40,7 @@ pub(crate) struct Scatter {
     primary: Option<NodeId>,
     /// Whether followers may answer the parts.
     may_use_replica: bool,
+    connected_us: u64,
 }
 
 impl Scatter {
@@ -59,6 +60,7 @@ impl Scatter {
             is_computing: false,
             primary: None,
             may_use_replica: false,
+            connected_us: command.connected_us,
         }
     }
 
@@ -96,6 +98,7 @@ impl Scatter {
                 key_hash: Some(hash),
                 large,
                 may_use_replica,
+                connected_us: command.connected_us,
                 ..Op::new(spec, partition, map, proto, &words)
             };
             let at = out.len();
@@ -175,6 +178,7 @@ impl Scatter {
                 } else {
                     let op = Op {
                         may_use_replica: self.may_use_replica,
+                        connected_us: self.connected_us,
                         ..Op::new(part.spec, part.partition, self.map, self.proto, &part.args)
                     };
                     (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))

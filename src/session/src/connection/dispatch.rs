@@ -106,6 +106,7 @@ impl Pipeline {
             large: Some(&self.large),
             args,
             may_use_replica: direct && self.session.info.tracking.is_none(),
+            connected_us: self.session.info.connected_at_us,
         };
         let dispatch = match spec.flags.has(Flags::LISTING) && host.has_local_keyspace() {
             true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
@@ -149,10 +150,11 @@ impl Pipeline {
         }
     }
 
-    /// Whether the command is a read after READONLY, and this node an in-sync replica of its partition.
+    /// Whether the command is a read after READONLY, and this node an announced replica of its partition.
     #[cold]
     fn reads_at_follower(&self, spec: &CommandSpec, partition: PartitionId, host: &impl Host) -> bool {
         self.session.info.read_only
+            && host.announces_replicas()
             && !spec.is_write()
             && host.table().assignment(partition).is_some_and(|held| held.isr.contains(&host.me()))
     }
@@ -192,6 +194,7 @@ impl Pipeline {
             key_hash,
             large,
             may_use_replica,
+            connected_us: self.session.info.connected_at_us,
             ..Op::new(spec, partition, self.session.info.map, proto, args)
         };
         let submitted = host.backend().submit(op_id, op, out);
@@ -275,8 +278,15 @@ impl Pipeline {
             Answer::Watch => self.watch(args, wants_reply, host)?,
             Answer::Translate(op) => {
                 let (map, proto, first) = (self.session.info.map, self.session.proto(), op_id(self.next, 0));
-                let command =
-                    Command { spec, map, proto, large: Some(&self.large), args, may_use_replica: false };
+                let command = Command {
+                    spec,
+                    map,
+                    proto,
+                    large: Some(&self.large),
+                    args,
+                    may_use_replica: false,
+                    connected_us: 0,
+                };
                 let (translation, submitted) =
                     Translation::begin(op, &command, first, host, &mut self.scratch)?;
                 self.follow(Some(Task::Olric(translation)), submitted, wants_reply);

@@ -403,8 +403,15 @@ impl Pipeline {
         let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
         words.extend(&keys);
         let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));
-        let command =
-            Command { spec, map: spread.map, proto, large: None, args: &words, may_use_replica: false };
+        let command = Command {
+            spec,
+            map: spread.map,
+            proto,
+            large: None,
+            args: &words,
+            may_use_replica: false,
+            connected_us: 0,
+        };
         let task: Option<Task> = match calls::begin(&command, first, host.backend(), &mut self.scratch)? {
             Dispatch::FanOut(fan_out) => Some(Task::Watch(keys.len(), Some(fan_out))),
             Dispatch::One { partition, .. } => {

@@ -21,6 +21,8 @@ struct Stage {
     primary: NodeId,
     follower: NodeId,
     other: NodeId,
+    /// Unused connections to the follower.
+    readers: Vec<ConnectionId>,
 }
 
 fn partition_of(key: &str) -> PartitionId {
@@ -59,7 +61,9 @@ impl Stage {
             primary: held.primary,
             follower: followers[0],
             other: followers[1],
+            readers: Vec::new(),
         };
+        stage.readers = (0..40).map(|_| stage.connections.connect(&stage.cluster, stage.follower)).collect();
         stage.write("SET {k} old");
         stage.local("GET {k}");
         stage.pass(400);
@@ -98,10 +102,20 @@ impl Stage {
         self.pass(400);
     }
 
-    /// The reply of the follower's node, if that node has needed no other one.
+    /// The reply of the follower's node to a long-lived connection, if that node has needed no other one.
     fn local(&mut self, command: &str) -> Option<String> {
-        let id = self.send(self.follower, command);
+        let id = self.readers.pop().expect("a connection is left");
+        self.connections.send(&mut self.cluster, id, command);
         self.connections.take(id).pop()
+    }
+
+    fn swap(&mut self, databases: [u8; 2], within_us: u64) {
+        let node = self.primary;
+        let swap = self.cluster.input(node, |engine, now| engine.admin(now).swap(databases).ok()).unwrap();
+        assert!(
+            self.cluster
+                .run_until(within_us, |cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap))
+        );
     }
 
     fn cut_off(&mut self, node: NodeId) {
@@ -175,7 +189,9 @@ fn a_follower_answers_reads_of_all_types_like_the_primary() {
         &["GET", KEY],
     );
     assert_eq!(call.unwrap(), b"$3\r\nold\r\n");
-    for command in ["RD.GETFENCED {k}", "TTL {k}t", "OBJECT IDLETIME {k}", "WATCH {k}", "TOUCH {k}"] {
+    for command in
+        ["RD.GETFENCED {k}", "TTL {k}t", "OBJECT IDLETIME {k}", "WATCH {k}", "TOUCH {k}", "HKEYS {k}h"]
+    {
         assert_eq!(stage.local(command), None, "{command}");
     }
     let stats = stage.cluster.engine(stage.follower).stats();
@@ -258,46 +274,60 @@ fn a_write_is_reported_in_doubt_only_once_no_follower_reads_without_it() {
     });
 }
 
+/// The client of the killed primary gets no reply, connects to another node, and reads the key to learn the outcome.
+#[test]
+fn a_new_connection_reads_nothing_that_lacks_an_earlier_write() {
+    needs(Mutant::ReplicaIgnoresConnection, |mut stage| {
+        stage.cluster.network.cut(stage.primary, stage.follower);
+        stage.send(stage.primary, "SET {k} new");
+        stage.pass(50);
+        stage.cluster.crash(stage.primary);
+        stage.ask(stage.follower, "GET {k}") != "$3 old"
+    });
+}
+
+#[test]
+fn a_new_connection_soon_reads_at_followers() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.pass(20);
+    let id = stage.send(stage.follower, "GET {k}");
+    stage.wait(id);
+    stage.pass(20);
+    stage.connections.send(&mut stage.cluster, id, "GET {k}");
+    assert_eq!(stage.connections.take(id), ["$3 old"]);
+}
+
 #[test]
 fn swapdb_ends_the_reads_of_the_old_databases() {
     needs(Mutant::SwapUnderReaders, |mut stage| {
-        let places = stage.cluster.agreed().unwrap().places.partitions_of([1, 2], PARTITIONS);
         let table = stage.cluster.agreed().unwrap();
-        let leader = stage.cluster.latest_log().unwrap().leader;
-        let is_plain = |node: &NodeId| {
-            Some(*node) != leader && places.iter().all(|id| table.partitions[id.index()].primary != *node)
+        let is_led_elsewhere = |database: &u8| {
+            let [partition, _] = table.places.partitions_of([*database; 2], PARTITIONS);
+            table.partitions[partition.index()].primary != stage.follower
         };
-        let reader = stage.cluster.live().into_iter().find(is_plain).expect("a node that leads nothing here");
-        let writer = table.partitions[places[0].index()].primary;
-        let [reading, writing] = [reader, writer].map(|node| {
-            let id = stage.send(node, "SELECT 1");
-            stage.wait(id);
-            id
-        });
-        let ask = |stage: &mut Stage, id, command: &str| {
+        let databases: Vec<u8> = (1..16).filter(is_led_elsewhere).collect();
+        let id = stage.readers.pop().unwrap();
+        for command in [&format!("SELECT {}", databases[0]), "SET k v"] {
             stage.connections.send(&mut stage.cluster, id, command);
-            stage.wait(id)
-        };
-        assert_eq!(ask(&mut stage, writing, "SET k v"), "+OK");
-        assert_eq!(ask(&mut stage, reading, "GET k"), "$1 v");
+            assert_eq!(stage.wait(id), "+OK");
+        }
         stage.pass(400);
         let is_read_locally = |stage: &mut Stage| {
-            stage.connections.send(&mut stage.cluster, reading, "GET k");
-            stage.connections.take(reading) == ["$1 v"]
+            stage.connections.send(&mut stage.cluster, id, "GET k");
+            stage.connections.take(id) == ["$1 v"]
         };
         assert!(is_read_locally(&mut stage));
-        stage.cut_off(reader);
-        assert_eq!(ask(&mut stage, writing, "SWAPDB 1 2"), "+OK");
+        stage.cut_off(stage.follower);
+        stage.swap([databases[0], databases[1]], 5 * SECOND_US);
         !is_read_locally(&mut stage)
     });
 }
 
 #[test]
 fn swapdb_does_not_wait_for_grants_to_expire() {
-    let mut stage = Stage::new(EngineConfig::default());
-    let began_us = stage.cluster.now().mono_us;
-    assert_eq!(stage.ask(stage.primary, "SWAPDB 1 2"), "+OK");
-    assert!(stage.cluster.now().mono_us - began_us < 300_000);
+    for database in 1..4 {
+        Stage::new(EngineConfig::default()).swap([database, database + 1], SECOND_US / 4);
+    }
 }
 
 #[test]
@@ -329,7 +359,8 @@ fn only_the_primary_reads_what_expires_soon() {
 #[test]
 fn a_read_follows_the_earlier_write_of_its_connection() {
     needs(Mutant::ReplicaOvertakes, |mut stage| {
-        let id = stage.send(stage.follower, "SET {k} new");
+        let id = stage.readers.pop().unwrap();
+        stage.connections.send(&mut stage.cluster, id, "SET {k} new");
         let before = stage.cluster.engine(stage.follower).stats().replica_reads;
         stage.connections.send(&mut stage.cluster, id, "GET a");
         assert_eq!(stage.cluster.engine(stage.follower).stats().replica_reads, before + 1);

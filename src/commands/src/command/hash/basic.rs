@@ -39,9 +39,9 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
     CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Get all the fields and values in a hash")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(H, "hkeys", 2, READ, hkeys, "2.0.0", "Get all the fields in a hash")
+    CommandSpec::key(H, "hkeys", 2, READ.and(Flags::AT_PRIMARY), hkeys, "2.0.0", "Get all the fields in a hash")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(H, "hvals", 2, READ, hvals, "2.0.0", "Get all the values in a hash")
+    CommandSpec::key(H, "hvals", 2, READ.and(Flags::AT_PRIMARY), hvals, "2.0.0", "Get all the values in a hash")
         .with_work(estimates::READ_ALL),
     CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash")
         .with_key_use(KeyUse::LOOK),
