@@ -114,7 +114,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..63),
+        variants(&[], 23..66),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -130,11 +130,12 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
 }
 
 /// The bytes that precede the number of a variant, for the enums within messages and changes.
-const INNER: [(&str, &[u8]); 8] = [
-    // `AppendError` in an `Ack`, `DirectoryMessage`, and `Question`.
+const INNER: [(&str, &[u8]); 9] = [
+    // `AppendError` in an `Ack`, `DirectoryMessage`, `Question`, and `GrantMessage`.
     ("message", &[1, 1, 1, 1, 1, 1, 1]),
     ("message", &[37]),
     ("message", &[45, 1]),
+    ("message", &[64]),
     // `CatalogChange`, and the `OnConflict` of no libraries.
     ("change", &[26, 1, 1, 1]),
     ("change", &[26, 1, 1, 1, 3, 0]),
@@ -240,7 +241,8 @@ fn path(level: Level) -> String {
 }
 
 /// Fields that this build's types have in addition, with their values at the first level.
-const ADDED: [&str; 4] = [
+const ADDED: [&str; 5] = [
+    ", nearby: []",
     ", level: 2",
     ", notifications: Classes(0)",
     ", places: Places([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]), swaps: {}",
@@ -367,7 +369,7 @@ fn each_message_report_and_change_has_a_sample() {
 /// of how many bytes each decoder leaves.
 #[test]
 fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-    const NOTED: (u16, u32) = (5, 3_087_624_526);
+    const NOTED: (u16, u32) = (5, 1_525_531_102);
     let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
     let mut random = |below: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

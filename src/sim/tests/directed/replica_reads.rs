@@ -289,8 +289,9 @@ fn a_new_connection_reads_nothing_that_lacks_an_earlier_write() {
 #[test]
 fn a_new_connection_soon_reads_at_followers() {
     let mut stage = Stage::new(EngineConfig::default());
-    stage.pass(20);
-    let id = stage.send(stage.follower, "GET {k}");
+    let id = stage.connections.connect(&stage.cluster, stage.follower);
+    stage.pass(10);
+    stage.connections.send(&mut stage.cluster, id, "GET {k}");
     stage.wait(id);
     stage.pass(20);
     stage.connections.send(&mut stage.cluster, id, "GET {k}");
