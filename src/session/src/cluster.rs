@@ -165,15 +165,21 @@ pub(crate) fn slots(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
             reply.bulk(host_of(member.resp).as_bytes());
             reply.integer(i64::from(member.resp.port()));
             reply.bulk(redis_id(member.node).as_bytes());
-            reply.map(usize::from(member.zone.is_some()));
-            zone_field(member, reply);
+            let zone: Option<&str> = announced_zone(node_info, member);
+            reply.map(usize::from(zone.is_some()));
+            zone_field(zone, reply);
         }
     }
 }
 
-/// Writes a member's zone under Valkey's name for the field, if the member has a zone.
-fn zone_field(member: &Member, reply: &mut ReplyWriter<'_>) {
-    if let Some(zone) = &member.zone {
+/// The zone to show for a member. It needs `--announce-replicas`, because go-redis rejects unknown fields in CLUSTER SHARDS.
+fn announced_zone<'a>(node_info: &impl NodeInfo, member: &'a Member) -> Option<&'a str> {
+    member.zone.as_deref().filter(|_| node_info.announces_replicas())
+}
+
+/// Writes a zone under Valkey's name for the field.
+fn zone_field(zone: Option<&str>, reply: &mut ReplyWriter<'_>) {
+    if let Some(zone) = zone {
         reply.field("availability-zone").bulk(zone.as_bytes());
     }
 }
@@ -191,13 +197,13 @@ pub(crate) fn shards(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
             reply.integer(i64::from(range.last.0));
         }
         reply.field("nodes").array(1);
-        shard_node(member, reply);
+        shard_node(member, announced_zone(node_info, member), reply);
     }
 }
 
-fn shard_node(member: &Member, reply: &mut ReplyWriter<'_>) {
+fn shard_node(member: &Member, zone: Option<&str>, reply: &mut ReplyWriter<'_>) {
     let host = host_of(member.resp);
-    reply.map(7 + usize::from(member.zone.is_some()));
+    reply.map(7 + usize::from(zone.is_some()));
     reply.field("id").bulk(redis_id(member.node).as_bytes());
     reply.field("port").integer(i64::from(member.resp.port()));
     reply.field("ip").bulk(host.as_bytes());
@@ -205,5 +211,5 @@ fn shard_node(member: &Member, reply: &mut ReplyWriter<'_>) {
     reply.field("role").bulk(b"master");
     reply.field("replication-offset").integer(0);
     reply.field("health").bulk(if member.status == MemberStatus::Down { b"fail" } else { b"online" });
-    zone_field(member, reply);
+    zone_field(zone, reply);
 }

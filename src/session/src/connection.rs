@@ -11,6 +11,7 @@ mod large;
 mod messages;
 mod oversight;
 mod overtaking;
+mod publications;
 mod scripts;
 mod stages;
 mod supervision;
@@ -21,6 +22,7 @@ mod users;
 
 use large::LargeOutput;
 use overtaking::Awaited;
+use publications::Publications;
 use ringdove_core::database::Spread;
 use task::Running;
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
@@ -140,6 +142,7 @@ impl Connection {
                 held_us: 0,
                 batch_len_max: COMMANDS_MAX,
                 messages_after: 0,
+                publications: Publications::default(),
                 translates_excess: false,
                 closing: false,
                 is_held: false,
@@ -540,6 +543,7 @@ struct Pipeline {
     batch_len_max: usize,
     /// Pub/sub messages are held back until all commands with a lower number than this have replied.
     messages_after: u64,
+    publications: Publications,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
     translates_excess: bool,
     closing: bool,
@@ -588,6 +592,7 @@ impl Pipeline {
         !self.closing
             && !self.is_barred()
             && !self.is_held
+            && !self.publications.is_barring
             && self.turn_us < TURN_US
             && self.pending.len() < self.limits.pending_max
             && self.output_len() + self.pending_bytes < self.limits.output_bytes_max

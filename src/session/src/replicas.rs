@@ -103,14 +103,16 @@ mod tests {
 
     #[test]
     fn a_node_reports_its_zone() {
-        let mut node = node(1, ServerMode::Cluster, false);
-        for (command, part) in [
-            ("INFO server", "availability_zone:east"),
-            ("HELLO", "availability_zone $4 east"),
-            ("CLUSTER SHARDS", "availability-zone $4 east"),
-            ("CLUSTER SLOTS", "availability-zone $4 east"),
-        ] {
-            assert!(reply(&mut node, command).contains(part), "{command}");
+        for flag in [false, true] {
+            let mut node = node(1, ServerMode::Cluster, flag);
+            for (command, part, is_shown) in [
+                ("INFO server", "availability_zone:east", true),
+                ("HELLO", "availability_zone $4 east", true),
+                ("CLUSTER SHARDS", "availability-zone $4 east", flag),
+                ("CLUSTER SLOTS", "availability-zone $4 east", flag),
+            ] {
+                assert_eq!(reply(&mut node, command).contains(part), is_shown, "{command}");
+            }
         }
     }
 

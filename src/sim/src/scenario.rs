@@ -506,6 +506,7 @@ impl Run {
                     self.workload.subscribers.step(&mut self.cluster)?;
                     self.workload.users.step(&mut self.cluster)?;
                     self.workload.pipelines.step(&mut self.cluster)?;
+                    self.workload.monotonic_reads.step(&mut self.cluster)?;
                     self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }

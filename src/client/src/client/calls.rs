@@ -99,6 +99,15 @@ struct Sequenced<'a> {
     timeout: Duration,
 }
 
+/// Keeps followers from answering later reads without a write that ends in doubt, or whose future is dropped.
+struct UnansweredWrite<'a>(Option<&'a Nodes>);
+
+impl Drop for UnansweredWrite<'_> {
+    fn drop(&mut self) {
+        self.0.into_iter().for_each(Nodes::repeat_zone);
+    }
+}
+
 /// A call in progress.
 struct Attempts<'a> {
     call: Call<'a>,
@@ -430,6 +439,7 @@ impl Client {
             avoided: Vec::new(),
             pause: BACKOFF_MIN,
         };
+        let mut write = UnansweredWrite(routing.write.then_some(&inner.nodes));
         let result: Result<Success, Error> = loop {
             match timeout_at(deadline, attempts.once(inner)).await {
                 Ok(Next::Done(result)) => break result,
@@ -441,8 +451,8 @@ impl Client {
                 Err(_) => break Err(attempts.give_up()),
             }
         };
-        if matches!(result, Err(Error::InDoubt)) {
-            inner.nodes.repeat_zone();
+        if !matches!(result, Err(Error::InDoubt)) {
+            write.0 = None;
         }
         result
     }

@@ -4,6 +4,7 @@
 use super::dial::{BoxFuture, Channel, Dial, DialFailure};
 use super::{Client, ClientConfig};
 use ringdove_commands::command::{self, Plan, Step};
+use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, SessionLimits,
 };
@@ -73,6 +74,8 @@ struct State {
     /// The number of packets that each node has sent, which the client's liveness check reads.
     packets_received: Vec<u64>,
     dials: u64,
+    /// The number of times that a client has stated its zone.
+    zone_requests: u64,
     /// The number of commands that ran on a partition.
     executed: u64,
     clock_ms: u64,
@@ -117,6 +120,7 @@ impl FakeCluster {
             commands: vec![0; nodes],
             packets_received: vec![0; nodes],
             dials: 0,
+            zone_requests: 0,
             executed: 0,
             clock_ms: 1_000_000,
         };
@@ -158,6 +162,10 @@ impl FakeCluster {
     /// How often a partition ran a command.
     pub(crate) fn executed(&self) -> u64 {
         self.state().executed
+    }
+
+    pub(crate) fn zone_requests(&self) -> u64 {
+        self.state().zone_requests
     }
 
     pub(crate) fn dials(&self) -> u64 {
@@ -323,6 +331,10 @@ enum ConnectionState {
 impl ClientHost for Host {
     fn submit(&mut self, call_id: CallId, request: &Request<'_>, _reply: &mut Vec<u8>) -> Option<Outcome> {
         let mut state = self.cluster.state();
+        if let [ZONE_REQUEST, _] = request.args[..] {
+            state.zone_requests += 1;
+            return Some(Outcome::Ok);
+        }
         state.commands[self.node] += 1;
         let fault = state.faults.pop_front();
         match fault {

@@ -171,6 +171,25 @@ async fn an_offline_partition_is_not_waited_for() {
 }
 
 #[tokio::test]
+async fn a_client_repeats_its_zone_before_it_reads_after_a_write_in_doubt() {
+    let cluster = FakeCluster::new(1);
+    let client = cluster.client_with(cluster.config().zone("a")).await;
+    assert_eq!(run(&client, "SET a 1").await, ok());
+    assert_eq!(cluster.zone_requests(), 1);
+    cluster.inject([Fault::Answer(Outcome::Refused(Refusal::Forgotten))]);
+    assert_eq!(run(&client, "SET a 2").await, Err(Error::InDoubt));
+    assert_eq!(run(&client, "GET a").await, text("1"));
+    assert_eq!(cluster.zone_requests(), 2);
+    tokio::select! {
+        biased;
+        result = run(&client, "SET a 3") => panic!("{result:?} came at once"),
+        () = std::future::ready(()) => {}
+    }
+    run(&client, "GET a").await.unwrap();
+    assert_eq!(cluster.zone_requests(), 3, "a dropped write is in doubt too");
+}
+
+#[tokio::test]
 async fn a_forgotten_write_is_in_doubt_at_once() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;

@@ -48,7 +48,6 @@ pub struct NodeView {
     pub processes: Arc<[NodeId]>,
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
-
     /// Whether that disk has no room for the Raft log to grow.
     pub is_raft_log_full: bool,
     /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
@@ -95,7 +94,6 @@ impl NodeView {
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,
-
             is_raft_log_full: false,
             disk_free_bytes: None,
             full_disks: SmallVec::new(),

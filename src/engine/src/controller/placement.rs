@@ -69,14 +69,7 @@ pub fn desired(
     layout.level();
     layout.appoint(previous);
     let mut owners: Vec<Vec<NodeId>> = layout.owners();
-    // In larger clusters, and after a death, aligning would add too many handovers.
-    let is_third_new =
-        || nodes.iter().any(|member| previous.iter().all(|owners| !owners.contains(&member.node)));
-    if let (2, [a, b, c]) = (replicas, &nodes[..])
-        && is_third_new()
-    {
-        direction::align(&mut owners, [a.node, b.node, c.node]);
-    }
+    direction::align(&mut owners, &nodes, previous);
     owners
 }
 

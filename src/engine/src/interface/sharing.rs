@@ -73,7 +73,7 @@ impl Summary {
     /// The lane of a partition, whichever node leads it.
     #[inline(always)]
     pub fn lane_of(&self, partition: PartitionId) -> LaneId {
-        LaneId((partition.0 % self.config.lanes as u16) as u8)
+        LaneId::of(partition, self.config.lanes)
     }
 
     /// See [`EngineView::users_state`](super::EngineView::users_state).

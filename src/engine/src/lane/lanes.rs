@@ -277,12 +277,12 @@ impl Lanes {
     /// busy.
     pub fn replace_partitions(&mut self, count: u16) {
         assert!(!self.has_busy(), "partitions are only replaced while no lane is busy");
-        let lanes = self.slots.len() as u16;
-        self.places = (0..count).map(|id| (LaneId((id % lanes) as u8), id / lanes)).collect();
+        let lanes: usize = self.slots.len();
+        self.places = (0..count).map(|id| (LaneId::of(PartitionId(id), lanes), id / lanes as u16)).collect();
         for (number, lane) in (0..).zip(self.lanes_mut()) {
             lane.state.forget_partitions();
-            let own = (0..count).filter(|&id| id % lanes == number);
-            lane.partitions = own.map(|id| Partition::new(PartitionId(id))).collect();
+            let own = (0..count).map(PartitionId).filter(|&id| LaneId::of(id, lanes) == LaneId(number));
+            lane.partitions = own.map(Partition::new).collect();
         }
     }
 
@@ -346,13 +346,13 @@ impl Lanes {
 
     /// The lane that holds a partition, or would hold it if the partition existed. That lane must not be busy.
     pub fn lane_of(&mut self, id: PartitionId) -> &mut Lane {
-        let lane = LaneId((id.index() % self.slots.len()) as u8);
+        let lane = LaneId::of(id, self.slots.len());
         self.lane_mut(lane).expect("the lane is not busy")
     }
 
     /// The memory that holds the entries of a partition, whose lane must not be busy.
     pub fn arena_of(&self, id: PartitionId) -> &Arena {
-        let lane = LaneId((id.index() % self.slots.len()) as u8);
+        let lane = LaneId::of(id, self.slots.len());
         &self.lane(lane).expect("the lane is not busy").state.memory.arena
     }
 

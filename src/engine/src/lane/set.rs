@@ -1,5 +1,7 @@
 //! The ids of lanes, and sets of them.
 
+use ringdove_core::ids::PartitionId;
+
 /// The maximum number of lanes of a node.
 pub const LANES_MAX: usize = 64;
 
@@ -8,6 +10,12 @@ pub const LANES_MAX: usize = 64;
 pub struct LaneId(pub u8);
 
 impl LaneId {
+    /// The lane of a partition on a node with `lanes` lanes.
+    #[inline(always)]
+    pub fn of(partition: PartitionId, lanes: usize) -> LaneId {
+        LaneId((partition.0 % lanes as u16) as u8)
+    }
+
     /// The lane's position in a list of all lanes.
     #[inline(always)]
     pub fn index(self) -> usize {

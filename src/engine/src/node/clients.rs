@@ -301,8 +301,8 @@ impl Node {
         let learns_of_failovers: bool =
             learns_of_changes(view, &self.peers) && !may_be_left_behind(view, &self.peers);
         let Clients { tracking, subscriptions, .. } = &mut self.clients;
-        tracking.update_coverage(view, |primary| {
-            learns_of_failovers && (primary == view.me || subscriptions.hears(view, primary))
+        tracking.update_coverage(view, |node| {
+            learns_of_failovers && (node == view.me || subscriptions.hears(view, node))
         });
     }
 

@@ -34,6 +34,7 @@ impl Pipeline {
             }),
             State::Ready(_) => {}
         }
+        self.release_publications(false, host);
         self.start_first(host);
     }
 

@@ -1,9 +1,8 @@
-//! The pub/sub part of a connection: it publishes the client's messages, and inserts messages for a subscriber between
-//! the replies.
+//! Inserts the messages for a subscriber between the replies of its connection.
 
 use super::task::Task;
 use super::{Connection, Pipeline, State, op_id};
-use crate::{Backend, Host, calls};
+use crate::Host;
 use ringdove_commands::op::{Splice, Submitted};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::{LARGE_BYTES_MIN, ReplyWriter};
@@ -93,12 +92,5 @@ impl Pipeline {
             self.push_scratch(true);
         }
         self.messages_after = self.next;
-    }
-
-    /// Begins PUBLISH or SPUBLISH.
-    pub(super) fn publish(&mut self, kind: Kind, args: &[&[u8]], wants_reply: bool, host: &mut impl Host) {
-        let publication = calls::publication(kind, args);
-        let submitted = host.backend().publish(op_id(self.next, 0), &publication, &mut self.scratch);
-        self.follow(None, submitted, wants_reply);
     }
 }

@@ -51,10 +51,11 @@ impl Pipeline {
         self.is_held = false;
     }
 
-    /// Whether a command has to stay in the input until the pause ends.
+    /// Whether a command has to stay in the input until the pause ends, or until earlier messages are published.
     #[inline(always)]
     pub(super) fn holds_back(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
-        self.session.hooks.has(Hooks::PAUSED) && self.hold_if_paused(args, host)
+        (self.session.hooks.has(Hooks::PAUSED) && self.hold_if_paused(args, host))
+            || self.publications.bars(args)
     }
 
     #[cold]

@@ -14,6 +14,7 @@
 //! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
 //! - Users who lose their permissions while they are blocked (`users.rs`).
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
+//! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
@@ -27,6 +28,7 @@ mod counters;
 mod expiring_keys;
 mod front_ends;
 mod locks;
+mod monotonic;
 mod multi_key;
 mod pairs;
 mod pipelines;
@@ -218,6 +220,7 @@ pub struct Workload {
     pub(crate) subscribers: subscribers::Subscribers,
     pub(crate) users: users::Users,
     pub(crate) pipelines: pipelines::Pipelines,
+    pub(crate) monotonic_reads: monotonic::MonotonicReads,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
     /// The sides (incarnations) into which the cluster has split, and the operations that each side must have.
@@ -270,6 +273,11 @@ impl Workload {
             subscribers: subscribers::Subscribers::new(seed),
             users: users::Users::new(seed, config.splits),
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
+            monotonic_reads: monotonic::MonotonicReads::new(
+                cluster,
+                seed,
+                config.splits || config.evicts_all,
+            ),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -292,6 +300,7 @@ impl Workload {
         self.caches.stop();
         self.users.stop();
         self.pipelines.stop();
+        self.monotonic_reads.stop();
     }
 
     /// Records which side of a split each node is on, and which replicas are in sync.
@@ -395,6 +404,7 @@ impl Workload {
             self.transactions.take_replies(cluster)?;
             self.users.take_replies(cluster);
             self.pipelines.take_replies(cluster);
+            self.monotonic_reads.take_replies(cluster);
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
             let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
@@ -402,6 +412,7 @@ impl Workload {
                     && !self.transactions.owns(request_id.sink)
                     && !self.users.owns(request_id.sink)
                     && !self.pipelines.owns(request_id.sink)
+                    && !self.monotonic_reads.owns(request_id.sink)
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {
                 if request_id.sink == subscribers::SINK {

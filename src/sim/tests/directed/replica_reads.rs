@@ -414,6 +414,31 @@ fn no_cache_is_filled_from_a_follower() {
 }
 
 #[test]
+fn a_broadcast_cache_is_emptied_while_a_follower_may_not_know_of_it() {
+    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, nodes) = formed_with(7, EngineConfig::default(), settings, 3);
+    cluster.run(5 * SECOND_US);
+    let held = cluster.agreed().unwrap().partitions[0].clone();
+    let follower = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
+    let other = *nodes.iter().find(|&&node| !held.holds(node)).unwrap();
+    let mut connections = Connections::default();
+    let id = connections.connect(&cluster, other);
+    connections.send(&mut cluster, id, "HELLO 3");
+    connections.send(&mut cluster, id, "CLIENT TRACKING ON BCAST");
+    for is_cut in [false, true] {
+        if is_cut {
+            cluster.network.cut(follower, other);
+            cluster.network.cut(other, follower);
+        }
+        connections.serve_for(&mut cluster, 6 * SECOND_US);
+        connections.take(id);
+        connections.serve_for(&mut cluster, 2 * SECOND_US);
+        assert_eq!(cluster.engine(other).table().partitions[0], held);
+        assert_eq!(connections.take(id).iter().any(|push| push.ends_with("invalidate _")), is_cut);
+    }
+}
+
+#[test]
 fn a_read_at_a_follower_counts_as_a_use() {
     let mut stage = Stage::new(EngineConfig::default());
     stage.pass(10_000);

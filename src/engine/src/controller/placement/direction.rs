@@ -3,11 +3,21 @@
 //! The records for one follower travel in common batches. A few partitions that replicate against the direction of the others
 //! have batches of their own, and can double the number of packets.
 
+use super::Candidate;
 use ringdove_core::ids::NodeId;
 
 /// Swaps the primary and the follower of partitions that are in the minority between their two nodes, if those minorities lead
 /// around all three nodes. It swaps equally many partitions of each pair, so every node keeps its number of primaries.
-pub(super) fn align(owners: &mut [Vec<NodeId>], [a, b, c]: [NodeId; 3]) {
+///
+/// Only the join of a third node is followed by swaps. In larger clusters, and after a death, they would add too many handovers.
+pub(super) fn align(owners: &mut [Vec<NodeId>], members: &[&Candidate], previous: &[Vec<NodeId>]) {
+    let &[&Candidate { node: a, .. }, &Candidate { node: b, .. }, &Candidate { node: c, .. }] = members
+    else {
+        return;
+    };
+    if [a, b, c].iter().all(|node| previous.iter().any(|owners| owners.contains(node))) {
+        return;
+    }
     for cycle in [[[a, b], [b, c], [c, a]], [[b, a], [c, b], [a, c]]] {
         let between = |pair: [NodeId; 2]| -> Vec<usize> {
             (0..owners.len()).filter(|&partition| owners[partition] == pair).collect()
@@ -29,7 +39,7 @@ pub(super) fn align(owners: &mut [Vec<NodeId>], [a, b, c]: [NodeId; 3]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::placement::{Candidate, desired};
+    use crate::controller::placement::desired;
 
     #[test]
     fn a_cluster_that_has_grown_to_three_replicates_in_three_directions() {

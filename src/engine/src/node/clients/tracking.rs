@@ -6,7 +6,7 @@ use super::subscriptions::SILENCE_US;
 use crate::context::NodeView;
 use ringdove_core::clients::{ConnectionId, TrackingCounts, TrackingMode, TrackingOptions};
 use ringdove_core::database::DatabaseMaps;
-use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
@@ -253,7 +253,7 @@ impl Tracking {
     }
 
     /// Determines which partitions are covered now, and invalidates the partitions whose coverage was interrupted.
-    /// `is_covered` tells whether the partitions of a primary are covered.
+    /// `is_covered` tells whether a node's feed works.
     pub fn update_coverage(&mut self, view: &NodeView, is_covered: impl Fn(NodeId) -> bool) {
         if self.clients.is_empty() {
             return;
@@ -274,7 +274,14 @@ impl Tracking {
         self.uncover_partitions(interrupted.collect());
         // A broadcast client may fill its cache through other connections, even at other nodes. So its cache is emptied
         // again and again while writes may be missed, and once more when they no longer are.
-        let (now_us, has_gap) = (view.now.mono_us, coverage.contains(&None));
+        // A follower without a working feed may not know of such a client, and answer its reads.
+        let has_unaware_follower = || {
+            let mut in_sync = table.partitions.iter().flat_map(|owned| &owned.isr);
+            table.level >= Level::REPLICA_READS
+                && self.has_broadcast()
+                && !in_sync.all(|&node| is_covered(node))
+        };
+        let (now_us, has_gap) = (view.now.mono_us, coverage.contains(&None) || has_unaware_follower());
         if self.flush_at_us.take_if(|at_us| !has_gap || now_us >= *at_us).is_some() {
             self.invalidate_broadcast_clients();
         }
