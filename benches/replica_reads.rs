@@ -38,7 +38,7 @@ async fn cpu_us(nodes: &[Node], (clients, pipeline, requests): (u32, u32, u64)) 
         for (is_cluster_aware, runs) in [false, true].into_iter().zip(&mut runs) {
             let cpu = || cpu_us_of(nodes.iter().map(|node| &node.server));
             let before: f64 = cpu();
-            Load { is_cluster_aware, ..Load::new("1:19", clients, pipeline, requests) }
+            Load { is_cluster_aware, ..Load::new("19:1", clients, pipeline, requests) }
                 .run(nodes[0].resp)
                 .await?;
             runs.push((cpu() - before) / requests as f64);
@@ -65,11 +65,13 @@ async fn percent_across_zones(nodes: &[Node]) -> Result<f64, Failure> {
 }
 
 /// The mean time of a `get` in nanoseconds.
-async fn get_ns(map: &Map<str, Raw, LocalCaller>) -> Result<f64, Failure> {
+async fn get_ns(map: &Map<str, Raw, LocalCaller>, has_writes: bool) -> Result<f64, Failure> {
     const WRITES: usize = 2_000;
     let mut reading: Duration = Duration::ZERO;
     for _ in 0..WRITES {
-        map.set(&random_key(), &Raw(vec![7; 64])).await?;
+        if has_writes {
+            map.set(&random_key(), &Raw(vec![7; 64])).await?;
+        }
         let keys: [String; READS_PER_WRITE] = std::array::from_fn(|_| random_key());
         let start = Instant::now();
         for key in &keys {
@@ -80,24 +82,32 @@ async fn get_ns(map: &Map<str, Raw, LocalCaller>) -> Result<f64, Failure> {
     Ok(reading.as_nanos() as f64 / (WRITES * READS_PER_WRITE) as f64)
 }
 
-/// The time of a `get` on a member and on a single node.
-async fn embedded_ns() -> Result<[f64; 2], Failure> {
+/// Prints the time of a `get` on a member and on a single node.
+async fn compare_embedded() -> Result<(), Failure> {
     let (others, builder) = (cluster(2).await?, || ringdove::Node::builder().ephemeral_ports());
     let member = builder().zone(ZONES[2]).seed(&others[0].quic.to_string())?.start().await?;
     while !others[0].is_settled(3).await? {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let single = builder().start().await?;
-    let (maps, mut runs): (_, [Vec<f64>; 2]) = ([member.unnamed(), single.unnamed()], Default::default());
+    let maps: [Map<str, Raw, LocalCaller>; 2] = [member.unnamed(), single.unnamed()];
     for (map, number) in maps.iter().flat_map(|map| (0..KEYS).map(move |number| (map, number))) {
-        Map::<str, Raw, _>::set(map, &format!("key:{number:012}"), &Raw(vec![7; 64])).await?;
+        map.set(&format!("key:{number:012}"), &Raw(vec![7; 64])).await?;
     }
-    for _ in 0..ROUNDS {
-        for (map, runs) in maps.iter().zip(&mut runs) {
-            runs.push(get_ns(map).await?);
+    for (has_writes, load) in [(true, "with writes"), (false, "without writes")] {
+        let mut runs: [Vec<f64>; 2] = Default::default();
+        for _ in 0..ROUNDS {
+            for (map, runs) in maps.iter().zip(&mut runs) {
+                runs.push(get_ns(map, has_writes).await?);
+            }
         }
+        let [member, single] = runs.map(median);
+        println!(
+            "embedded get {load}: {member:.0} ns on a member, {single:.0} ns on a single node, ratio {:.2}",
+            member / single
+        );
     }
-    Ok(runs.map(median))
+    Ok(())
 }
 
 async fn bench() -> Result<(), Failure> {
@@ -112,12 +122,7 @@ async fn bench() -> Result<(), Failure> {
     }
     println!("reads that leave the client's zone: {:.2} %", percent_across_zones(&nodes).await?);
     drop(nodes);
-    let [member, single] = embedded_ns().await?;
-    println!(
-        "embedded get: {member:.0} ns on a member, {single:.0} ns on a single node, ratio {:.2}",
-        member / single
-    );
-    Ok(())
+    compare_embedded().await
 }
 
 fn main() {

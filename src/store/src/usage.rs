@@ -4,6 +4,8 @@
 /// The access clock ticks `1 << MINUTE_BITS` times per minute, or about every 59 ms. A cache under heavy load can replace
 /// its whole contents within a few seconds, so a clock of whole seconds could not tell its entries apart.
 const MINUTE_BITS: u32 = 10;
+/// The same for a second.
+const SECOND_BITS: u32 = 4;
 /// `TICKS` ticks of the access clock take `TICKS_MS` milliseconds.
 const TICKS: u64 = 32;
 const TICKS_MS: u64 = 1_875;
@@ -63,6 +65,12 @@ impl Usage {
     #[inline(always)]
     pub fn is_current(self, now_ms: u64) -> bool {
         self.tick == tick_at(now_ms) as u32
+    }
+
+    /// Whether the last use was in the same second as `now_ms`. A second of the access clock has 0.94 s.
+    #[inline(always)]
+    pub fn is_in_same_second(self, now_ms: u64) -> bool {
+        (self.tick ^ tick_at(now_ms) as u32) >> SECOND_BITS == 0
     }
 
     /// The frequency at the wall time `now_ms`.

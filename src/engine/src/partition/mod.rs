@@ -110,7 +110,7 @@ pub struct Partition {
     /// other replicas are complete.
     pub replica: Option<Replica>,
     /// Set while the partition table lets this follower answer reads.
-    reader: Option<Box<Reader>>,
+    reader: Option<Reader>,
     /// The staging replica, which a learner is still building.
     pub staging: Option<Box<Staging>>,
     /// The parts received so far of an operation that spans several messages.

@@ -15,7 +15,7 @@
 
 use super::primary::{OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
 use super::{Partition, Replica, Role};
-use crate::context::LaneState;
+use crate::context::{LaneState, NodeView};
 use crate::message::Use;
 use ringdove_commands::command::{self, Flags, Request, Sources, Stored};
 use ringdove_commands::op::Op;
@@ -26,8 +26,8 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Classes;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
-use ringdove_store::Keyspace;
 use ringdove_store::record::{self, Effect, RecordLog};
+use ringdove_store::{Keyspace, Usage};
 use smallvec::SmallVec;
 
 /// Only the primary decides on expiry. This margin is for the difference between the clocks of two nodes.
@@ -36,11 +36,16 @@ const EXPIRY_MARGIN_MS: u64 = 2_000;
 const UNCOMMITTED_BYTES_MAX: usize = 256 << 10;
 
 /// What a follower needs in order to answer reads.
-#[derive(Default)]
 pub(super) struct Reader {
     /// The other replicas in the ack set.
     givers: SmallVec<[NodeId; 2]>,
-    /// The keys of the uncommitted records up to `indexed`. Only reads fill this index, so writes do not pay for it.
+    /// Only reads create and fill this index, so writes do not pay for it.
+    uncommitted: Option<Box<Uncommitted>>,
+}
+
+/// The keys of a follower's uncommitted records up to `indexed`.
+#[derive(Default)]
+struct Uncommitted {
     pending: Pending,
     indexed: Sequence,
 }
@@ -80,6 +85,14 @@ impl Reader {
             || mutation.is(Mutant::ReplicaIgnoresGrants)
     }
 
+    /// Whether the key with this hash may have an uncommitted write.
+    #[inline(always)]
+    fn is_uncommitted(&mut self, replica: &Replica, hash: u64) -> bool {
+        replica.commit < replica.last && self.uncommitted.get_or_insert_default().may_contain(replica, hash)
+    }
+}
+
+impl Uncommitted {
     /// Adds the new uncommitted records to the index. Returns false if they are not all known, or too many.
     #[inline(never)]
     fn index(&mut self, replica: &Replica) -> bool {
@@ -103,12 +116,9 @@ impl Reader {
         true
     }
 
-    /// Whether the key with this hash may have an uncommitted write.
-    #[inline(always)]
-    fn is_uncommitted(&mut self, replica: &Replica, hash: u64) -> bool {
-        replica.commit < replica.last
-            && ((self.indexed != replica.last && !self.index(replica))
-                || self.pending.get(hash).max(self.pending.get(WHOLE_PARTITION)) > Some(replica.commit))
+    fn may_contain(&mut self, replica: &Replica, hash: u64) -> bool {
+        (self.indexed != replica.last && !self.index(replica))
+            || self.pending.get(hash).max(self.pending.get(WHOLE_PARTITION)) > Some(replica.commit)
     }
 }
 
@@ -165,11 +175,9 @@ impl Partition {
         let (me, table) = (lane.view.me, &lane.view.table);
         let held: Option<&Assignment> =
             table.assignment(self.id).filter(|_| readers(table, self.id).any(|node| node == me));
-        self.reader = held.map(|held| {
-            Box::new(Reader {
-                givers: held.ack_set().filter(|&node| node != me).collect(),
-                ..Reader::default()
-            })
+        self.reader = held.map(|held| Reader {
+            givers: held.ack_set().filter(|&node| node != me).collect(),
+            uncommitted: None,
         });
     }
 
@@ -215,9 +223,7 @@ impl Partition {
             true => now_ms,
             false => now_ms.max(replica.hlc.last().wall_ms()) + EXPIRY_MARGIN_MS,
         };
-        // One report for each tick of the access clock is enough, unless eviction counts the uses.
-        let (reports_all, mut unreported): (bool, SmallVec<[KeyRef<'_>; 2]>) =
-            (lane.view.config.eviction.is_lfu(), SmallVec::new());
+        let mut unreported: SmallVec<[KeyRef<'_>; 2]> = SmallVec::new();
         let mut first: Option<KeyRef<'_>> = None;
         for name in op.spec.keys.of(op.args) {
             let key: KeyRef<'_> =
@@ -228,7 +234,7 @@ impl Partition {
             match replica.shard.usage_and_expiry(&lane.memory.arena, &key, by_ms) {
                 Some((_, true)) => return false,
                 None if lane.view.table.notifications.has(Classes::MISS) => return false,
-                Some((usage, _)) if !op.no_touch && (reports_all || !usage.is_current(now_ms)) => {
+                Some((usage, _)) if !op.no_touch && is_worth_reporting(&lane.view, op.map, usage) => {
                     unreported.push(key)
                 }
                 Some(_) | None => {}
@@ -255,6 +261,18 @@ impl Partition {
             }
         }
         true
+    }
+}
+
+/// Whether the primary has to learn of a use of an entry that had this `usage` before.
+#[inline(always)]
+fn is_worth_reporting(view: &NodeView, map: MapId, usage: Usage) -> bool {
+    let (policy, now_ms) = (view.config.eviction, view.now.wall_ms);
+    if policy.is_lru() || (map != MapId(0) && view.table.map_defaults(map).bytes_max > 0) {
+        !usage.is_current(now_ms) || policy.is_lfu()
+    } else {
+        // OBJECT IDLETIME has a resolution of one second.
+        !usage.is_in_same_second(now_ms) || policy.is_lfu()
     }
 }
 
