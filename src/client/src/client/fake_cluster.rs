@@ -329,10 +329,11 @@ enum ConnectionState {
 }
 
 impl ClientHost for Host {
-    fn submit(&mut self, call_id: CallId, request: &Request<'_>, _reply: &mut Vec<u8>) -> Option<Outcome> {
+    fn submit(&mut self, call_id: CallId, request: &Request<'_>, out: &mut Vec<u8>) -> Option<Outcome> {
         let mut state = self.cluster.state();
         if let [ZONE_REQUEST, _] = request.args[..] {
             state.zone_requests += 1;
+            out.extend_from_slice(b"+OK\r\n");
             return Some(Outcome::Ok);
         }
         state.commands[self.node] += 1;
