@@ -15,19 +15,22 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 12] = [
-    (Mutant::RepeatOvertaken, 32),
+const KNOWN_SEEDS: [(Mutant, u64); 15] = [
+    (Mutant::RepeatOvertaken, 110),
+    (Mutant::IgnoreLease, 62),
+    (Mutant::DeliverUncommitted, 26),
+    (Mutant::ReplicaReadsUncommitted, 19),
     (Mutant::ForgetDecisionEarly, 11),
     (Mutant::CountStaleAcks, 206),
     (Mutant::RaiseUnasked, 153),
-    (Mutant::PromoteLowest, 19),
-    (Mutant::CountMembersForVoters, 65),
+    (Mutant::PromoteLowest, 74),
+    (Mutant::CountMembersForVoters, 9),
     (Mutant::RelyOnLeavers, 8),
     (Mutant::ScriptOnOldTable, 11),
-    (Mutant::ReplyUnsynced, 244),
+    (Mutant::ReplyUnsynced, 29),
     (Mutant::KeepEmptyCluster, 21),
     (Mutant::GiveWayWithData, 13),
-    (Mutant::StandInForgets, 248),
+    (Mutant::StandInForgets, 64),
 ];
 
 #[test]
