@@ -38,6 +38,21 @@ fn a_blocked_client_that_disconnects_gets_no_error() {
     }
 }
 
+/// Each script waits for the message before it, and that message for a replicated write.
+#[test]
+fn commands_that_wait_for_earlier_ones_run_although_their_client_is_gone() {
+    let cluster = Cluster::start(2);
+    let mut stream = TcpStream::connect(cluster.nodes[0].resp).expect("the node accepts");
+    let commands = "INCR counter\r\nPUBLISH news 1\r\nEVAL return(1) 1 counter\r\n";
+    stream.write_all(commands.repeat(10).as_bytes()).expect("the node reads");
+    drop(stream);
+    let mut other = cluster.connect(0);
+    eventually("all commands", HEAL_DEADLINE, || match other.words("GET counter").expect("a reply") {
+        Reply::Bulk(count) if count == b"10" => Ok(()),
+        some => Err(format!("{some:?}")),
+    });
+}
+
 /// The commands take more than one time slice, so the node notices the disconnect before it has run them all.
 #[test]
 fn commands_run_although_their_client_is_gone() {

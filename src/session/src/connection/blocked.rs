@@ -44,7 +44,6 @@ impl Connection {
     /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a
     /// lock, and `DM.DESTROY` empties no further partitions.
     pub fn give_up(&mut self, host: &mut impl Host) {
-        self.pipeline.release_publications(true, host);
         let runs_long: bool = self.runs_long();
         self.pipeline.cancel_blocked(|blocked| blocked.is_client_gone = true);
         if runs_long {

@@ -34,7 +34,7 @@ impl Pipeline {
             }),
             State::Ready(_) => {}
         }
-        self.release_publications(false, host);
+        self.release_publications(host);
         self.start_first(host);
     }
 

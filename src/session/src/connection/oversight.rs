@@ -55,7 +55,7 @@ impl Pipeline {
     #[inline(always)]
     pub(super) fn holds_back(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
         (self.session.hooks.has(Hooks::PAUSED) && self.hold_if_paused(args, host))
-            || self.publications.bars(args)
+            || self.awaits_publications(args)
     }
 
     #[cold]

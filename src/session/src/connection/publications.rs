@@ -3,10 +3,10 @@
 //! A subscriber may answer a message by reading the key that was written before it. A follower would answer that read without
 //! the write, unless the write has been acknowledged.
 //!
-//! Commands on keys may begin while a message is held, so a pipeline of writes and messages does not wait for each round trip.
-//! Other commands wait, because they may publish or subscribe.
+//! Later commands may begin while a message is held, so a pipeline of writes and messages does not wait for each round trip.
+//! Only those wait that publish in another way, or change the connection's subscriptions.
 
-use super::{Pending, Pipeline, State, op_id};
+use super::{Connection, Pending, Pipeline, State, op_id};
 use crate::{Backend, Host, calls};
 use ringdove_commands::command::{Route, SessionOp, resolve};
 use ringdove_commands::op::Submitted;
@@ -24,24 +24,43 @@ pub(super) struct Publications {
     pub is_barring: bool,
 }
 
-impl Publications {
-    /// Whether a command has to stay in the input until the held messages are published.
-    #[inline(always)]
-    pub(super) fn bars(&mut self, args: &[&[u8]]) -> bool {
-        !self.held.is_empty() && self.bar_unless_independent(args)
-    }
+/// Whether a command must not begin before the earlier messages of its connection are published.
+fn follows_messages(route: Route) -> bool {
+    use SessionOp::{Distributed, Reset, Subscribe, Unsubscribe};
+    matches!(route, Route::Script(_) | Route::Session(Distributed | Reset | Subscribe(_) | Unsubscribe(_)))
+}
 
-    #[cold]
-    fn bar_unless_independent(&mut self, args: &[&[u8]]) -> bool {
-        let is_independent = |route: Route| {
-            matches!(route, Route::Key | Route::PerKey(_) | Route::Session(SessionOp::Publish(_)))
-        };
-        self.is_barring = !args.is_empty() && resolve(args).is_ok_and(|spec| !is_independent(spec.route));
-        self.is_barring
+impl Connection {
+    /// Publishes the messages that still wait for earlier commands. The driver calls this before it drops the connection.
+    pub fn publish_held(&mut self, host: &mut impl Host) {
+        while !self.pipeline.publications.held.is_empty() {
+            self.pipeline.release_first_publication(host);
+        }
     }
 }
 
 impl Pipeline {
+    /// Whether a command has to wait until the held messages are published. Every command passes this gate before it begins.
+    #[inline(always)]
+    pub(super) fn awaits_publications(&mut self, args: &[&[u8]]) -> bool {
+        !self.publications.held.is_empty() && self.bar_if_ordered(args)
+    }
+
+    #[cold]
+    fn bar_if_ordered(&mut self, args: &[&[u8]]) -> bool {
+        let route_of =
+            |args: &[&[u8]]| (!args.is_empty()).then(|| resolve(args).ok()).flatten().map(|spec| spec.route);
+        let publishes =
+            |route: Route| follows_messages(route) || matches!(route, Route::Session(SessionOp::Publish(_)));
+        self.publications.is_barring = match route_of(args) {
+            Some(Route::Session(SessionOp::Exec)) => {
+                self.session.queued_commands().any(|args| route_of(&args).is_some_and(publishes))
+            }
+            route => route.is_some_and(follows_messages),
+        };
+        self.publications.is_barring
+    }
+
     /// Begins PUBLISH or SPUBLISH.
     pub(super) fn publish(&mut self, kind: Kind, args: &[&[u8]], wants_reply: bool, host: &mut impl Host) {
         let publication: Publication<'_> = calls::publication(kind, args);
@@ -57,11 +76,11 @@ impl Pipeline {
         }
     }
 
-    /// Publishes the held messages that are due. If the client is gone, all are due, because no reply may be awaited any more.
+    /// Publishes the held messages whose earlier commands have replied.
     #[inline(always)]
-    pub(super) fn release_publications(&mut self, is_client_gone: bool, host: &mut impl Host) {
+    pub(super) fn release_publications(&mut self, host: &mut impl Host) {
         while let Some(&(number, _)) = self.publications.held.front()
-            && (is_client_gone || self.is_settled_before(number))
+            && self.is_settled_before(number)
         {
             self.release_first_publication(host);
         }
@@ -135,18 +154,37 @@ mod tests {
 
     #[test]
     fn no_later_message_overtakes_a_held_one() {
-        let (mut node, mut client) = after("SET a 1; PUBLISH news 1; MULTI; PUBLISH news 2; EXEC");
-        assert!(node.messages.is_empty() && !client.wants_input() && client.commands() == 2);
-        while !node.waiting.is_empty() {
-            node.release(0, &mut client);
+        let script = "EVAL \"redis.call('PUBLISH', 'news', 2)\" 1 d";
+        for (commands, begun) in [
+            ("SET a 1; PUBLISH news 1; MULTI; PUBLISH news 2; EXEC".to_owned(), 4),
+            (format!("SET a 1; PUBLISH news 1; PING; MULTI; SET b 1; EXEC; {script}"), 6),
+        ] {
+            let (mut node, mut client) = after(&commands);
+            assert!(node.messages.is_empty() && !client.wants_input());
+            assert_eq!(client.commands(), begun);
+            while !node.waiting.is_empty() {
+                node.release(0, &mut client);
+            }
+            assert_eq!(node.messages[0].1.payload, "1");
         }
-        assert_eq!(published(&node), b"12");
+    }
+
+    #[test]
+    fn the_commands_of_a_split_transaction_wait_for_its_messages() {
+        let (mut node, mut client) = after("PING");
+        node.splits = true;
+        client.receive(b"MULTI\r\nSET a 1\r\nPUBLISH news 1\r\nEVAL return(1) 1 d\r\nEXEC\r\n", &mut node);
+        assert_eq!((published(&node).len(), node.waiting.len()), (0, 1));
+        node.release(0, &mut client);
+        assert_eq!((published(&node), node.waiting.len()), (b"1".to_vec(), 2));
     }
 
     #[test]
     fn a_client_that_leaves_loses_no_message() {
         let (mut node, mut client) = after("SET a 1; PUBLISH news 1");
         client.give_up(&mut node);
+        assert!(node.messages.is_empty(), "the write may still be acknowledged");
+        client.publish_held(&mut node);
         assert_eq!(published(&node), b"1");
     }
 }

@@ -340,7 +340,12 @@ impl Pipeline {
             let Split { commands, at, replies, wants_reply } = &mut *split;
             // A CLIENT CACHING ends with its transaction.
             self.session.hooks.set(Hooks::CACHING, false);
-            let Some(args) = commands.next(at) else { return true };
+            let mut after = *at;
+            let Some(args) = commands.next(&mut after) else { return true };
+            if self.awaits_publications(&args) {
+                break;
+            }
+            *at = after;
             if let Some((replies, offset)) = replies {
                 let start = *offset;
                 *offset += reply_len(&replies[start..]).unwrap_or(0);

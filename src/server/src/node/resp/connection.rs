@@ -87,6 +87,9 @@ impl RespThread {
             self.yield_and_resume(&client).await;
         }
         self.cancel_waiting(&client);
+        if client.connection.borrow().is_waiting() {
+            self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
+        }
         self.clients.borrow_mut().remove(&number);
         self.server.sinks.lock().remove(&number);
         self.server.sink_closed.notify();
@@ -135,7 +138,16 @@ impl RespThread {
             }
             // Write the output that is due before reading more input.
             while client.connection.borrow().output_is_due() {
-                self.deliver(read, &mut write, client).await?;
+                match self.deliver(read, &mut write, client).await {
+                    // The client is gone. Its replies are discarded, but the commands that have been read still run.
+                    Err(error)
+                        if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
+                    {
+                        client.connection.borrow_mut().output_written();
+                        ends_at.get_or_insert_with(|| Instant::now() + CLOSE_TIMEOUT);
+                    }
+                    delivered => delivered?,
+                }
                 held_since = None;
                 if client.connection.borrow().turn_is_over() {
                     break;
