@@ -150,6 +150,17 @@ impl TestNode {
         }
     }
 
+    /// Sends frames to a dead peer until its link ends. The peer's last packets may still be unread, and count as the answer to
+    /// the first frame.
+    async fn send_until_down(&self, peer: NodeId) -> DownReason {
+        loop {
+            self.mesh.send(peer, Class::Control, Bytes::new());
+            if let Ok(reason) = tokio::time::timeout(Duration::from_millis(100), self.down(peer)).await {
+                return reason;
+            }
+        }
+    }
+
     /// The next event if there is one already.
     fn has_event(&self) -> Option<Event> {
         self.events.borrow_mut().try_recv().ok()
@@ -355,8 +366,7 @@ fn a_killed_peer_is_detected_once_something_is_sent() {
         a.mesh.maintain(B, addr);
         a.up(B).await;
         die();
-        assert!(a.mesh.send(B, Class::Control, Bytes::new()));
-        assert_eq!(a.down(B).await, DownReason::TimedOut);
+        assert_eq!(a.send_until_down(B).await, DownReason::TimedOut);
         assert_eq!(a.mesh.counters().links_lost, 1);
     });
 }
@@ -392,8 +402,7 @@ fn a_loading_node_does_not_reveal_its_new_id() {
         die();
         let restarted = TestNode::with(C, |config| config.listen = addr);
         restarted.is_busy.set(true);
-        assert!(a.mesh.send(B, Class::Control, Bytes::new()));
-        a.down(B).await;
+        a.send_until_down(B).await;
         // Wait for many times the redial delay.
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert!(a.events.borrow_mut().try_recv().is_err());
