@@ -22,8 +22,8 @@ pub(crate) fn of_partition(node_info: &(impl NodeInfo + ?Sized), partition: Part
     followers
 }
 
-/// The replicas of Sentinel's master. With one partition, they are its followers. With more, they are all other members that
-/// hold data.
+/// The replicas of Sentinel's master. In a cluster with one partition, the replicas are the followers of that partition. In
+/// a cluster with several partitions, the replicas are all members that hold data, except the master.
 pub(crate) fn of_master<'a>(node_info: &'a (impl NodeInfo + ?Sized), master: &Member) -> Vec<&'a Member> {
     let table = node_info.table();
     let mut replicas: Vec<&Member> = match table.partitions.len() {
