@@ -100,6 +100,9 @@ impl Node {
         }
         let situation = self.situation_of_member();
         let decision = decide(&situation);
+        if matches!(decision, Decision::Operator(_)) && self.takeover.remedy.is_none() {
+            tracing::debug!(?situation, "an operator is needed");
+        }
         self.takeover.record(decision);
         if decision != Decision::Begin(Plan::TakeOver) {
             self.takeover.cancel_wait();
@@ -281,8 +284,15 @@ impl Node {
             began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
         };
         // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged
-        // any write on their own.
-        let away = table.members.values().filter(|member| member.weight > 0 && !self.answers(member.node));
+        // any write on their own. The table also lists the former process of a restarted member for a while.
+        let has_successor = |node: NodeId| {
+            !table.is_live(node)
+                && table.live_members().any(|live| table.voter_of(live.node) == table.voter_of(node))
+        };
+        let away = table
+            .members
+            .values()
+            .filter(|member| member.weight > 0 && !self.answers(member.node) && !has_successor(member.node));
         !holds || away.count() < table.replicas_needed() || self.addresses.replaced().iter().all(was_in_sync)
     }
 }

@@ -185,6 +185,34 @@ fn a_pair_recovers_when_either_directory_is_emptied_or_restored() {
     }
 }
 
+/// The table still lists the processes from before the restart, which must not count as further absent members.
+#[test]
+fn a_pair_recovers_when_a_directory_is_lost_just_after_a_restart() {
+    for seed in 0..4 {
+        let (mut cluster, nodes) = settled(seed, 3);
+        cluster.leave(nodes[2]);
+        assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.lives(nodes[2])), "seed {seed}");
+        recovers(&mut cluster, seed);
+        kill_all(&mut cluster);
+        let (nodes, machine) = (start(&mut cluster, &[0, 1]), seed as u16 % 2);
+        let is_in_sync = |cluster: &Cluster| {
+            cluster.agreed().is_some_and(|table| {
+                table.partitions.iter().all(|held| nodes.iter().all(|node| held.isr.contains(node)))
+            })
+        };
+        assert!(
+            cluster.run_until(30 * SECOND_US, is_in_sync) && cluster.agreed().unwrap().members.len() > 2,
+            "seed {seed}"
+        );
+        cluster.crash(nodes[usize::from(machine)]);
+        cluster.disks.remove(&machine);
+        cluster.run(3 * SECOND_US);
+        let returned = start(&mut cluster, &[machine]);
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, returned[0], 0);
+    }
+}
+
 #[test]
 fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
     for seed in 0..4 {
