@@ -128,6 +128,11 @@ pub fn reply_to_kill(killed: u64) -> &'static [u8] {
 pub trait Stopwatch: Send + Sync {
     /// The microseconds since an arbitrary fixed moment.
     fn now_us(&self) -> u64;
+
+    /// Whether equal runs must read the stopwatch equally often.
+    fn is_simulated(&self) -> bool {
+        false
+    }
 }
 
 /// A stopwatch for simulations and tests, which advances by a fixed step whenever it is read.

@@ -30,6 +30,11 @@ impl Sandbox {
     ) -> Result<Sandbox> {
         let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::DEBUG;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
+        // Luau paces its collector by the real clock, and some built-in functions take a further step while a collection is
+        // due. The watchdog still collects garbage before the memory limit is reached.
+        if stopwatch.is_simulated() {
+            lua.gc_stop();
+        }
         // The prelude does not need these functions, which reach files or environments.
         for name in ["require", "print", "loadstring", "getfenv", "setfenv"] {
             lua.globals().raw_remove(name)?;

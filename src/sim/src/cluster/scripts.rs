@@ -12,7 +12,19 @@ const SLOW_TURN_US: u64 = 60_000;
 
 /// The stopwatch of a node. A script pauses after 2 to 10 readings.
 pub(super) fn stopwatch(node: NodeId) -> Arc<dyn Stopwatch> {
-    CountingStopwatch::shared(100 + node.0 % 400)
+    Arc::new(Simulated(CountingStopwatch::shared(100 + node.0 % 400)))
+}
+
+struct Simulated(Arc<dyn Stopwatch>);
+
+impl Stopwatch for Simulated {
+    fn now_us(&self) -> u64 {
+        self.0.now_us()
+    }
+
+    fn is_simulated(&self) -> bool {
+        true
+    }
 }
 
 impl Cluster {
