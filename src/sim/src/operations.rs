@@ -205,12 +205,17 @@ impl Run {
     fn kill(&mut self, node: NodeId) {
         self.cluster.crash(node);
         self.counts.kills += 1;
+        tracing::debug!(%node, "killed");
         let held = |id: PartitionId| {
             self.cluster.live().into_iter().any(|node| {
                 let engine = self.cluster.engine(node);
                 let has_replica =
                     engine.partitions().get(id.index()).is_some_and(|partition| partition.replica.is_some());
-                has_replica && engine.table().assignment(id).is_some_and(|held| held.isr.contains(&node))
+                let isr: &[NodeId] = engine.table().assignment(id).map_or(&[], |held| &held.isr);
+                // A further replica is dropped at the end of a move, before any node can notice the deaths of the others.
+                let unnoticed =
+                    isr.iter().filter(|&&other| !self.cluster.lives(other) && engine.table().is_live(other));
+                has_replica && isr.contains(&node) && unnoticed.count() < usize::from(SETTINGS.replicas)
             })
         };
         let extinct: Vec<PartitionId> =
