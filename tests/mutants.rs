@@ -15,7 +15,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 15] = [
+const KNOWN_SEEDS: [(Mutant, u64); 16] = [
+    (Mutant::CommitWhileFrozen, 500),
     (Mutant::RepeatOvertaken, 110),
     (Mutant::IgnoreLease, 62),
     (Mutant::DeliverUncommitted, 26),

@@ -115,6 +115,20 @@ groups:
         annotations:
           summary: The journal of {{ $labels.instance }} has {{ $value | humanize1024 }}B, more than three times its live data
           action: "`ringdove status` says whether compaction is under way. It needs space on the disk, and a disk that keeps up with the writes."
+      - alert: RingdoveStandbyBehind
+        expr: ringdove_standby_lag_seconds > 30
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: The standby of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source
+          action: "`ringdove status` says why. Start `ringdove import --follow` again, or repair its link to the source."
+      - alert: RingdoveStandbyIncomplete
+        expr: ringdove_standby_lag_seconds < 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: The standby of {{ $labels.instance }} has not finished its first copy
+          action: "`ringdove status` shows the progress. If the copy keeps beginning again, raise `--observer-buffer` at the source."
       - alert: RingdoveCertificateExpires
         expr: ringdove_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: ticket }

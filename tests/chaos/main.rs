@@ -10,6 +10,7 @@ mod links;
 mod queues;
 mod reads;
 mod sentinel;
+mod standby;
 
 use ringdove_testkit::faults::stage::{Effort, Settings, run};
 use ringdove_testkit::faults::{report, rows, upgrade};

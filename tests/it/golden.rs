@@ -114,7 +114,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..66),
+        variants(&[], 23..67),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],

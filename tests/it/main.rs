@@ -50,6 +50,7 @@ mod manual;
 mod memory_of_results;
 mod monitoring;
 mod notifications;
+mod observers;
 mod offline;
 mod olric;
 mod outages;

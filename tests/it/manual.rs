@@ -140,7 +140,7 @@ fn run(page: &str, cluster: bool) {
 
 #[test]
 fn commands_run() {
-    let needed = ["unshare", "ip", "redis-cli", "redis-server", "curl", "openssl", "awk"];
+    let needed = ["unshare", "ip", "redis-cli", "redis-server", "curl", "openssl", "awk", "pkill"];
     if needed.iter().any(|program| tools::find(&[program]).is_none()) {
         return;
     }

@@ -92,9 +92,10 @@ fn impurities(text: &str) -> Vec<(usize, &'static str)> {
 #[test]
 fn the_engine_is_pure() {
     let mut found = Vec::new();
-    for file in ["src/core", "src/store", "src/script", "src/commands", "src/session", "src/engine"]
-        .into_iter()
-        .flat_map(rust_files)
+    for file in
+        ["src/core", "src/store", "src/script", "src/commands", "src/session", "src/engine", "src/observer"]
+            .into_iter()
+            .flat_map(rust_files)
     {
         found.extend(
             impurities(&read(&file)).iter().map(|(line, word)| format!("{}:{line}: {word}", file.display())),
@@ -112,17 +113,18 @@ fn impurities_are_found() {
 }
 
 /// Each crate, with the crates that it may depend on. ARCHITECTURE.md shows the same layers.
-const LAYERS: [(&str, &[&str]); 10] = [
+const LAYERS: [(&str, &[&str]); 11] = [
     ("core", &[]),
     ("store", &["core"]),
     ("script", &["core"]),
     ("commands", &["core", "store", "script"]),
     ("session", &["core", "store", "script", "commands"]),
     ("engine", &["core", "store", "script", "commands", "session"]),
-    ("sim", &["core", "store", "script", "commands", "session", "engine"]),
+    ("observer", &["core", "store", "engine"]),
+    ("sim", &["core", "store", "script", "commands", "session", "engine", "observer"]),
     ("client", &["core"]),
     ("server", &["core", "store", "script", "commands", "session", "engine", "client"]),
-    ("cli", &["core", "store", "script", "commands", "session", "engine", "client", "server"]),
+    ("cli", &["core", "store", "script", "commands", "session", "engine", "observer", "client", "server"]),
 ];
 
 #[test]

@@ -4,7 +4,7 @@
 //! appended only to text that lacks one. The exit code is 0 if there was a result. It is 1 if there was none (no such
 //! key, condition not met) or if the command failed, and the reason then goes to standard error.
 
-use crate::{Failure, Outcome, accept_loss, backup, block_on, forget, import, leave};
+use crate::{Failure, Outcome, accept_loss, backup, block_on, forget, import, leave, promote};
 use clap::{Args, Subcommand};
 use ringdove_client::pki::{Role, Trust};
 use ringdove_client::{Client, ClientConfig, Event};
@@ -68,6 +68,18 @@ impl Connection {
     /// A copy of these settings that connects to `quic` instead.
     pub fn to(&self, quic: HostPort) -> Connection {
         Connection { quic: vec![quic], ..self.clone() }
+    }
+
+    /// A copy of these settings for another cluster, with that cluster's secret file or certificates if either is given.
+    pub fn to_cluster(
+        &self,
+        quic: Vec<HostPort>,
+        credentials: (Option<PathBuf>, Option<PathBuf>),
+    ) -> Connection {
+        match credentials {
+            (None, None) => Connection { quic, ..self.clone() },
+            (secret_file, certs) => Connection { quic, secret_file, certs, ..self.clone() },
+        }
     }
 
     /// Whether a flag names a QUIC address or credentials.
@@ -150,16 +162,25 @@ pub enum DataCommand {
     Forget(WithConnection<forget::ForgetArgs>),
     /// Copy all keys of a running cluster, or of a data directory, to a file, in the format of Redis's dump.rdb
     ///
-    /// Each key is copied consistently, but different keys are copied at different times. Do not rename keys or swap
-    /// databases during a backup. Locks are not included.
+    /// The file holds a running cluster as it was at one moment, while clients keep writing. That needs the memory of the
+    /// largest partition, and temporary space for all data. Locks are not included.
     Backup(WithConnection<backup::SaveArgs>),
     /// Load a backup, or the dump.rdb or append-only file of Redis, into a running cluster of any size
     Restore(WithConnection<backup::LoadArgs>),
-    /// Copy a running Redis or Valkey server into a running cluster, by acting as a replica of that server
+    /// Copy a running Redis or Valkey server, or another ringdove cluster, into a running cluster
     ///
-    /// With --follow, the command then applies the source's writes. To switch over, stop the writes to the source, press
-    /// Ctrl-C, and wait for the command to exit with 0. The cluster then has every write that the source had accepted.
+    /// With --follow, the command then applies the source's writes. To switch over from Redis or Valkey, stop the writes to
+    /// the source, press Ctrl-C, and wait for the command to exit with 0. The cluster then has every write that the source had
+    /// accepted.
+    ///
+    /// A cluster that imports a ringdove cluster is a standby: it serves reads, and refuses other writes. Such an import
+    /// continues when it is started again. To switch over, run `ringdove promote`.
     Import(WithConnection<import::ImportArgs>),
+    /// Open a standby cluster for writes, in place of the cluster that it follows
+    ///
+    /// The running `ringdove import --follow` pauses the source's writes, waits until the standby has all of them, compares the
+    /// clusters, and opens the standby. The source stays read-only. If the source is lost, use --force.
+    Promote(WithConnection<promote::PromoteArgs>),
 }
 
 #[derive(Args)]
@@ -329,6 +350,7 @@ pub fn run(command: DataCommand) -> Outcome {
         C::Backup(at) => backup::save(&at.connection, &at.what),
         C::Restore(at) => backup::load(&at.connection, &at.what),
         C::Import(at) => import::import(&at.connection, &at.what),
+        C::Promote(at) => promote::run(&at.connection, &at.what),
     }
 }
 

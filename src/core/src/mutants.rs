@@ -7,6 +7,10 @@
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
+    /// A partition that is frozen for a cut keeps committing.
+    CommitWhileFrozen,
+    /// An observer ignores the transactions that are decided at a cut, but not applied yet.
+    IgnoreDecisions,
     /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
     /// it), and does not ask for a snapshot.
     StandInForgets,
@@ -256,7 +260,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that random simulations must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 51] = [
+    pub const ALL: [Mutant; 53] = [
         Mutant::RepeatOvertaken,
         Mutant::InvalidateBeforeReply,
         Mutant::SkipEpochCheck,
@@ -308,6 +312,8 @@ impl Mutant {
         Mutant::ReplicaReadsUncommitted,
         Mutant::ReplicaIgnoresPrepared,
         Mutant::ReplicaOvertakes,
+        Mutant::CommitWhileFrozen,
+        Mutant::IgnoreDecisions,
     ];
 
     /// The mutants that must be detected by simulating random outages of nodes with data directories.

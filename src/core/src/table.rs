@@ -18,7 +18,7 @@ mod tests;
 
 pub use apply::Applied;
 pub use copies::{Basis, Fork, Past};
-pub use maps::{MapChange, MapSlot};
+pub use maps::{MapChange, MapSlot, Schema};
 pub use stores::Stores;
 
 use crate::catalog::{Catalog, CatalogRequest};

@@ -47,6 +47,10 @@ pub struct EngineConfig {
     pub snapshot_window_bytes: usize,
     /// Maximum bytes per second of all snapshots that this node sends; 0 is no limit.
     pub snapshot_bytes_per_s: u64,
+    /// The memory in which this node keeps recent records for observers.
+    pub backlog_bytes_max: usize,
+    /// Maximum bytes per second that this node sends to observers; 0 is no limit.
+    pub observer_bytes_per_s: u64,
     /// A snapshot without progress for this long starts over.
     pub snapshot_timeout_us: u64,
     /// A handover that takes longer than this is cancelled.
@@ -120,6 +124,8 @@ impl Default for EngineConfig {
             chunk_bytes: 16 << 10,
             snapshot_window_bytes: 2 << 20,
             snapshot_bytes_per_s: 0,
+            backlog_bytes_max: 128 << 20,
+            observer_bytes_per_s: 100 << 20,
             snapshot_timeout_us: 5_000_000,
             handover_us_max: 2_000_000,
             digest_period_us: 30_000_000,

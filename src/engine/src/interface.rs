@@ -33,6 +33,7 @@ mod journal;
 mod journal_state;
 mod links;
 mod messages;
+mod observers;
 mod outages;
 mod parcels;
 mod prefetch;
@@ -122,6 +123,8 @@ pub struct Engine {
     databases: Databases,
     /// The memory that is reserved for snapshots.
     intake: Intake,
+    /// The memory and the bandwidth that observers use.
+    observers: observers::ObserverLimits,
     /// The sizes of the partitions, as the controller knows them.
     reported_sizes: ReportedSizes,
     /// A reusable buffer for the replies of forwarded and parked operations.
@@ -181,6 +184,7 @@ impl Engine {
             jobs: Jobs::default(),
             databases: Databases::default(),
             intake: Intake::default(),
+            observers: Default::default(),
             reported_sizes: ReportedSizes::default(),
             scratch: Vec::new(),
         }
@@ -204,8 +208,8 @@ impl Engine {
     /// Read-only access to the state of the node.
     #[inline(always)]
     pub fn view(&self) -> EngineView<'_> {
-        let Engine { node, lanes, installation, journal_state, .. } = self;
-        EngineView { node, lanes, installation, journal_state }
+        let Engine { node, lanes, installation, journal_state, observers, .. } = self;
+        EngineView { node, lanes, installation, journal_state, observers }
     }
 
     /// Access to the journal.
@@ -375,8 +379,8 @@ impl Engine {
             self.schedule.stir(now);
         }
         let attempt = match self.reason_to_queue(op.partition, true) {
-            Some(reason) => Executed::NotNow(reason),
-            None => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
+            Some(reason) if !op.spec.flags.has(Flags::OBSERVER) => Executed::NotNow(reason),
+            _ => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };
         if op.spec.flags.has(Flags::READONLY) {
             match attempt == Executed::Done || self.node.view.is_led_here(op.partition) {

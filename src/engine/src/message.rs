@@ -15,6 +15,7 @@ mod feeds;
 mod grants;
 mod load;
 mod rivals;
+mod table_step;
 mod uses;
 
 pub use attestation::{Attestation, MemberReport, MembersDigest, TopicsLease};
@@ -24,6 +25,7 @@ pub use grants::GrantMessage;
 pub use load::{DatabaseLoad, Load};
 pub(crate) use rivals::Stance;
 pub use rivals::{Rival, RivalNotice};
+pub use table_step::TableStep;
 pub(crate) use uses::{USE_BYTES, USES_MAX, Use};
 
 use crate::controller::{Order, Report, Sealed};
@@ -33,10 +35,9 @@ use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequenc
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::pubsub::TopicsVersion;
-use ringdove_core::table::{Assignment, Member, Past, Table};
+use ringdove_core::table::{Member, Past, Table};
 use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
-use std::sync::Arc;
 
 /// A message between two engines. Add a new variant directly before [`Message::Records`], and state the protocol level
 /// that introduces it in [`Message::since`].
@@ -484,6 +485,11 @@ pub enum Message<'a> {
     Grants(GrantMessage),
     /// Like [`Message::Subscribe`], from a node with clients that use `CLIENT TRACKING` with `BCAST`.
     SubscribeForBroadcast(Interest),
+    /// The primary tells a follower to keep the recent records of a partition, because the partition has an observer.
+    Observed {
+        /// The partition.
+        partition: PartitionId,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -521,6 +527,7 @@ impl Message<'_> {
             Message::Outline { .. } => Level::OUTLINES,
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
+            Message::Observed { .. } => Level::OBSERVERS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,
@@ -569,83 +576,6 @@ pub struct Offer {
     /// The fields of the [`Coldness`](ringdove_store::Coldness) of the primary's next victims; `None` if the primary
     /// can evict nothing.
     pub coldness: Option<(u8, u64)>,
-}
-
-/// The changes from one partition table to a later one of the same incarnation (generation) of the cluster, when only
-/// assignments change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TableStep {
-    /// The version of the table to which the changes apply.
-    pub after: TableVersion,
-    /// The version of the resulting table.
-    pub version: TableVersion,
-    /// The assignments that changed.
-    pub partitions: Vec<(PartitionId, Arc<Assignment>)>,
-}
-
-impl TableStep {
-    /// The message that carries this step.
-    pub fn into_message(self) -> Message<'static> {
-        let pasts: Vec<Past> =
-            self.partitions.iter().map(|(_, assignment)| assignment.past.clone()).collect();
-        match pasts.iter().all(|past| *past == Past::default()) {
-            true => Message::TableStep(self),
-            false => Message::TableStepWithPasts(self, pasts),
-        }
-    }
-
-    /// The step that [`Message::TableStepWithPasts`] carries.
-    pub fn with_pasts(mut self, pasts: Vec<Past>) -> TableStep {
-        for ((_, assignment), past) in self.partitions.iter_mut().zip(pasts) {
-            Arc::make_mut(assignment).past = past;
-        }
-        self
-    }
-
-    /// The step between two tables; `None` if more than assignments changed.
-    pub fn between(before: &Table, now: &Table) -> Option<TableStep> {
-        let Table {
-            incarnation,
-            version,
-            settings,
-            ever_three,
-            members,
-            partitions,
-            carried_by,
-            maps,
-            retired,
-            level,
-            notifications,
-            places,
-            swaps,
-            stores,
-            catalog,
-            map_slots,
-        } = now;
-        let same = before.incarnation == *incarnation
-            && before.settings == *settings
-            && before.ever_three == *ever_three
-            && before.carried_by == *carried_by
-            && before.partitions.len() == partitions.len()
-            && before.members == *members
-            && before.maps == *maps
-            && before.map_slots == *map_slots
-            && before.stores == *stores
-            && before.catalog.version() == catalog.version()
-            && before.retired == *retired
-            && before.level == *level
-            && before.notifications == *notifications
-            && before.places == *places
-            && before.swaps == *swaps;
-        let changed = before
-            .partitions
-            .iter()
-            .zip(partitions)
-            .zip(0..)
-            .filter(|((old, new), _)| old != new)
-            .map(|((_, new), id)| (PartitionId(id), new.clone()));
-        same.then(|| TableStep { after: before.version, version: *version, partitions: changed.collect() })
-    }
 }
 
 /// The state that a replica reaches once it has applied all parts of a `Message::Delta`.

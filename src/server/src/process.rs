@@ -82,6 +82,15 @@ fn machine_memory(meminfo: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
+/// The memory that this process could still allocate without swapping, within the container's limit. `None` if the operating
+/// system reports neither.
+pub fn memory_available() -> Option<u64> {
+    let info: String = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let line: Option<&str> = info.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
+    let kib: Option<u64> = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
+    kib.map(|kib| kib << 10).into_iter().chain(memory_max()).min()
+}
+
 /// The name, the release and the architecture of the operating system.
 pub fn system() -> String {
     let system = rustix::system::uname();

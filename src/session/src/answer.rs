@@ -199,6 +199,11 @@ pub(crate) fn answer(
         Op::ClusterShards => cluster::shards(cx.host, &mut cx.reply),
         Op::ClusterSlots => cluster::slots(cx.host, &mut cx.reply),
         Op::Distributed => return Err(CommandError::err("RD.TX is only for use between nodes")),
+        Op::Observer => {
+            return Err(CommandError::err(
+                "this command needs the cluster's secret or a certificate, so it is only accepted over QUIC",
+            ));
+        }
         Op::AcceptLoss => drop(calls::accept_loss(args, cx.host.backend(), &mut cx.reply)?),
         Op::Leave => drop(calls::leave(cx.host.backend(), &mut cx.reply)?),
         Op::Forget => drop(calls::forget(args, cx.host.backend(), &mut cx.reply)),

@@ -8,6 +8,7 @@
 mod any_order;
 mod distributed;
 mod fan_out;
+mod observer;
 mod pop;
 mod scatter;
 mod scripts;
@@ -26,10 +27,10 @@ use ringdove_commands::command::distributed::FlushMark;
 use ringdove_commands::command::{
     CommandError, CommandSpec, Flags, Gathering, Plan, Route, SessionOp, has_many_slots, plan,
 };
-use ringdove_commands::op::LargeArgs;
+use ringdove_commands::op::{LargeArgs, NO_CLUSTER};
 use ringdove_core::database::Spread;
 use ringdove_core::forget::Forgetting;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Incarnation, Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Kind, Publication};
@@ -85,7 +86,11 @@ pub(crate) fn begin(
     out: &mut Vec<u8>,
 ) -> Result<Dispatch, CommandError> {
     let Command { spec, map, args, .. } = *command;
-    spec.check_level(backend.level())?;
+    // A node learns the level when it joins.
+    spec.check_level(backend.level()).map_err(|error| match backend.partition_table().incarnation {
+        Incarnation(0) => CommandError::Text(NO_CLUSTER.to_owned()),
+        _ => error,
+    })?;
     let spread = Spread { map, partitions: backend.partition_count() };
     if let Route::PerKey(gathering) = spec.route
         && has_many_slots(spec, args, spread)?

@@ -9,6 +9,7 @@
 //! - [`scenario`] performs one run from a seed, with its parameters ([`terms`]), [`faults`], clients ([`workload`])
 //!   and, optionally, a [`rogue`] member that sends invalid messages. [`operations`] simulates supervisors, name
 //!   servers and operators. [`branches`] tracks which acknowledged operations each side of a split cluster must keep.
+//! - [`import`] makes a second cluster the standby of the first, and checks its cuts.
 //! - [`partial`] simulates lasting faults that affect only a part of the cluster. [`testing`] has helpers for tests.
 //! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data. [`trace`] adds the
 //!   virtual time to log lines.
@@ -29,6 +30,7 @@ mod counts;
 pub mod disk;
 pub mod faults;
 pub mod fleet;
+pub mod import;
 pub mod linearizability;
 pub mod lone_node;
 pub mod network;

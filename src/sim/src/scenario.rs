@@ -6,6 +6,7 @@ use crate::checks::{
 use crate::cluster::{Cluster, Step};
 use crate::counts::counts;
 use crate::faults::{FaultCounts, Faults};
+use crate::import::{self, Import, RandomImport};
 use crate::network::NetworkConfig;
 use crate::operations::OPERATOR_US;
 use crate::raft_log::Committed;
@@ -93,6 +94,8 @@ counts! {
         pub dead: u64,
         /// Times that the loss of a data directory was checked on copies of the other directories.
         pub losses_checked: u64,
+        /// Cuts that a standby has reached, and that were checked.
+        pub cuts: u64,
     }
 }
 
@@ -131,6 +134,8 @@ const LOCKED_US: u64 = 10 * SECOND_US;
 /// The most losses of a directory that a run checks, and the chance of a check after a change of the partition table.
 const LOSSES_CHECKED_MAX: u64 = 4;
 const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
+/// The maximum time for a planned switch, which may have to compare all keys first.
+const SWITCHED_US: u64 = 60 * SECOND_US;
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -188,6 +193,8 @@ struct Run {
     loss_random: Random,
     /// The number of checked losses.
     losses_checked: u64,
+    /// The import that follows the cluster, in some runs.
+    import: Option<RandomImport>,
 }
 
 impl Run {
@@ -248,6 +255,22 @@ impl Run {
             terms.engine.rebuild_after_us = 12 * SECOND_US;
         }
         terms.draw_topology(&mut Random::new(scenario.seed ^ 0x20_4E));
+        let mut limits = Random::new(scenario.seed ^ 0x0B_5E_12);
+        let has_import: bool =
+            matches!(scenario.seed % 8, 4 | 7) && terms.engine.peers.level_max >= Level::OBSERVERS;
+        if has_import && limits.per_million(400_000) {
+            terms.engine.backlog_bytes_max = limits.between(10_000, 200_000) as usize;
+            terms.engine.observer_bytes_per_s = limits.between(200_000, 2_000_000);
+        }
+        let import: Option<RandomImport> = has_import.then(|| {
+            let mut run = RandomImport::new(
+                scenario.seed,
+                scenario.mutation,
+                terms.fault_mode != FaultMode::Survivable,
+            );
+            run.import.may_lose = terms.workload.splits || terms.workload.evicts_all;
+            run
+        });
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
@@ -283,6 +306,7 @@ impl Run {
             dead: 0,
             loss_random: Random::new(scenario.seed ^ 0x10_55),
             losses_checked: 0,
+            import,
         }
     }
 
@@ -342,6 +366,7 @@ impl Run {
         self.accept_losses(&dead)?;
         self.audit_transactions()?;
         let (keys, undecided) = self.workload.check_linearizability(&self.cluster)?;
+        self.switch_to_standby()?;
         Ok(Summary {
             trace: self.cluster.trace,
             virtual_us: self.cluster.now().mono_us,
@@ -357,6 +382,35 @@ impl Run {
             keys,
             undecided,
         })
+    }
+
+    /// Carries out a planned switch, which compares the standby with the cluster.
+    fn switch_to_standby(&mut self) -> Result<(), Violation> {
+        let end_us: u64 = self.cluster.now().mono_us + SWITCHED_US;
+        // Nodes of an earlier build may keep the cluster at their level.
+        let is_possible: bool = self.cluster.level() >= Level::OBSERVERS;
+        if let Some(run) = &mut self.import {
+            run.switch_began_us = Some(self.cluster.now().mono_us);
+            run.import.request_switch();
+        }
+        while let Some(RandomImport { import, .. }) = self.import.as_mut().filter(|_| is_possible) {
+            match import.switched().cloned() {
+                Some(Ok(())) if self.cluster.agreed().is_some_and(|table| !table.catalog.is_read_only()) => {
+                    return Err(self.broken("a switch leaves one cluster open", "both are open".to_owned()));
+                }
+                Some(Ok(())) => break,
+                Some(Err(error)) if error.to_string().contains("differ") => {
+                    return Err(self.broken("a standby has the contents of its source", error.to_string()));
+                }
+                last if self.cluster.now().mono_us >= end_us => {
+                    return Err(self.broken("a planned switch succeeds", format!("{last:?}")));
+                }
+                Some(Err(_)) => import.request_switch(),
+                None => {}
+            }
+            self.drive(SECOND_US / 2)?;
+        }
+        Ok(())
     }
 
     /// Waits until the transactions have released their locks and deleted their state. All partitions must be served.
@@ -387,7 +441,8 @@ impl Run {
     }
 
     fn work(&self) -> Work {
-        let mut work = Work { dead: self.dead, losses_checked: self.losses_checked, ..Work::default() };
+        let cuts: u64 = self.import.as_ref().map_or(0, |run| run.import.cuts);
+        let mut work = Work { cuts, dead: self.dead, losses_checked: self.losses_checked, ..Work::default() };
         for sim in self.cluster.nodes.values() {
             let stats = sim.engine.view().stats();
             work.operations += stats.operations;
@@ -507,6 +562,11 @@ impl Run {
                     self.workload.users.step(&mut self.cluster)?;
                     self.workload.pipelines.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;
+                    if let Some(run) = &mut self.import {
+                        run.import.may_lose |= self.faults.counts.power_cuts > 0;
+                        let has_faults: bool = self.cluster.now().mono_us < self.faults.end_us();
+                        run.supervise(&mut self.cluster, has_faults)?;
+                    }
                     self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }
@@ -523,6 +583,10 @@ impl Run {
                     self.cluster.wake_after(self.rogue_random.below(ROGUE_US_MAX), ROGUE);
                     None
                 }
+                Step::Wake(import::TOKEN) => {
+                    self.step_import()?;
+                    None
+                }
                 Step::Wake(token) => self.workload.wake(&mut self.cluster, token)?,
                 Step::Other => None,
             };
@@ -532,9 +596,16 @@ impl Run {
             if self.cluster.sync_us.is_some() {
                 self.check_lost_directory()?;
             }
-            if !self.cluster.replies.is_empty() || !self.cluster.woken.is_empty() {
+            while !self.cluster.replies.is_empty() || !self.cluster.woken.is_empty() {
+                if Import::has_replies(&self.cluster) {
+                    self.step_import()?;
+                }
                 self.workload.take_replies(&mut self.cluster)?;
             }
         }
+    }
+
+    fn step_import(&mut self) -> Result<(), Violation> {
+        self.import.as_mut().map_or(Ok(()), |run| run.import.step(&mut self.cluster))
     }
 }

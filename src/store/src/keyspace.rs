@@ -97,6 +97,8 @@ pub struct Keyspace<'a> {
     /// True in a [trial](Keyspace::begin_trial) if the command's keys are in several slots, or were lent by another
     /// partition. All keys that the command names are then present, but no other keys of their slots are.
     pub spans_slots: bool,
+    /// False in a cluster that only its source may change. A read then treats an expired entry as missing, and logs nothing.
+    pub may_expire: bool,
 }
 
 impl<'a> Keyspace<'a> {
@@ -127,6 +129,7 @@ impl<'a> Keyspace<'a> {
             stream_block_len_max: BLOCK_LEN_DEFAULT,
             arena_bytes_max: u64::MAX,
             spans_slots: false,
+            may_expire: true,
         }
     }
 
@@ -537,13 +540,17 @@ impl<'a> Keyspace<'a> {
         let (kind, usage) = (entry::kind(bytes), entry::usage(bytes));
         let expire_at_ms = entry::expire_at_ms(bytes);
         if self.is_expired_or_idle(key.map, expire_at_ms, usage) {
-            self.expired += 1;
-            self.remove(position, key.hash);
-            self.notify(Classes::EXPIRED, "expired", key);
+            if self.may_expire {
+                self.expired += 1;
+                self.remove(position, key.hash);
+                self.notify(Classes::EXPIRED, "expired", key);
+            }
             return None;
         }
         if kind == EntryKind::Hash && self.all_elements_expired(id) {
-            self.remove_expired_collection(position, key);
+            if self.may_expire {
+                self.remove_expired_collection(position, key);
+            }
             return None;
         }
         self.hits += 1;
@@ -645,7 +652,7 @@ impl<'a> Keyspace<'a> {
     #[inline(never)]
     fn replicate_access(&mut self, found: &Found, key: &KeyRef<'_>) {
         let idle_ms = self.context.map_defaults(key.map).idle_ms;
-        if idle_ms > 0 && found.usage.idle_ms(self.now_ms()) > idle_ms / 4 {
+        if self.may_expire && idle_ms > 0 && found.usage.idle_ms(self.now_ms()) > idle_ms / 4 {
             let EntryView { map, key: bytes, expire_at_ms, version, .. } = self.arena.view(found.id);
             let effect = Effect::Expire { map, key: bytes, expire_at_ms, version };
             self.log.push_hashed(&effect, Some(key.hash));

@@ -34,6 +34,7 @@
 mod arena;
 mod block;
 mod change;
+pub mod differences;
 mod digest;
 mod due;
 pub mod elements;

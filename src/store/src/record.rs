@@ -189,6 +189,37 @@ impl<'a> Effect<'a> {
         self.key().map(|key| KeyRef::new(self.map(), key))
     }
 
+    /// The same effect with another version.
+    #[must_use]
+    pub fn with_version(mut self, new: Version) -> Effect<'a> {
+        match &mut self {
+            Effect::Put { version, .. }
+            | Effect::Delete { version, .. }
+            | Effect::Clear { version, .. }
+            | Effect::Change { version, .. }
+            | Effect::Share { version, .. }
+            | Effect::RangeDelete { version, .. }
+            | Effect::Expire { version, .. } => *version = new,
+            Effect::Remember(_) => {}
+        }
+        self
+    }
+
+    /// The same effect on another key.
+    #[must_use]
+    pub fn with_key(mut self, new_map: MapId, new_key: &'a [u8]) -> Effect<'a> {
+        match &mut self {
+            Effect::Put { map, key, .. }
+            | Effect::Delete { map, key, .. }
+            | Effect::Change { map, key, .. }
+            | Effect::Share { map, key, .. }
+            | Effect::RangeDelete { map, key, .. }
+            | Effect::Expire { map, key, .. } => (*map, *key) = (new_map, new_key),
+            Effect::Clear { .. } | Effect::Remember(_) => {}
+        }
+        self
+    }
+
     /// The version of the effect; 0 for `Remember`.
     pub fn version(&self) -> Version {
         match *self {

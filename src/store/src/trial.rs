@@ -61,15 +61,10 @@ impl Keyspace<'_> {
         let new: Version = self.hlc.tick(self.now_ms());
         let keeps_version: bool =
             self.mutation.is(Mutant::KeepTrialVersions) && effect.version() != Version(0);
-        match &mut effect {
+        match effect {
             Effect::Share { .. } | Effect::Remember(_) => return,
             _ if keeps_version => {}
-            Effect::Put { version, .. }
-            | Effect::Delete { version, .. }
-            | Effect::Clear { version, .. }
-            | Effect::Expire { version, .. }
-            | Effect::Change { version, .. }
-            | Effect::RangeDelete { version, .. } => *version = new,
+            _ => effect = effect.with_version(new),
         }
         let key: Option<KeyRef<'_>> = effect.key_ref();
         let usage: Option<Usage> = key.and_then(|key| self.shard.get(self.arena, key)).map(|view| view.usage);

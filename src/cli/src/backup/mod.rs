@@ -6,11 +6,15 @@ mod directory;
 pub mod functions;
 mod load;
 mod manifest;
+mod moment;
+mod pages;
 mod save;
 pub mod source;
+mod spool;
 
 pub use load::{LoadArgs, load};
-pub use save::{SaveArgs, find_map_with_keys, save};
+pub use pages::find_map_with_keys;
+pub use save::{SaveArgs, save};
 
 use crate::progress::Progress;
 use ringdove_client::Error;
@@ -22,7 +26,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Whether a command has failed because a node runs an earlier release, or because the cluster's level has not risen yet.
 pub fn needs_upgrade(error: &Error) -> bool {
-    const PHRASES: [&str; 3] = ["unknown command", "unknown subcommand", "can be used once all nodes"];
+    const PHRASES: [&str; 4] = [
+        "unknown command",
+        "unknown subcommand",
+        "can be used once all nodes",
+        "not available until all nodes",
+    ];
     matches!(error, Error::Command(text) if PHRASES.iter().any(|phrase| text.contains(phrase)))
 }
 

@@ -61,10 +61,15 @@ impl<R: BufRead> Read for Gzip<R> {
 
 /// Creates an unlinked temporary file, which the operating system deletes when the process ends.
 pub fn temporary_file() -> io::Result<File> {
-    let path = std::env::temp_dir().join(format!("ringdove-{:016x}", rand::random::<u64>()));
+    temporary_file_in(&std::env::temp_dir()).map_err(temporary_file_error)
+}
+
+/// Like [`temporary_file`], in this directory.
+pub fn temporary_file_in(directory: &Path) -> io::Result<File> {
+    let path = directory.join(format!("ringdove-{:016x}", rand::random::<u64>()));
     // Only this user may read the stored data.
-    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
-    file.and_then(|file| fs::remove_file(&path).map(|()| file)).map_err(temporary_file_error)
+    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path).map(|()| file)
 }
 
 /// Adds advice to an error from writing a temporary file.

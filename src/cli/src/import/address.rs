@@ -17,8 +17,7 @@ pub struct Address {
 impl Address {
     /// Parses a URL. An error never quotes the URL, because it may contain a password.
     pub fn parse(url: &str) -> Result<Address, &'static str> {
-        const EXPECTED: &str =
-            "the source must be a URL such as redis://host:6379, or rediss://host:6379 for TLS";
+        const EXPECTED: &str = "the source must be a URL such as redis://host:6379, or rediss://host:6379 for TLS, or ringdove://host:7379";
         let (scheme, rest) = url.split_once("://").ok_or(EXPECTED)?;
         let uses_tls = match &scheme.to_ascii_lowercase()[..] {
             "redis" | "valkey" => false,

@@ -1,4 +1,5 @@
 //! `ringdove import` copies a running Redis or Valkey server into a cluster, by acting as a replica of that server.
+//! If the source is a ringdove cluster, [`cluster`] does all the work instead.
 //!
 //! [`address`], [`link`] and [`replication`] talk to the source. The source's snapshot is checked and loaded like the
 //! file of `ringdove restore`. With `--follow`, [`receiver`] meanwhile buffers the later writes, and [`follow`] then
@@ -9,6 +10,7 @@
 mod across_slots;
 mod address;
 mod apply;
+mod cluster;
 mod expiry;
 mod follow;
 mod history;
@@ -49,13 +51,14 @@ const START_AGAIN: &str = "An import cannot be resumed. To get a complete copy, 
 
 #[derive(Args)]
 pub struct ImportArgs {
-    /// The server to copy, as `redis://HOST:PORT`, or `rediss://HOST:PORT` for TLS. `USER:PASSWORD@` may precede the host
+    /// What to copy: a server as `redis://HOST:PORT`, or `rediss://HOST:PORT` for TLS, where `USER:PASSWORD@` may precede the
+    /// host; or a ringdove cluster as `ringdove://HOST:PORT`, with the QUIC addresses of one or more members between commas
     url: String,
-    /// After the copy, keep applying the source's writes until Ctrl-C or SIGTERM
+    /// After the copy, keep applying the source's writes until Ctrl-C or SIGTERM, or until `ringdove promote`
     #[arg(long)]
     follow: bool,
     /// Import even if the cluster already has keys. Keys and function libraries of the source replace those of the same
-    /// name
+    /// name. An import from a ringdove cluster also deletes everything else
     #[arg(long)]
     over: bool,
     /// Skip data that the cluster cannot store, such as the values of Redis modules, or keys that exceed a size limit
@@ -64,6 +67,9 @@ pub struct ImportArgs {
     /// The source is one of the primaries of a Redis Cluster, each of which needs its own import. Implies --over
     #[arg(long)]
     shard: bool,
+    /// Replace this cluster's users by those of a ringdove source
+    #[arg(long)]
+    users: bool,
     /// The user at the source, unless the URL names one
     #[arg(long, value_name = "NAME", help_heading = "Source")]
     user: Option<String>,
@@ -79,7 +85,14 @@ pub struct ImportArgs {
     /// PEM file with the private key of --cert
     #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert", help_heading = "Source")]
     key: Option<PathBuf>,
-    /// How long the source may be silent, and how long to keep reconnecting to it. An idle Redis sends a ping every 10 s
+    /// File with the secret of a ringdove source, if it differs from this cluster's
+    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Source")]
+    source_secret_file: Option<PathBuf>,
+    /// Directory with ca.pem, client.pem and client.key for a ringdove source, instead of a secret
+    #[arg(long, value_name = "DIR", value_parser = path(), conflicts_with = "source_secret_file", help_heading = "Source")]
+    source_certs: Option<PathBuf>,
+    /// How long the source may be silent, and how long to keep reconnecting to it. An idle Redis sends a ping every 10 s.
+    /// For a ringdove source, this limits each request, and an import that has begun never gives up
     #[arg(long, value_name = "TIME", default_value = "60s", help_heading = "Source")]
     source_timeout: Millis,
 }
@@ -114,6 +127,15 @@ impl ImportArgs {
 }
 
 pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
+    if let Some(seeds) = cluster::seeds_of(&args.url) {
+        return cluster::import(connection, args, seeds);
+    }
+    if args.users || args.source_secret_file.is_some() || args.source_certs.is_some() {
+        return Err(Failure(
+            "--users, --source-secret-file and --source-certs need a URL that begins with ringdove://"
+                .to_owned(),
+        ));
+    }
     let source = args.source()?;
     let name = source.address.server.to_string();
     let (capabilities, had_keys) =

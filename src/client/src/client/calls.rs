@@ -70,8 +70,19 @@ struct Inner {
 
 /// The request of a call, which may be sent several times.
 enum Call<'a> {
-    Command { map: MapId, args: &'a [&'a [u8]] },
-    OpenMap { name: &'a str, defaults: MapDefaults },
+    Command {
+        map: MapId,
+        args: &'a [&'a [u8]],
+    },
+    /// A command for the primary of a slot, which may run twice.
+    Repeatable {
+        slot: Slot,
+        args: &'a [&'a [u8]],
+    },
+    OpenMap {
+        name: &'a str,
+        defaults: MapDefaults,
+    },
 }
 
 /// The result of a successful call.
@@ -292,6 +303,18 @@ impl Client {
         self.run(Call::Command { map, args }, Some(Sequenced { sequence, slot, timeout })).await?.into_reply()
     }
 
+    /// Sends a command that may safely run twice to the primary of a partition.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`command`](Self::command).
+    #[doc(hidden)]
+    pub async fn call_partition(&self, partition: PartitionId, args: &[&[u8]]) -> Result<Reply, Error> {
+        let count: u16 = self.view().await?.partition_count();
+        // The node refuses a partition that does not exist.
+        let (slot, _) = PartitionId(partition.0 % count).slots(count);
+        self.run(Call::Repeatable { slot, args }, None).await?.into_reply()
+    }
+
     /// Returns the id of a named map. A map that doesn't exist yet is created with `defaults`.
     ///
     /// # Errors
@@ -393,6 +416,9 @@ impl Client {
                     None => Routing::of(args).in_map(*map),
                 };
                 (routing, bytes)
+            }
+            Call::Repeatable { slot, args } => {
+                (Routing { slot: Some(*slot), ..Routing::ANYWHERE }, request_bytes(args))
             }
             Call::OpenMap { .. } => (Routing::ANYWHERE, UNIT_BYTES),
         };
@@ -535,6 +561,9 @@ impl Attempts<'_> {
     fn send(&mut self, link: &Link) -> Option<Pending> {
         match &self.call {
             Call::OpenMap { name, defaults } => link.open_map(name, *defaults),
+            Call::Repeatable { args, .. } => {
+                link.send(RequestHead { id: 0, map: MapId(0), partition: None, exactly_once: None }, args)
+            }
             Call::Command { map, args } => {
                 let exactly_once = self.number.as_ref().map(|number| {
                     let age = self.first_sent.map_or(Duration::ZERO, age_of);

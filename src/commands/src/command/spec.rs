@@ -169,6 +169,8 @@ impl Flags {
     /// No follower answers, because the reply can differ between replicas. Examples are the last use of a key, and the order
     /// of a hash's fields, which has to be the same for `HKEYS` and `HVALS`.
     pub const AT_PRIMARY: Flags = Flags(1 << 25);
+    /// The operation is a [request of an observer](ringdove_core::observer), which the engine runs itself.
+    pub const OBSERVER: Flags = Flags(1 << 26);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -313,6 +315,8 @@ pub enum SessionOp {
     Discard,
     /// `RD.TX`.
     Distributed,
+    /// `RD.OBSERVE`, `RD.FOLLOW` and `RD.ROLE`.
+    Observer,
     Echo,
     Exec,
     Hello,

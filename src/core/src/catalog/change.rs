@@ -9,8 +9,10 @@ use super::{
 };
 use crate::acl::{RULES_MAX, RuleError};
 use crate::ids::{Level, NodeId, TableVersion};
+use crate::observer::{FENCED, encode};
+use crate::role::{self, ClusterRole, ImportId, ROLE_SETTING, RoleChange};
 use crate::script::{Library, SOURCE_BYTES_MAX};
-use crate::table::Table;
+use crate::table::{Schema, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +42,12 @@ pub enum CatalogChange {
     Configure(BTreeMap<String, Option<String>>),
     /// Creates, changes or deletes users.
     Users(UserChange),
+    /// Changes the role of the cluster. Requires level 5.
+    Role(RoleChange),
+    /// Replaces the schema of a standby, for the import with this id. Requires level 5.
+    Schema(ImportId, Schema),
+    /// Changes the users of a standby, for the import with this id. Requires level 5.
+    SourceUsers(ImportId, UserChange),
 }
 
 /// What happens to existing libraries when libraries are added.
@@ -51,6 +59,14 @@ pub enum OnConflict {
     Replace,
     /// All existing libraries are removed.
     Flush,
+    /// Like `Flush`, for the import of a standby with this id. A cluster that is not open refuses all other changes of libraries.
+    Follow(ImportId),
+}
+
+impl OnConflict {
+    fn removes_all(self) -> bool {
+        matches!(self, OnConflict::Flush | OnConflict::Follow(_))
+    }
 }
 
 /// Why a change was not made. The text is the error reply, without the leading `-`.
@@ -76,6 +92,15 @@ pub enum Refusal {
         "ERR The users and function libraries would exceed their limit of 3 MiB; remove some with ACL DELUSER"
     )]
     NoRoomForUsers,
+    /// The cluster is not open.
+    #[error("{}", .0.refusal())]
+    ReadOnly(ClusterRole),
+    /// The cluster does not have the role that the change expects.
+    #[error("{FENCED}")]
+    OtherRole,
+    /// The change is malformed.
+    #[error("ERR The role or the schema is invalid")]
+    Invalid,
 }
 
 /// A member's request to make some changes, in order. A member has one request in progress at a time.
@@ -106,7 +131,9 @@ impl CatalogChange {
                 libraries.iter().map(|library| library_bytes(library)).sum::<usize>().max(OVERHEAD_BYTES)
             }
             CatalogChange::DeleteLibrary(name) => OVERHEAD_BYTES + name.len(),
-            CatalogChange::Users(change) => change.bytes(),
+            CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => change.bytes(),
+            CatalogChange::Role(change) => encode(change).len() + OVERHEAD_BYTES,
+            CatalogChange::Schema(_, schema) => encode(schema).len() + OVERHEAD_BYTES,
             CatalogChange::Configure(settings) => {
                 let sizes =
                     settings.iter().map(|(name, value)| setting_bytes(name, value.as_deref().unwrap_or("")));
@@ -123,6 +150,9 @@ impl CatalogChange {
                 | CatalogChange::DeleteLibrary(_)
                 | CatalogChange::Configure(_)
                 | CatalogChange::Users(_)
+                | CatalogChange::SourceUsers(..)
+                | CatalogChange::Role(_)
+                | CatalogChange::Schema(..)
         )
     }
 
@@ -132,8 +162,13 @@ impl CatalogChange {
             CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } => true,
             CatalogChange::AddLibraries(libraries, _) => !libraries.is_empty(),
             CatalogChange::Configure(settings) => settings.values().any(Option::is_some),
-            CatalogChange::Users(change) => !matches!(change, UserChange::Delete(_)),
-            CatalogChange::FlushScripts | CatalogChange::DeleteLibrary(_) => false,
+            CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => {
+                !matches!(change, UserChange::Delete(_))
+            }
+            CatalogChange::FlushScripts
+            | CatalogChange::DeleteLibrary(_)
+            | CatalogChange::Role(_)
+            | CatalogChange::Schema(..) => false,
         }
     }
 }
@@ -153,7 +188,8 @@ impl CatalogRequest {
             CatalogChange::LoadScript(script) | CatalogChange::ShareScript { script, .. } => {
                 script.body.len() <= SOURCE_BYTES_MAX
             }
-            CatalogChange::Users(UserChange::Set(_, rules)) => rules.len() <= RULES_MAX,
+            CatalogChange::Users(UserChange::Set(_, rules))
+            | CatalogChange::SourceUsers(_, UserChange::Set(_, rules)) => rules.len() <= RULES_MAX,
             _ => true,
         };
         self.bytes() <= Self::BYTES_MAX
@@ -180,7 +216,7 @@ impl Table {
         let mut refusal = None;
         for change in &request.changes {
             match self.catalog.satisfied_since(change) {
-                Ok(None) => Arc::make_mut(&mut self.catalog.0).apply(change),
+                Ok(None) => self.apply_to_catalog(change),
                 Ok(Some(_)) => {}
                 Err(refused) => refusal = Some(refused),
             }
@@ -190,6 +226,18 @@ impl Table {
         receipts.insert(by, Receipt { number: request.number, refusal });
         true
     }
+
+    /// Makes a change that has been validated.
+    fn apply_to_catalog(&mut self, change: &CatalogChange) {
+        match change {
+            CatalogChange::Schema(_, schema) => self.adopt(schema),
+            CatalogChange::Role(change) => {
+                let settings = change.settings(&self.catalog, self.incarnation);
+                Arc::make_mut(&mut self.catalog.0).apply(&CatalogChange::Configure(settings));
+            }
+            change => Arc::make_mut(&mut self.catalog.0).apply(change),
+        }
+    }
 }
 
 impl Catalog {
@@ -198,6 +246,7 @@ impl Catalog {
     /// # Errors
     /// If this catalog would refuse the change.
     pub fn satisfied_since(&self, change: &CatalogChange) -> Result<Option<TableVersion>, Refusal> {
+        self.check_role(change)?;
         let state = &*self.0;
         let room_for_scripts = CATALOG_BYTES_MAX - state.permanent_bytes;
         let is_satisfied = match change {
@@ -216,12 +265,15 @@ impl Catalog {
                     || self.script(&script.hash).is_some()
                     || state.loaded_bytes + script.bytes() > room_for_scripts
             }
-            CatalogChange::FlushScripts => false,
-            CatalogChange::Users(change) => state.effect_of(change)?.is_empty(),
+            CatalogChange::FlushScripts | CatalogChange::Schema(..) => false,
+            CatalogChange::Role(change) => ClusterRole::of(self) == change.new,
+            CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => {
+                state.effect_of(change)?.is_empty()
+            }
             CatalogChange::AddLibraries(libraries, on_conflict) => {
                 self.check_libraries(libraries, *on_conflict)?;
                 libraries.iter().all(|library| self.library(library.name.as_bytes()) == Some(library))
-                    && (*on_conflict != OnConflict::Flush || self.libraries().count() == libraries.len())
+                    && (!on_conflict.removes_all() || self.libraries().count() == libraries.len())
             }
             CatalogChange::DeleteLibrary(name) => {
                 self.library(name).map(|_| false).ok_or(Refusal::NoLibrary)?
@@ -240,6 +292,38 @@ impl Catalog {
         Ok(is_satisfied.then_some(self.version()))
     }
 
+    /// Whether the role of the cluster allows a change.
+    fn check_role(&self, change: &CatalogChange) -> Result<(), Refusal> {
+        let require = |holds: bool, refusal: Refusal| if holds { Ok(()) } else { Err(refusal) };
+        match (change, ClusterRole::of(self)) {
+            (CatalogChange::Role(change @ RoleChange { new, .. }), role) => {
+                let stored: usize = setting_bytes(ROLE_SETTING, &new.to_string()) + 6 * OVERHEAD_BYTES;
+                require(new.to_string().len() <= 2 * role::SOURCE_BYTES_MAX, Refusal::Invalid)?;
+                require(
+                    role != ClusterRole::Open || self.0.permanent_bytes + stored <= PERMANENT_BYTES_MAX,
+                    Refusal::Full,
+                )?;
+                require(change.fits(self), Refusal::OtherRole)
+            }
+            (CatalogChange::Schema(_, schema), _) if !schema.is_valid() => Err(Refusal::Invalid),
+            (
+                CatalogChange::Schema(by, _)
+                | CatalogChange::AddLibraries(_, OnConflict::Follow(by))
+                | CatalogChange::SourceUsers(by, _),
+                role,
+            ) => require(
+                matches!(role, ClusterRole::Standby { import, .. } if import == *by),
+                Refusal::OtherRole,
+            ),
+            // The standby would miss the change.
+            (CatalogChange::Users(_), role @ ClusterRole::Switching { .. }) => Err(Refusal::ReadOnly(role)),
+            (CatalogChange::AddLibraries(..) | CatalogChange::DeleteLibrary(_), role) => {
+                require(role == ClusterRole::Open, Refusal::ReadOnly(role))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn check_libraries(&self, added: &[Arc<Library>], on_conflict: OnConflict) -> Result<(), Refusal> {
         let quoted = |name: &str| name.chars().take(QUOTED_CHARS_MAX).collect();
         let mut names = BTreeSet::new();
@@ -249,8 +333,7 @@ impl Catalog {
                 return Err(Refusal::LibraryExists(quoted(name)));
             }
         }
-        let is_removed =
-            |library: &Library| on_conflict == OnConflict::Flush || names.contains(&library.name);
+        let is_removed = |library: &Library| on_conflict.removes_all() || names.contains(&library.name);
         let mut functions = BTreeSet::new();
         for function in added.iter().flat_map(|library| &library.functions) {
             let name = function.name.as_bytes();
@@ -281,7 +364,7 @@ impl State {
                 self.header.script_flushes = self.header.script_flushes.wrapping_add(1);
             }
             CatalogChange::AddLibraries(libraries, on_conflict) => {
-                if *on_conflict == OnConflict::Flush {
+                if on_conflict.removes_all() {
                     self.remove_if(|entry| entry.definition.as_library().is_some());
                 }
                 // Remove all replaced libraries first, because a function may move from one of them to another.
@@ -289,7 +372,9 @@ impl State {
                 definitions().for_each(|definition| self.remove(&definition.key()));
                 definitions().for_each(|definition| self.add(definition));
             }
-            CatalogChange::Users(change) => self.change_users(change),
+            CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => self.change_users(change),
+            // These changes need the rest of the table.
+            CatalogChange::Role(_) | CatalogChange::Schema(..) => {}
             CatalogChange::DeleteLibrary(name) => self.remove(&Key::Library(name.as_slice().into())),
             CatalogChange::Configure(settings) => {
                 settings.keys().for_each(|name| self.remove(&Key::Setting(name.clone())));

@@ -447,7 +447,11 @@ impl Table {
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
         let is_new = self.members.contains_key(&by) && self.swaps.get(&by).is_none_or(|&last| last < number);
-        if !is_new || self.level < Level::DATABASES || !DatabaseMaps::may_swap(databases) {
+        if !is_new
+            || self.level < Level::DATABASES
+            || !DatabaseMaps::may_swap(databases)
+            || self.catalog.is_read_only()
+        {
             return false;
         }
         let partitions = self.places.partitions_of(databases, self.settings.partitions);

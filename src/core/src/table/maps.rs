@@ -8,9 +8,13 @@
 //! Rust clients keep a map's id for as long as they run, so a map that one of them has opened is *permanent*. Only
 //! *temporary* maps, which have been used by name alone, can be destroyed. Below level 4, all maps are permanent.
 
-use super::{MAP_COUNT_MAX, MapDefaults, MapDefinition, NAME_BYTES_MAX, Table};
-use crate::ids::{Level, MapId};
+use super::{
+    ClusterSettings, MAP_COUNT_MAX, MapDefaults, MapDefinition, NAME_BYTES_MAX, Survival, Table, TableChange,
+};
+use crate::database::{DATABASES, DatabaseMaps, Spread};
+use crate::ids::{Incarnation, Level, MapId, PartitionId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The number of generations, after which they repeat. The ids of the databases follow those of the last generation.
 const GENERATIONS: u8 = 63;
@@ -40,6 +44,37 @@ pub enum MapChange {
     Destroy(MapId),
 }
 
+/// What gives the map ids of a cluster their meaning: the named maps, and the map of each database. A standby has the schema of
+/// its source, so that records and digests mean the same in both clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schema {
+    maps: Vec<MapDefinition>,
+    slots: Vec<MapSlot>,
+    places: DatabaseMaps,
+}
+
+impl Schema {
+    /// A table that has only this schema.
+    pub fn to_table(&self) -> Table {
+        let Schema { maps, slots: map_slots, places } = self.clone();
+        let settings =
+            ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        Table { maps, map_slots, places, ..Table::new(Incarnation(0), settings) }
+    }
+
+    /// Whether a table may have this schema.
+    pub fn is_valid(&self) -> bool {
+        self.to_table().checks().is_ok()
+    }
+
+    /// The name of a permanent map that would have another id, or none, under the schema `other`.
+    pub fn conflict_with(&self, other: &Schema) -> Option<&str> {
+        let (own, other): (Table, Table) = (self.to_table(), other.to_table());
+        let mut names = self.maps.iter().map(|map| map.name.as_str());
+        names.find(|name| own.permanent_map_id(name).is_some_and(|id| other.map_id(name) != Some(id)))
+    }
+}
+
 impl MapId {
     /// The index of a named map's slot, and so of its definition in [`Table::maps`]; `None` for a database.
     #[inline]
@@ -54,6 +89,25 @@ impl MapId {
 }
 
 impl Table {
+    /// The table's schema.
+    pub fn schema(&self) -> Schema {
+        Schema { maps: self.maps.clone(), slots: self.map_slots.clone(), places: self.places }
+    }
+
+    /// Replaces the schema. As after `SWAPDB`, the partitions of a database that gets another map begin a new epoch.
+    pub(crate) fn adopt(&mut self, schema: &Schema) {
+        let maps = (1..DATABASES).map(|number| (self.places.map_of(number), schema.places.map_of(number)));
+        let moved: BTreeSet<PartitionId> = maps
+            .filter(|(old, new)| old != new)
+            .map(|(map, _)| Spread { map, partitions: self.settings.partitions }.partition(b""))
+            .collect();
+        for partition in moved {
+            let epoch = self.partitions[partition.index()].epoch;
+            self.apply_change(&TableChange::CancelHandover { partition, epoch });
+        }
+        Schema { maps: self.maps, slots: self.map_slots, places: self.places } = schema.clone();
+    }
+
     fn map_slot(&self, index: usize) -> MapSlot {
         self.map_slots.get(index).copied().unwrap_or_default()
     }
@@ -103,7 +157,17 @@ impl Table {
     /// Whether a map of this name exists or may be added.
     pub fn accepts_map(&self, name: &str) -> bool {
         self.map_id(name).is_some()
-            || ((1..=NAME_BYTES_MAX).contains(&name.len()) && self.next_slot().is_some())
+            || ((1..=NAME_BYTES_MAX).contains(&name.len())
+                && self.next_slot().is_some()
+                && !self.catalog.is_read_only())
+    }
+
+    /// Why the table does not [accept](Table::accepts_map) a new map with a valid name.
+    pub fn map_refusal(&self) -> &'static str {
+        match self.catalog.is_read_only() {
+            true => "the cluster is read-only, and has no map of this name",
+            false => "there are too many maps",
+        }
     }
 
     /// The slot for a new map. Slots are used as evenly as possible, so that an id is repeated as late as possible.
@@ -146,7 +210,7 @@ impl Table {
         self.level >= Level::TEMPORARY_MAPS
             && match change {
                 MapChange::Create(name) => self.map_id(name).is_none() && self.accepts_map(name),
-                MapChange::Destroy(map) => self.is_temporary(*map),
+                MapChange::Destroy(map) => self.is_temporary(*map) && !self.catalog.is_read_only(),
             }
     }
 

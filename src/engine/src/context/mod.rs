@@ -12,6 +12,7 @@ mod activity;
 mod leftovers;
 mod memory;
 mod node_view;
+mod observers;
 mod outbox;
 mod partition_set;
 mod queues;

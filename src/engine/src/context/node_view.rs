@@ -63,6 +63,12 @@ pub struct NodeView {
     pub has_broadcast_clients: bool,
     /// The latest CLIENT PAUSE in the table.
     pub pause: Pause,
+    /// Whether the table gives the cluster a role in which it refuses the writes of clients.
+    pub is_read_only: bool,
+    /// The incarnation in fencing tokens.
+    pub token_incarnation: Incarnation,
+    /// Observers receive nothing before this time, because they have reached their rate limit.
+    pub observers_wait_until_us: u64,
     /// The subscribers of all nodes.
     pub subscribers: Arc<Subscribers>,
     replicas_min: usize,
@@ -101,6 +107,9 @@ impl NodeView {
             reported: Interest::default(),
             has_broadcast_clients: false,
             pause: Pause::default(),
+            is_read_only: false,
+            token_incarnation: Incarnation(0),
+            observers_wait_until_us: 0,
             subscribers: Arc::default(),
             replicas_min: 1,
             reserved_part: u64::MAX,
@@ -119,6 +128,8 @@ impl NodeView {
     pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
         let before = std::mem::replace(&mut self.table, table);
         self.pause = Pause::of(&self.table.catalog);
+        self.is_read_only = self.table.catalog.is_read_only();
+        self.token_incarnation = self.table.catalog.token_incarnation(self.table.incarnation);
         self.replicas_min = self.table.replicas_needed_by(self.me);
         let owners = self.table.owners().count();
         let takes_over = owners > usize::from(self.table.settings.replicas);
@@ -129,9 +140,20 @@ impl NodeView {
     /// Updates this copy from `others`, the original that the node maintains, except for the time, the table and what
     /// follows from the table. Those are set separately.
     pub fn learn(&mut self, others: &NodeView) {
-        let NodeView { me, now, pause, replicas_min, reserved_part, .. } = *self;
+        let NodeView { me, now, pause, is_read_only, token_incarnation, replicas_min, reserved_part, .. } =
+            *self;
         let table = self.table.clone();
-        *self = NodeView { me, now, table, pause, replicas_min, reserved_part, ..others.clone() };
+        *self = NodeView {
+            me,
+            now,
+            table,
+            pause,
+            is_read_only,
+            token_incarnation,
+            replicas_min,
+            reserved_part,
+            ..others.clone()
+        };
         let is_disk_tight =
             self.is_disk_full || self.disk_free_bytes.is_some() || !self.full_disks.is_empty();
         self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;

@@ -40,6 +40,7 @@ pub struct LaneState {
     pub(crate) waiters: Queues<Waiter>,
     /// The effects of the current operation, for a primary without followers.
     pub(crate) lone_log: RecordLog,
+    pub(crate) observed: super::observers::Observed,
     /// Items for the journal, if this node has one.
     pub journal: Option<Box<Buffer>>,
     /// The partition that journal compaction is currently rewriting.
@@ -112,6 +113,7 @@ impl LaneState {
         LaneState {
             view: NodeView::new(me, config),
             lone_log: if config.keeps_journal { RecordLog::new() } else { RecordLog::counting() },
+            observed: Default::default(),
             journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
             entropy: entropy | 1,
             ..LaneState::default()
@@ -121,8 +123,15 @@ impl LaneState {
     /// Updates the lane's copy of the node's view.
     pub fn learn(&mut self, view: &NodeView) {
         self.view.learn(view);
-        // The journal and tracking clients need the records themselves, even if no follower does.
-        self.lone_log.set_counts_only(!view.config.keeps_journal && !view.reported.writes);
+        self.set_has_backlogs(self.observed.has_backlogs);
+    }
+
+    /// Notes whether a replica in this lane may have a backlog.
+    pub(crate) fn set_has_backlogs(&mut self, has_backlogs: bool) {
+        self.observed.has_backlogs = has_backlogs;
+        // The journal, tracking clients and observers need the records themselves, even if no follower does.
+        self.lone_log
+            .set_counts_only(!self.view.config.keeps_journal && !self.view.reported.writes && !has_backlogs);
     }
 
     /// Clears all state that refers to partitions. Call it before the partitions are replaced.

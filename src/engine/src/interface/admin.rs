@@ -9,6 +9,7 @@ use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::notifications::Classes;
+use ringdove_core::role::ClusterRole;
 use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition, Member};
 use ringdove_core::time::Now;
 use std::sync::Arc;
@@ -73,6 +74,11 @@ impl Admin<'_> {
     /// # Errors
     /// See [`SwapError`].
     pub fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapError> {
+        match ClusterRole::of(&self.engine.table().catalog) {
+            ClusterRole::Open => {}
+            ClusterRole::Switching { .. } => return Err(SwapError::Busy),
+            _ => return Err(SwapError::ReadOnly),
+        }
         let can_commit = self.engine.node.can_commit();
         self.engine.node.requests.swap(&mut self.engine.node.queues, databases, can_commit)
     }

@@ -302,6 +302,7 @@ impl Engine {
             rest_us = rest_us.max(REST_US + 2 * round_trip_us.min(ROUND_TRIP_US_MAX));
         }
         self.lane(id).into_iter().for_each(|lane| lane.tick());
+        self.tick_observers();
         // Reads that a deposed primary has given back are older than the parked operations.
         self.collect_all();
         self.settle();

@@ -32,6 +32,7 @@ impl Engine {
             | Message::Digest { partition, .. }
             | Message::DigestMismatch { partition, .. }
             | Message::Resume { partition }
+            | Message::Observed { partition }
             | Message::Delta { partition, .. }
             | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),
             Message::Reserve { partition, attempt, bytes } => self.reserve(from, partition, attempt, bytes),

@@ -8,7 +8,7 @@ use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
-use ringdove_commands::op::{EncodedOp, LOADING, Op, OpenedOp, ReplyBytes, append_error};
+use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, OpenedOp, ReplyBytes, append_error};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
@@ -63,7 +63,7 @@ impl Engine {
                     return Executed::Failed(LOADING.outcome);
                 }
                 if self.node.view.table.incarnation.0 == 0 {
-                    append_error(out, "CLUSTERDOWN This node has not joined a cluster yet");
+                    append_error(out, NO_CLUSTER);
                     return Executed::Failed(OpOutcome::NotRun(Unavailable::NoPrimary));
                 }
                 append_error(out, "ERR no such partition");

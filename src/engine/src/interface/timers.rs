@@ -84,6 +84,7 @@ impl Engine {
             engine.tick_seals();
             engine.journal().write_notes();
             engine.lanes().lanes_mut().for_each(|lane| lane.tick());
+            engine.tick_observers();
             let node = &mut engine.node;
             node.tick_parked();
             node.tick_doubts();

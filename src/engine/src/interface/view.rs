@@ -34,6 +34,7 @@ pub struct EngineView<'a> {
     pub(super) lanes: &'a Lanes,
     pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
+    pub(super) observers: &'a super::observers::ObserverLimits,
 }
 
 impl<'a> EngineView<'a> {

@@ -3,6 +3,7 @@
 
 use super::{Lane, Lanes};
 use crate::context::NodeView;
+use crate::partition::backlog::Backlog;
 use crate::partition::{Partition, Role};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
@@ -149,7 +150,7 @@ impl Lane {
                 let now_ms = replica.hlc.last().wall_ms().max(state.view.now.wall_ms);
                 replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
             }
-            if partition.is_primary() {
+            if partition.is_primary() && !state.view.is_read_only {
                 // Later partitions may use the part of the work limit that earlier ones leave unused.
                 left = left.saturating_sub(partition.sweep(state, left / (slice - turn)));
                 partition.clear_destroyed_maps(state);
@@ -265,7 +266,23 @@ impl Lane {
 
     /// Whether no partition waits for a timer, and nothing is left to be freed.
     pub fn is_idle(&self) -> bool {
-        self.state.needs_tick.is_empty() && self.state.memory.is_tidy()
+        self.state.needs_tick.is_empty() && self.state.memory.is_tidy() && !self.state.observed.has_backlogs
+    }
+
+    /// The backlogs of the lane's replicas.
+    pub(crate) fn backlogs(&mut self) -> impl Iterator<Item = &mut Backlog> {
+        self.partitions.iter_mut().flat_map(Partition::backlogs).filter_map(Option::as_deref_mut)
+    }
+
+    /// Drops the backlogs that no observer has used for some time.
+    pub(crate) fn drop_unused_backlogs(&mut self) {
+        let now_us: u64 = self.state.view.now.mono_us;
+        for backlog in self.partitions.iter_mut().flat_map(Partition::backlogs) {
+            backlog.take_if(|backlog| backlog.is_unused(now_us));
+        }
+        let has_backlogs: bool = self.backlogs().next().is_some();
+        self.state.set_has_backlogs(has_backlogs);
+        (self.state.observed.appended_bytes, self.state.observed.trimmed_us) = (0, now_us);
     }
 
     /// Whether [`Lane::send_chunk`] has anything to do.

@@ -93,6 +93,7 @@ impl Message<'_> {
             | Message::RedirectBroken(_)
             | Message::Answer { .. }
             | Message::Resume { .. }
+            | Message::Observed { .. }
             | Message::Wake { .. }
             | Message::Claim { .. }
             | Message::ForwardReply { .. }

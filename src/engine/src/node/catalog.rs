@@ -27,6 +27,7 @@ use ringdove_core::acl::User;
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, Refusal};
 use ringdove_core::ids::{Level, NodeId, TableVersion};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
+use ringdove_core::role::{ClusterRole, RoleChange};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::Table;
 use ringdove_session::{CatalogQuery, CatalogUpdate, ScriptCache, ScriptLocation};
@@ -74,6 +75,8 @@ pub(crate) struct CatalogClient {
     seeding: Option<Seeding>,
     /// The level of a cluster that this node has not entered, because the cluster cannot store the users of the ACL file.
     refused_level: Option<Level>,
+    /// The role of a cluster whose writes are paused for a switch, and when the pause ends.
+    switch: Option<(ClusterRole, u64)>,
 }
 
 /// A request for which the catalog has no receipt yet.
@@ -315,6 +318,13 @@ impl CatalogClient {
         if let Some(seeding) = &mut self.seeding {
             seeding.table_installed(&view.table);
         }
+        self.switch = match ClusterRole::of(catalog) {
+            role @ ClusterRole::Switching { pause_ms, .. } => {
+                let until_us: u64 = view.now.mono_us.saturating_add(pause_ms.saturating_mul(1_000));
+                self.switch.take().filter(|(known, _)| *known == role).or(Some((role, until_us)))
+            }
+            _ => None,
+        };
         self.propagation.note_exclusions(view, before);
         if before.incarnation != view.table.incarnation {
             // The new incarnation may have started from an older table, which lacks the latest changes.
@@ -361,6 +371,17 @@ impl CatalogClient {
         }
     }
 
+    /// Opens the cluster again if a switch has not been decided in time, for example because its import has died.
+    fn end_overdue_switch(&mut self, view: &NodeView) {
+        if let Some((role, _)) = self.switch.as_ref().filter(|(_, until_us)| view.now.mono_us >= *until_us) {
+            let change = CatalogChange::Role(RoleChange::new(role.clone(), ClusterRole::Open));
+            let sent = self.in_flight.iter().flat_map(|sent| &sent.waiters);
+            if !self.queued.iter().chain(sent).any(|waiter| *waiter.update.change() == change) {
+                self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
+            }
+        }
+    }
+
     /// Compiles the next libraries, asks peers for their table versions, and fails the commands that are overdue.
     pub(crate) fn tick(&mut self, view: &NodeView, peers: &mut Peers, queues: &mut WorkQueues) {
         self.propagation.expire_exclusions(view, peers);
@@ -378,6 +399,7 @@ impl CatalogClient {
         {
             self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
         }
+        self.end_overdue_switch(view);
         self.propagation.probe(view, peers);
         for (request_id, ..) in
             self.queries.extract_if(.., |(_, deadline_us, _)| view.is_overdue(*deadline_us))

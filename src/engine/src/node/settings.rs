@@ -21,6 +21,8 @@ pub enum SwapError {
     Busy,
     /// There is no leader with a majority to commit the swap.
     NoMajority,
+    /// The cluster is not open.
+    ReadOnly,
 }
 
 /// This node's pending requests to the controller. A request may be lost, so it is repeated until the partition table

@@ -25,6 +25,7 @@ impl Partition {
                 self.snapshot_done(lane, from, attempt, verdict)
             }
             Message::Resume { .. } => self.resume_follower(lane, from),
+            Message::Observed { .. } => self.note_observed(lane, from),
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Manifest { attempt, number, as_of, entries, .. } => {
                 self.digests(

@@ -5,6 +5,7 @@
 //! - [`log`]: the records of executed writes that are unsent, or that may have to be sent again.
 //! - [`primary`]: executing operations, tracking the ack set, committing, and holding replies back.
 //! - [`follower`]: how in-sync replicas and learners accept records, and how an epoch is sealed.
+//! - `backlog`: the recent records that observers read.
 //! - `reads`: how in-sync followers answer reads.
 //! - [`snapshot`]: sending a snapshot to a learner, and building a replica from it.
 //! - [`handover`]: making another in-sync replica the primary.
@@ -51,6 +52,7 @@
 //! the CPU time of deep pipelines.
 
 pub(crate) mod attachment;
+pub(crate) mod backlog;
 pub mod divergence;
 pub mod follower;
 pub mod handover;
@@ -185,6 +187,8 @@ pub struct Replica {
     pub last: Sequence,
     /// The last record known to be committed.
     pub commit: Sequence,
+    /// The recent records, while the partition has an observer.
+    backlog: Option<Box<backlog::Backlog>>,
     /// The entries.
     pub shard: Shard,
     /// Records after `commit`, for replicas that lack them.

@@ -11,6 +11,7 @@
 //! - `eviction.rs`: deleting expired entries, and those that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `transactions/`: transactions on several partitions, and their locks.
+//! - `observers/`: the log and the cuts that observers read, and the writes of an import to a standby.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
@@ -18,6 +19,7 @@ mod blocked;
 mod eviction;
 mod fencing;
 mod follower;
+mod observers;
 mod obstacles;
 mod pending;
 mod promotion;
@@ -29,7 +31,7 @@ mod stall;
 mod transactions;
 
 pub use follower::{Follower, Stage};
-pub use transactions::{LockFigures, TransactionId};
+pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_transaction_entry};
 
 use super::handover::Handover;
 use super::persistence::note_shared;
@@ -73,6 +75,8 @@ pub struct Primary {
     locks: Option<Box<transactions::Locks>>,
     /// Set while the partition table lists too few replicas to commit.
     stall: Option<Box<Stall>>,
+    /// Set while commits wait for a cut.
+    freeze: Option<Box<observers::Frozen>>,
     /// The number of operations executed since this node became the primary.
     operations: u64,
     /// True if the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
@@ -106,6 +110,8 @@ pub struct Primary {
     begun: std::ops::Range<u64>,
     /// The last record that another primary is known to have had too.
     inherited: Sequence,
+    /// The last record when this primary took over. An earlier primary may have acknowledged all records up to there.
+    taken_over: Sequence,
     /// The last record at the handover to this primary. The previous primary had committed it, but may not have said so.
     handed_over: Sequence,
     /// True if a learner was attached beyond the commit position while there were eligible replicas.
@@ -113,6 +119,7 @@ pub struct Primary {
     /// See [`Primary::began_with`].
     began_with: (Epoch, Sequence, u64),
     pub(super) progress: super::reads::Progress,
+    observers: observers::Observers,
 }
 
 /// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
@@ -222,8 +229,15 @@ impl Partition {
         };
         if primary.has_paused_script()
             || primary.locks.is_some()
-            || op.spec.flags.has_any(Flags::SCRIPT | Flags::DISTRIBUTED)
+            || op.spec.flags.has_any(Flags::SCRIPT | Flags::DISTRIBUTED | Flags::OBSERVER)
+            || cx.lane.view.is_read_only
         {
+            if op.spec.flags.has(Flags::OBSERVER) {
+                return primary.execute_request(&mut cx, op, (reply_to, deadline_us), out);
+            }
+            if let Some(executed) = primary.refuse_if_read_only(&mut cx, op, reply_to, out) {
+                return executed;
+            }
             if op.spec.flags.has(Flags::DISTRIBUTED) {
                 return primary.execute_step(&mut cx, op, (reply_to, deadline_us), out);
             }
@@ -314,6 +328,7 @@ impl Partition {
             || primary.locks.is_some()
             || primary.coordinator.is_some()
             || !primary.old_leases.is_empty()
+            || primary.freeze.is_some()
             || primary.handover.is_some()
             || primary.sealed_us.is_some()
             || primary.followers.iter().any(|follower| {
@@ -338,7 +353,7 @@ pub(super) fn keyspace_context(
         partition,
         partition_count: view.table.settings.partitions,
         entropy,
-        token: FencingToken { incarnation: view.table.incarnation, epoch, sequence },
+        token: FencingToken { incarnation: view.token_incarnation, epoch, sequence },
         maps: &view.table.maps,
         places: &view.table.places,
         limits: view.config.limits,
@@ -621,6 +636,7 @@ impl Primary {
     /// The last record that may be committed once the whole ack set (the in-sync replicas and attached learners) has it.
     ///
     /// - Nothing is committed on fewer than `min_copies` copies.
+    /// - A cut freezes the commit position for a moment.
     /// - Commits wait until no earlier primary can still serve reads that would miss these records.
     /// - While there are eligible replicas, commits also wait for a learner that is reattaching, because its records
     ///   would otherwise have a gap.
@@ -638,11 +654,12 @@ impl Primary {
         {
             return Sequence(0);
         }
-        match &self.stall {
+        let limit: Sequence = match &self.stall {
             None if self.is_short(lane) => Sequence(0),
             Some(_) if !lane.view.config.mutation.is(Mutant::CommitAlone) => self.stalled_limit(lane),
             _ => Sequence::MAX,
-        }
+        };
+        if self.freeze.is_some() { limit.min(self.frozen_limit(lane)) } else { limit }
     }
 
     /// Whether an earlier primary may still serve reads under a lease from the local node. While that is so, no learner
@@ -702,6 +719,7 @@ impl Primary {
             Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, log, context);
         keys.mutation = lane.view.config.mutation;
         keys.eviction = lane.view.config.eviction;
+        keys.may_expire = !lane.view.is_read_only;
         keys.stream_block_len_max = lane.view.config.stream_block_len_max;
         if let Some(notifications) = &mut lane.notifications
             && notifications.classes.is_on()
@@ -761,6 +779,11 @@ impl Primary {
         }
         if let Some(blocked) = &mut self.blocked {
             log.hashes_since(log.count() - logged).for_each(|key| blocked.note_written(key));
+        }
+        if let Some(backlog) = &mut replica.backlog {
+            let records: &[u8] = log.records_since(log.count() - logged);
+            lane.observed.appended_bytes +=
+                backlog.append(&lane.view, (replica.last, logged as u64), records);
         }
         if self.followers.iter().all(|follower| !follower.is_attached())
             && self.commit_limit(lane) == Sequence::MAX

@@ -8,7 +8,7 @@ use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_store::rdb::file::{FileWriter, NamedMap, push_entry};
-use ringdove_store::{EntryView, ScanLimit, Shard};
+use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
@@ -41,15 +41,21 @@ pub struct Coverage {
 /// Writes the complete replicas of a journal, step by step.
 pub struct Export {
     lanes: Lanes,
-    table: Table,
     /// The partitions that remain to be written. The export continues with the last one in the list, at `cursor`.
     shards: Vec<(PartitionId, Shard)>,
     cursor: u64,
+    writer: ShardWriter,
+    coverage: Coverage,
+}
+
+/// Writes the entries of shards to a backup file.
+pub struct ShardWriter {
+    /// Defines the maps of the entries.
+    table: Table,
     /// The cluster's time, in milliseconds.
     now_ms: u64,
     /// The database number that the backup file uses for each map seen so far.
     databases: BTreeMap<MapId, u16>,
-    coverage: Coverage,
     keys: u64,
 }
 
@@ -98,8 +104,7 @@ impl ExportBuilder {
                 coverage.incomplete += usize::from(!replica.shard.is_empty());
             }
         }
-        let databases = BTreeMap::new();
-        Some(Export { lanes, table, shards, cursor: 0, now_ms, databases, coverage, keys: 0 })
+        Some(Export { lanes, shards, cursor: 0, writer: ShardWriter::new(table, now_ms), coverage })
     }
 }
 
@@ -111,12 +116,12 @@ impl Export {
 
     /// The source code of each function library.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
-        self.table.catalog.libraries().map(|library| &library.code[..])
+        self.writer.table.catalog.libraries().map(|library| &library.code[..])
     }
 
     /// The keys written so far.
     pub fn keys(&self) -> u64 {
-        self.keys
+        self.writer.keys
     }
 
     /// The partitions that are not completely written yet.
@@ -124,16 +129,49 @@ impl Export {
         self.shards.len()
     }
 
-    /// Writes some more entries. Locks and entries that have expired are left out, as in the backup of a running cluster.
+    /// Writes some more entries.
     ///
     /// # Errors
     /// If writing to the file fails.
     pub fn step<W: Write>(&mut self, file: &mut FileWriter<W>) -> io::Result<()> {
         let Some((id, shard)) = self.shards.last() else { return Ok(()) };
+        self.cursor = self.writer.write(shard, self.lanes.arena_of(*id), self.cursor, file)?;
+        if self.cursor == Shard::CURSOR_END {
+            self.shards.pop();
+            self.cursor = 0;
+        }
+        Ok(())
+    }
+}
+
+impl ShardWriter {
+    /// A writer for the shards of a cluster with this table, as they are at the time `now_ms`.
+    pub fn new(table: Table, now_ms: u64) -> ShardWriter {
+        ShardWriter { table, now_ms, databases: BTreeMap::new(), keys: 0 }
+    }
+
+    /// The keys written so far.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Writes some entries from a scan cursor on, and returns the next cursor, or [`Shard::CURSOR_END`]. Locks, expired entries
+    /// and the entries of destroyed maps are left out.
+    ///
+    /// # Errors
+    /// If writing to the file fails.
+    pub fn write<W: Write>(
+        &mut self,
+        shard: &Shard,
+        arena: &Arena,
+        cursor: u64,
+        file: &mut FileWriter<W>,
+    ) -> io::Result<u64> {
         let mut records: Vec<(u16, Vec<u8>)> = Vec::new();
         let visit = |entry: &EntryView<'_>| {
             let mut record = Vec::new();
             if entry.map == MapId::TRANSACTIONS
+                || self.table.is_destroyed(entry.map)
                 || entry.has_expired(self.now_ms)
                 || !push_entry(entry, self.now_ms, &mut record)
             {
@@ -149,13 +187,10 @@ impl Export {
             records.push((database, record));
             self.keys += 1;
         };
-        self.cursor = shard.scan_range(self.lanes.arena_of(*id), self.cursor..Shard::CURSOR_END, STEP, visit);
-        if self.cursor == Shard::CURSOR_END {
-            self.shards.pop();
-            self.cursor = 0;
-        }
+        let next: u64 = shard.scan_range(arena, cursor..Shard::CURSOR_END, STEP, visit);
         // The sort is stable, so the definition of a map stays before its entries.
         records.sort_by_key(|(database, _)| *database);
-        records.iter().try_for_each(|(database, record)| file.entry(*database, record))
+        records.iter().try_for_each(|(database, record)| file.entry(*database, record))?;
+        Ok(next)
     }
 }

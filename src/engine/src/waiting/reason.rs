@@ -73,6 +73,7 @@ reasons! {
     StuckLock "stuck_lock" "A transaction on several slots has locked a key, and waits for a partition that is unavailable",
     Overtaken "overtaken" "A failover has interrupted the command, and a later write of its connection may have run",
     Flush "flush" "A FLUSHALL or FLUSHDB has reached only some partitions of the transaction",
+    Switch "switch" "A standby cluster is about to take this cluster's place",
 }
 
 impl WaitReason {

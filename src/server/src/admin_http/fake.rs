@@ -139,6 +139,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         )),
         critical_zones: Vec::new(),
         second_cluster: None,
+        standby: None,
         counters: [("commands".to_owned(), 1_234_567 + tick * 9_000)].into(),
     }
 }

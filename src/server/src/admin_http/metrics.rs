@@ -248,6 +248,21 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     );
     describe_load(status, metrics);
     describe_locks(status, metrics);
+    describe_standby(status, metrics);
+}
+
+/// Writes whether the cluster refuses writes, and how far a standby is behind.
+fn describe_standby(status: &ClusterStatus, metrics: &mut Metrics) {
+    let standby = status.standby.as_ref().filter(|standby| standby.source.is_some());
+    metrics
+        .gauge(
+            "ringdove_read_only",
+            "1 if the cluster refuses writes, because it is a standby or has been replaced by one.",
+        )
+        .sample(&[], f64::from(u8::from(status.standby.is_some())));
+    metrics
+        .gauge("ringdove_standby_lag_seconds", "How far a standby is behind its source; -1 until its first copy is complete, and 0 in other clusters.")
+        .sample(&[], standby.map_or(0.0, |standby| standby.lag_ms.map_or(-1.0, |lag_ms| lag_ms as f64 / 1e3)));
 }
 
 /// Writes the metrics of the locks of distributed transactions.

@@ -14,8 +14,8 @@ pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
     DatabaseView, Health, HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus,
-    PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing, ThreadView,
-    WaitingView,
+    PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, StandbyView, Standing,
+    ThreadView, WaitingView,
 };
 
 use axum::Router;

@@ -99,6 +99,9 @@ pub struct ClusterStatus {
     /// Describes a second cluster that the seeds of some node connect to this one, and what to do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_cluster: Option<String>,
+    /// Present if the cluster refuses writes, because it is a standby or has been replaced by one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyView>,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
 }
@@ -110,6 +113,21 @@ pub struct CriticalZoneView {
     pub zone: String,
     /// Why the cluster needs the zone.
     pub reason: String,
+}
+
+/// The role of a cluster that refuses writes, and the progress of its import.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyView {
+    /// `standby`, `switching` while a standby is about to replace the cluster, or `retired` afterwards.
+    pub role: String,
+    /// The addresses of the cluster that a standby follows.
+    pub source: Option<String>,
+    /// How far a standby is behind its source, in milliseconds. Absent until the first copy is complete.
+    pub lag_ms: Option<u64>,
+    /// While the import copies or compares all keys, the share that is done.
+    pub copied_percent: Option<u8>,
+    /// Why the import does not advance.
+    pub problem: Option<String>,
 }
 
 /// A script that was undone because it reached beyond the keys that it may use.

@@ -180,6 +180,10 @@ pub struct NodeConfig {
     pub drain_timeout: Duration,
     /// Rate limit for all snapshots that this node sends to build replicas, in bytes per second; 0 means no limit.
     pub copy_bytes_per_s: u64,
+    /// Rate limit for all that this node sends to backups and imports, in bytes per second; 0 means no limit.
+    pub observer_bytes_per_s: u64,
+    /// The memory for the recent writes that backups and imports read. `None` derives it from `memory_bytes_max`.
+    pub observer_buffer_bytes: Option<u64>,
     /// The log filter, in the syntax of `tracing_subscriber::EnvFilter`.
     pub log_filter: String,
     /// The format of log lines, unless `log_json` is set.
@@ -282,6 +286,8 @@ impl Default for NodeConfig {
             lane_timeout: Duration::from_secs(50),
             drain_timeout: Duration::from_secs(60),
             copy_bytes_per_s: 0,
+            observer_bytes_per_s: 100 << 20,
+            observer_buffer_bytes: None,
             log_filter: "info".to_owned(),
             log_format: LogFormat::Text,
             log_json: false,
@@ -447,6 +453,8 @@ impl NodeConfig {
             },
             unbatched_replication: given.unbatched_replication.map(|count| count.0 as u16),
             copy_bytes_per_s: given.copy_rate.map_or(default.copy_bytes_per_s, |size| size.0),
+            observer_bytes_per_s: given.observer_rate.map_or(default.observer_bytes_per_s, |size| size.0),
+            observer_buffer_bytes: given.observer_buffer.map(|size| size.0),
             threads: given.threads.unwrap_or(default.threads),
             lane_timeout: given.lane_timeout.map_or(default.lane_timeout, Duration::from),
             drain_timeout: given.drain_timeout.map_or(default.drain_timeout, Duration::from),

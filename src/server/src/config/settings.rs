@@ -182,7 +182,7 @@ settings! {
         partitions: PartitionCount,
         /// Keep all keys of this database in one partition, for applications written for a single Redis server.
         /// Scripts may then use keys without declaring them, but all keys must fit on one node. The only valid value
-        /// is 0, which forms a cluster with one partition and cannot be changed later
+        /// is 0, which forms a cluster with one partition and cannot be changed in that cluster
         #[arg(long, value_name = "DATABASE", help_heading = "Cluster")]
         together: SpreadDatabase,
         /// Look like a single Redis server. This is short for `--together 0 --announce-mode standalone`
@@ -386,6 +386,14 @@ settings! {
         /// 0]
         #[arg(long, value_name = "SIZE", help_heading = "Operation")]
         copy_rate: ByteSize,
+        /// Maximum bytes per second that this node sends to `ringdove backup` and `ringdove import`; 0 means no limit
+        /// [default: 100MiB]
+        #[arg(long, value_name = "SIZE", help_heading = "Operation")]
+        observer_rate: ByteSize,
+        /// Memory in which this node keeps recent writes while a backup or an import reads the cluster. It is not part of
+        /// --max-memory [default: 128MiB, or an eighth of --max-memory if that is less]
+        #[arg(long, value_name = "SIZE", help_heading = "Operation")]
+        observer_buffer: ByteSize,
         /// How long a graceful stop may take to hand over partitions. Kubernetes kills a container after 30s and Docker
         /// after 10s, so configure them to wait longer than this timeout (terminationGracePeriodSeconds: 70,
         /// stop_grace_period: 70s, docker stop -t 70) [default: 60s]

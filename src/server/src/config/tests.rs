@@ -159,6 +159,8 @@ fn every_setting_can_come_from_every_source() {
         ("lane-timeout", "20s"),
         ("hold-level", "true"),
         ("copy-rate", "100mb"),
+        ("observer-rate", "10mb"),
+        ("observer-buffer", "1mb"),
         ("log", "debug"),
         ("log-format", "plain"),
     ];

@@ -5,6 +5,7 @@ mod load;
 
 use super::certificates::Certificates;
 use super::resp::RespServer;
+use super::standby::StandbyWatch;
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
@@ -15,6 +16,7 @@ use crate::process;
 use crate::quic::Mesh;
 use load::Load;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::role::ClusterRole;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_core::time::Now;
 use ringdove_engine::controller::pending_voters;
@@ -60,6 +62,8 @@ pub async fn answer(
     let (mut rates, mut load) = (Rates::default(), Load::default());
     let mut was_ready = Incarnation(0);
     let mut was_caught_up = Incarnation(0);
+    let standby = StandbyWatch::default();
+    let mut watching = std::pin::pin!(standby.run(&core));
     let status_now = |rates: &Rates, load: &Load| {
         let status = core.inspect(|engine, now| ClusterStatus {
             long_commands: load::long_commands(engine, now),
@@ -67,6 +71,7 @@ pub async fn answer(
             locks: load::locks(engine, now),
             waiting: load::waiting(engine),
             cross_slot_script: cross_slot_script(engine, now),
+            standby: standby.view(&ClusterRole::of(&engine.table().catalog)),
             ..cluster(engine, started_with, rates)
         });
         ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }
@@ -82,6 +87,7 @@ pub async fn answer(
                     readiness(engine, &mut was_ready);
                 });
             }
+            () = &mut watching => return,
             request = requests.recv() => {
                 let Some(request) = request else { return };
                 // No answer is needed if the request has timed out.
@@ -111,6 +117,7 @@ pub async fn answer(
                         metrics
                             .gauge("ringdove_subscriptions", "Subscriptions of this node's clients.")
                             .sample(&[], core.inspect(|engine, _| engine.registry().len()) as f64);
+                        observer_metrics(core.inspect(|engine, _| engine.observer_bytes()), &mut metrics);
                         certificates.describe(&mut metrics);
                         front.describe(&mut metrics);
                         mesh_metrics(&mesh.counters(), &mut metrics);
@@ -295,6 +302,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         locks: None,
         waiting: Vec::new(),
         cross_slot_script: None,
+        standby: None,
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
@@ -452,6 +460,18 @@ fn counters(engine: EngineView<'_>) -> BTreeMap<String, u64> {
     .map(|(name, count)| (name.to_owned(), count))
     .chain(stats.refused.named().map(|(reason, count)| (format!("{REFUSED}{reason}"), count)))
     .collect()
+}
+
+fn observer_metrics((buffer_bytes, sent_bytes): (u64, u64), metrics: &mut Metrics) {
+    metrics
+        .gauge(
+            "ringdove_observer_buffer_bytes",
+            "Memory for the recent writes that backups and imports read.",
+        )
+        .sample(&[], buffer_bytes as f64);
+    metrics
+        .counter("ringdove_observer_sent_bytes_total", "Bytes sent to backups and imports.")
+        .sample(&[], sent_bytes as f64);
 }
 
 fn own_metrics(status: &ClusterStatus, metrics: &mut Metrics) {

@@ -165,7 +165,6 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
 }
 
 const ZONE_BYTES_MAX: usize = 1_024;
-const TOO_MANY_MAPS: &[u8] = b"there are too many maps";
 
 /// The names of the maps that a client is waiting for, with the ids of its requests.
 #[derive(Default)]
@@ -182,9 +181,11 @@ impl AwaitedMaps {
             for request_id in requests.drain(..) {
                 match map {
                     Some(map) => session.map_opened(request_id, map),
-                    None => {
-                        session.complete(request_id, Outcome::Refused(Refusal::MapRefused), TOO_MANY_MAPS)
-                    }
+                    None => session.complete(
+                        request_id,
+                        Outcome::Refused(Refusal::MapRefused),
+                        table.map_refusal().as_bytes(),
+                    ),
                 }
             }
             false

@@ -74,9 +74,11 @@ async fn wait_for_map(
     name: &str,
     id: fn(&Table, &str) -> Option<MapId>,
 ) -> Result<MapId, Error> {
-    let refused = || Err(Error::MapRefused("there are too many maps".to_owned()));
-    wait_for(core, |table| id(table, name).map(Ok).or_else(|| (!table.accepts_map(name)).then(refused)))
-        .await?
+    let refused = |table: &Table| Err(Error::MapRefused(table.map_refusal().to_owned()));
+    wait_for(core, |table| {
+        id(table, name).map(Ok).or_else(|| (!table.accepts_map(name)).then(|| refused(table)))
+    })
+    .await?
 }
 
 /// Waits for a partition table for which `check` has a result.

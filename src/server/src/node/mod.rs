@@ -54,6 +54,7 @@ mod requests;
 pub mod resp;
 mod seeds;
 pub mod serve;
+mod standby;
 pub mod status_requests;
 mod surveys;
 pub mod threads;

@@ -37,6 +37,7 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
             Err(SwapError::Busy) => {
                 return "-TRYAGAIN Other databases are being swapped; retry in 100 ms\r\n";
             }
+            Err(SwapError::ReadOnly) => return "-READONLY You can't write against a read only replica.\r\n",
             Err(SwapError::NoMajority) => {
                 return "-CLUSTERDOWN No majority of the cluster's members answers this node\r\n";
             }

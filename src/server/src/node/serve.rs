@@ -336,6 +336,12 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         bytes_max: config.memory_bytes_max,
         eviction: config.eviction_policy(),
         snapshot_bytes_per_s: config.copy_bytes_per_s,
+        observer_bytes_per_s: config.observer_bytes_per_s,
+        backlog_bytes_max: match (config.observer_buffer_bytes, config.memory_bytes_max) {
+            (Some(bytes), _) => bytes as usize,
+            (None, 0) => EngineConfig::default().backlog_bytes_max,
+            (None, limit) => EngineConfig::default().backlog_bytes_max.min(limit as usize / 8),
+        },
         op_timeout_us: u64::from(config.limits.op_timeout_ms) * 1_000,
         lanes: (2 * threads).clamp(LANES_MIN, LANES_MAX),
         inbox_records_min: (threads > 1).then_some(INBOX_RECORDS_MIN),

@@ -6,11 +6,9 @@ use crate::state::Session;
 use crate::{Backend, Host, Telemetry, transaction};
 use ringdove_commands::command::permissions::{Denial, check_outer, check_permission};
 use ringdove_commands::command::{AclOp, CommandError, CommandSpec, Flags, Route, SessionOp, resolve};
-use ringdove_commands::op::LOADING;
+use ringdove_commands::op::{LOADING, NO_CLUSTER};
 use ringdove_core::acl::User;
 use ringdove_core::mutants::Mutant;
-
-const NO_CLUSTER: &str = "CLUSTERDOWN This node has not joined a cluster yet";
 
 impl Session {
     /// Refuses a command that the client's user may not run. EXEC is refused if the user may no longer run one of the

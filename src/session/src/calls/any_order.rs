@@ -100,6 +100,9 @@ impl Calls {
                 let op = Op { exactly_once, ..Op::new(spec, PartitionId(0), map, PROTO, args) };
                 return Ok(super::distributed::submit(op_id, op, false, backend, out));
             }
+            Dispatch::Session(SessionOp::Observer) => {
+                return super::observer::submit(op_id, spec, args, backend, out);
+            }
             Dispatch::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
                 let op = Op {

@@ -6,6 +6,7 @@ use ringdove_core::catalog::{
     Catalog, CatalogChange, OnConflict, PERMANENT_BYTES_MAX, Refusal, Script, UserChange, library_bytes,
 };
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::role::ImportId;
 use ringdove_core::script::{SOURCE_BYTES_MAX, Stopwatch};
 use ringdove_store::rdb;
 use std::collections::VecDeque;
@@ -57,6 +58,12 @@ impl CatalogUpdate {
         let change = CatalogChange::AddLibraries(Vec::new(), on_conflict);
         let sources = sources.iter().map(<[u8]>::to_vec).collect();
         Ok(CatalogUpdate { sources, is_restore: true, ..CatalogUpdate::of(change) })
+    }
+
+    /// An update that gives a standby exactly the libraries with this source code.
+    pub(crate) fn follow(import: ImportId, sources: VecDeque<Vec<u8>>) -> CatalogUpdate {
+        let change = CatalogChange::AddLibraries(Vec::new(), OnConflict::Follow(import));
+        CatalogUpdate { sources, is_restore: true, ..CatalogUpdate::of(change) }
     }
 
     /// Checks the client's code, unless `catalog` already has the same code. Returns false if libraries remain to be

@@ -10,6 +10,7 @@ use ringdove_commands::op::{LargeArgs, Op, Submitted};
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::role::ClusterRole;
 use ringdove_core::table::{MAP_COUNT_MAX, NAME_BYTES_MAX};
 
 /// The maximum number of consecutive requests for one command. A command starts again only if another client has
@@ -174,7 +175,9 @@ impl Translation {
             host.refresh_maps(self.first);
             return Submitted::Pending(0);
         }
-        if !is_answered {
+        if !is_answered && host.table().catalog.is_read_only() {
+            reply.error(ClusterRole::of(&host.table().catalog).refusal());
+        } else if !is_answered {
             let error = invalid(format!("there are {MAP_COUNT_MAX} maps already, and no more are possible"));
             reply.error(&error.to_string());
         }

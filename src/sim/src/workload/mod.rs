@@ -51,6 +51,7 @@ use crate::branches::{Branches, Mark};
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::counts::counts;
+use crate::import::Import;
 use crate::linearizability as lin;
 use crate::linearizability::History;
 use crate::random::Random;
@@ -399,7 +400,7 @@ impl Workload {
     /// Fails if a reply violates a guarantee.
     pub fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
-        while !cluster.replies.is_empty() || !cluster.woken.is_empty() {
+        while cluster.replies.iter().any(|(_, id, _)| !Import::owns(id.sink)) || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
             self.transactions.take_replies(cluster)?;
             self.users.take_replies(cluster);
@@ -409,6 +410,7 @@ impl Workload {
             // The clients above may have caused further replies for each other, which the next round takes.
             let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
                 !CatalogWorkload::owns(request_id.sink)
+                    && !Import::owns(request_id.sink)
                     && !self.transactions.owns(request_id.sink)
                     && !self.users.owns(request_id.sink)
                     && !self.pipelines.owns(request_id.sink)

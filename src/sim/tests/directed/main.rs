@@ -50,6 +50,7 @@ mod slow_links;
 mod split;
 mod stale_acks;
 mod stand_in;
+mod standby;
 mod stop;
 mod stream;
 mod subscribers;

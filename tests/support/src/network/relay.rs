@@ -2,7 +2,7 @@
 //!
 //! Nodes know each other only by the addresses of their relays. A node sends from the address that it listens
 //! on, so a relay can identify the sender and treat each direction of each link differently. Packets of
-//! clients pass unchanged.
+//! clients can only be delayed.
 
 use rand::RngExt;
 use std::collections::{HashMap, HashSet};
@@ -38,12 +38,14 @@ pub struct Rules {
     busy_until: HashMap<(usize, usize), Instant>,
     /// The `(from, to)` pairs of nodes whose packets are all dropped.
     pub cuts: HashSet<(usize, usize)>,
+    /// The delay of every packet from or to a client.
+    pub client_delay: Duration,
 }
 
 impl Rules {
     /// Returns one delay for each delivery of a packet: none if it is dropped, and two if it is duplicated.
     fn copies(&mut self, pair: Option<(usize, usize)>, bytes: usize) -> Vec<Duration> {
-        let Some(pair) = pair else { return vec![Duration::ZERO] };
+        let Some(pair) = pair else { return vec![self.client_delay] };
         let mut rng = rand::rng();
         if self.cuts.contains(&pair) || rng.random_bool(self.loss) {
             return Vec::new();

@@ -1,13 +1,15 @@
-//! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all databases and named maps page by page,
-//! and RD.PIECE reads a large collection in pieces. RD.LIMITS lets `ringdove restore` check data before it writes.
+//! The commands that `ringdove backup` and `ringdove import` use. RD.OBSERVE, RD.FOLLOW and RD.ROLE carry the requests of
+//! observers. Where no observer can be used, RD.BACKUP reads the entries of all databases and named maps page by page, and
+//! RD.PIECE reads a large collection in pieces. RD.LIMITS lets `ringdove restore` check data before it writes.
 
 use super::scan::{ScanArgs, per_partition, reply_page};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::permissions::KeyUse;
-use crate::command::spec::{CommandSpec, Flags, Gathering, Group};
+use crate::command::spec::{CommandSpec, Flags, Gathering, Group, SessionOp};
 use crate::command::work::estimates;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::ScanLimit;
@@ -29,7 +31,18 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does")
         .with_work(estimates::UP_TO_BYTES),
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),
+    observer("rd.observe", Flags::NONE, "Read the log of a partition, or take a cut. For internal use"),
+    observer("rd.follow", Flags::WRITE.and(Flags::REPEATABLE), "Write to a partition of a standby. For internal use")
+        .with_events(Events::Silent),
+    observer("rd.role", Flags::NONE, "Change the role or the catalog of a standby. For internal use"),
 ];
+
+/// The row of a command that carries the [requests of observers](ringdove_core::observer).
+const fn observer(name: &'static str, flags: Flags, summary: &'static str) -> CommandSpec {
+    let flags: Flags = flags.and(Flags::OBSERVER).and(Flags::ADMIN).and(Flags::NOSCRIPT);
+    CommandSpec::session(Group::RINGDOVE, name, 3, flags, SessionOp::Observer, "0.3.0", summary)
+        .with_level(Level::OBSERVERS, "Backups of one moment and standby clusters")
+}
 
 /// `RD.LIMITS key` replies with the maximum bytes of a key and of a value.
 fn limits(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

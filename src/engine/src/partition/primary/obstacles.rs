@@ -32,6 +32,7 @@ impl Partition {
                 reason == WaitReason::NoPrimary && cx.lane.view.config.mutation.is(Mutant::ExpireWhileDeposed)
             })
             && !primary.has_paused_script()
+            && !cx.lane.view.is_read_only
             && cx.lane.view.pause.mode_at(cx.lane.view.now.wall_ms).is_none();
         may.then_some((primary, cx))
     }

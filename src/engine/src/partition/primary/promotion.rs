@@ -29,7 +29,7 @@ impl Partition {
             replica.note_divergence(before, replica.last);
         }
         // Below level 5, the table forgets the eligible replicas of a stalled primary, so no recovery contradicts a commit.
-        primary.inherited = replica.last;
+        (primary.inherited, primary.taken_over) = (replica.last, replica.last);
         if follows_handover {
             primary.handed_over = replica.last;
         }
@@ -51,6 +51,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         tracing::debug!(partition = %cx.id, epoch = %cx.epoch, "still primary, in a new epoch");
         primary.handover = None;
+        primary.end_cuts(cx.lane);
         primary.sealed_us = None;
         for follower in std::mem::take(&mut primary.followers) {
             follower.abandon_snapshot(cx.lane);
@@ -123,6 +124,7 @@ impl Partition {
         }
         primary.hand_over_blocked(lane);
         primary.hand_over_attempts(lane);
+        primary.end_cuts(lane);
         retry_waiters(lane, self.id, &mut primary.waiters, WaitReason::Rerouting);
         for follower in &primary.followers {
             follower.abandon_snapshot(lane);

@@ -307,6 +307,8 @@ impl Primary {
             refuse_ended(cx, op, script.is_killed, out)
         } else if let Some(reason) = self.obstacle_to(cx, op) {
             Executed::NotNow(reason)
+        } else if cx.lane.view.is_read_only && op.spec.is_write() {
+            Executed::NotNow(WaitReason::Switch)
         } else if script.table.places != cx.lane.view.table.places {
             // SWAPDB may have moved the operation's database.
             Executed::NotNow(WaitReason::Rerouting)

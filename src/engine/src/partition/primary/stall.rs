@@ -21,6 +21,9 @@ use ringdove_store::record::{self, Effect};
 pub(super) struct Stall {
     /// The last record that a client's write has logged.
     pub(super) written: Sequence,
+    /// The last record of a distributed transaction among those up to `searched`.
+    transacted: Sequence,
+    searched: Sequence,
 }
 
 impl Primary {
@@ -62,6 +65,26 @@ impl Primary {
             self.pending.insert(WHOLE_PARTITION, written, replica.commit);
         }
         written
+    }
+
+    /// The end of the log for an observer. A stalled primary offers its commit position, unless that may lack acknowledged writes, or the observer `reads_entries` and
+    /// these differ from the committed ones by more than expiry and access times.
+    pub(super) fn observable_end(&mut self, replica: &Replica, reads_entries: bool) -> Sequence {
+        let Some(stall) = self.stall.as_mut().filter(|_| replica.commit >= self.taken_over) else {
+            return replica.last;
+        };
+        if reads_entries && stall.searched < replica.last {
+            let searched: Sequence = std::mem::replace(&mut stall.searched, replica.last);
+            let groups = replica.tail.groups().filter(|group| group.last() > searched);
+            let transactions = groups
+                .filter(|group| record::effects(group.records).any(|it| it.map() == MapId::TRANSACTIONS));
+            stall.transacted = transactions.fold(stall.transacted, |_, group| group.last());
+        }
+        if reads_entries && stall.written.max(stall.transacted) > replica.commit {
+            replica.last
+        } else {
+            replica.commit
+        }
     }
 
     /// The last record that a stalled primary may commit. An inherited record has a further copy on the former primary.

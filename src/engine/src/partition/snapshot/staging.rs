@@ -35,7 +35,7 @@ pub struct Staging {
     early_bytes: usize,
     /// The sequence at which the learner attached. Later writes arrive as records.
     after: Sequence,
-    /// The version of the first record received; no later record is older.
+    /// The lowest version among the records received, which is that of the first record except in a standby.
     pub(super) first_version: Option<Version>,
     /// The key hashes of the entries that were moved here from the old replica.
     pub(super) adopted: Vec<u64>,
@@ -406,7 +406,11 @@ impl Staging {
                 Effect::Share { map, key, version, .. } => Effect::Delete { map, key, version },
                 effect => effect,
             };
-            if self.first_version.is_none() && !matches!(effect, Effect::Remember(_)) {
+            // The entries of a standby keep the versions of their source, which are in no order. In other clusters, an `Expire`
+            // with a lower version only reports an access.
+            let is_lower: bool = self.first_version > Some(effect.version())
+                && (lane.view.is_read_only || !matches!(effect, Effect::Expire { .. }));
+            if (self.first_version.is_none() || is_lower) && !matches!(effect, Effect::Remember(_)) {
                 self.first_version = Some(effect.version());
             }
             match effect {
@@ -465,6 +469,7 @@ impl Staging {
             replica.apply_effect(&mut lane.memory.arena, lane.view.now, &effect);
         }
         replica.last.0 += u64::from(message.count);
+        replica.extend_backlog(lane, message.count, message.records);
         Ok(())
     }
 
@@ -654,6 +659,37 @@ mod tests {
         partition.snapshot_end(&mut lane, NodeId(1), 7, Sequence(0), 1, 1, Version(1));
         assert!(partition.can_continue_after(Sequence(0)));
         assert_eq!(partition.recovery(&mut lane, Epoch(2)), held);
+    }
+
+    #[test]
+    fn a_delta_includes_entries_whose_versions_are_in_no_order() {
+        let (mut lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
+        let (map, kind, mut records) = (MapId(0), EntryKind::String, Vec::new());
+        for (key, version) in [(b"a", Version(9)), (b"b", Version(3))] {
+            record::encode(
+                &Effect::Put { map, key, value: b"v", kind, expire_at_ms: 0, version },
+                &mut records,
+            );
+        }
+        let (first, commit, records) = (Sequence(1), Sequence(0), Bytes::from(records));
+        let message = Records {
+            partition: partition.id,
+            epoch: Epoch(1),
+            first,
+            count: 2,
+            goes_on: false,
+            commit,
+            records: &records,
+        };
+        partition.records(&mut lane, NodeId(1), &records, &message).expect("taken");
+        let mut delta = Vec::new();
+        partition.staging.unwrap().delta_entries(
+            &lane.memory.arena,
+            &mut Reader::default(),
+            1_000,
+            &mut delta,
+        );
+        assert_eq!(record::count(&delta), Some(2));
     }
 
     /// A replica that is recovered from this learner must get both a write and its stored reply, or neither. It gets

@@ -273,7 +273,7 @@ impl Primary {
             (attempt.rounds.unanswered, attempt.reply) = (attempt.plan.fragments.len(), out);
             return self.keep(id, attempt);
         }
-        if cx.is_sealed || !self.may_write(cx) {
+        if cx.is_sealed || !self.may_write(cx) || cx.lane.view.is_read_only {
             return hand_over(cx.lane, id, attempt);
         }
         let (op, reply_to) = (attempt.as_op(cx.id), attempt.client.reply_to);

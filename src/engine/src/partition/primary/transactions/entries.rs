@@ -6,6 +6,8 @@
 //! | `p` and the transaction's id | The locked keys, and the changes that `COMMIT` applies |
 //! | `d` and the transaction's id | The participants, each with the changes to the keys that it has lent |
 //! | `f` | The [`FlushMark`] of each recent flush |
+//! | `s`, `r`, `q` | In a standby: what the partition has applied, and the progress and the positions of the import |
+//! | `v` and four bytes | In a standby: a [value that is being copied](ringdove_core::observer::staged_key) |
 
 use super::locks::Held;
 use super::step::{TransactionId, encode};
@@ -15,12 +17,19 @@ use ringdove_commands::command::distributed::{Changes, FlushMark, LockSet};
 use ringdove_core::ids::{MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Notice;
-use ringdove_store::record::Effect;
+use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, EntryKind, EntryView, Keyspace};
 use std::collections::BTreeMap;
 
 /// The participants that have yet to commit, each with the encoded changes to the keys that it has lent.
 pub(super) type Participants = BTreeMap<PartitionId, Vec<u8>>;
+
+pub(in crate::partition::primary) const APPLIED_KEY: &[u8] = b"s";
+pub(in crate::partition::primary) const PROGRESS_KEY: &[u8] = b"r";
+pub(in crate::partition::primary) const RESUME_KEY: &[u8] = b"q";
+/// The entries that exist at most once, and lock no key.
+pub(in crate::partition::primary) const SINGLE_KEYS: [&[u8]; 4] =
+    [FlushMark::KEY, APPLIED_KEY, PROGRESS_KEY, RESUME_KEY];
 
 /// The kinds of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,11 +116,64 @@ fn decode_decided(value: &[u8]) -> Option<Participants> {
 }
 
 impl Replica {
-    /// The number of prepared transactions and of decisions that the replica stores.
+    /// The number of prepared transactions, decisions and staged values that the replica stores.
+    #[inline]
     pub fn transaction_entries(&self, arena: &Arena) -> usize {
         let count: usize = self.shard.len_of(MapId::TRANSACTIONS);
-        let marks = || self.shard.get(arena, KeyRef::new(MapId::TRANSACTIONS, FlushMark::KEY));
-        count - usize::from(count > 0 && !self.shard.is_paused() && marks().is_some())
+        let is_stored = |key: &&&[u8]| self.shard.get(arena, KeyRef::new(MapId::TRANSACTIONS, key)).is_some();
+        if count == 0 || self.shard.is_paused() {
+            count
+        } else {
+            count - SINGLE_KEYS.iter().filter(is_stored).count()
+        }
+    }
+}
+
+/// Whether a key is that of a prepared transaction or of a decision.
+pub fn is_transaction_entry(map: MapId, key: &[u8]) -> bool {
+    map == MapId::TRANSACTIONS
+        && key.first().is_some_and(|&kind| kind == Kind::Prepared as u8 || kind == Kind::Decided as u8)
+}
+
+/// An observer's copy of the prepared transactions and the decisions of one partition.
+#[derive(Debug, Default)]
+pub struct PendingTransactions(BTreeMap<Vec<u8>, (Version, Vec<u8>)>);
+
+impl PendingTransactions {
+    /// Applies a record of the partition.
+    pub fn apply(&mut self, effect: &Effect<'_>) {
+        match *effect {
+            Effect::Put { map, key, value, version, .. } if is_transaction_entry(map, key) => {
+                self.0.insert(key.to_vec(), (version, value.to_vec()));
+            }
+            Effect::Delete { map: MapId::TRANSACTIONS, key, .. } => drop(self.0.remove(key)),
+            _ => {}
+        }
+    }
+
+    /// The records that complete the decided transactions in this partition, `id`. `of` returns the transactions of any
+    /// partition at the same cut. The records have versions between the keys' present ones and those that `COMMIT` will assign.
+    pub fn decided<'a>(
+        &self,
+        id: PartitionId,
+        of: impl Fn(PartitionId) -> Option<&'a PendingTransactions>,
+    ) -> Vec<u8> {
+        let mut records: Vec<u8> = Vec::new();
+        for (key, (version, value)) in &self.0 {
+            let changes = || {
+                let (kind, transaction): (u8, TransactionId) = postcard::from_bytes(key).ok()?;
+                let (_, own) = decode_prepared(value).filter(|_| kind == Kind::Prepared as u8)?;
+                let (_, decision) = of(transaction.home)?.0.get(&key_of(Kind::Decided, transaction))?;
+                Some((own, decode_decided(decision)?.remove(&id)?))
+            };
+            let Some((own, lent)) = changes() else { continue };
+            for effect in
+                [own, &lent].into_iter().flat_map(|changes| record::effects(decode_changes(changes).1))
+            {
+                record::encode(&effect.with_version(*version), &mut records);
+            }
+        }
+        records
     }
 }
 
@@ -126,9 +188,9 @@ pub(super) fn read_all(cx: &mut Context<'_>) -> Vec<(TransactionId, Entry)> {
         })
     };
     let stored = cx.replica.shard.entries_of(&cx.lane.memory.arena, MapId::TRANSACTIONS);
-    let entries: Vec<(TransactionId, Entry)> =
-        stored.filter(|view| view.key != FlushMark::KEY).filter_map(decode).collect();
-    let invalid: usize = cx.replica.transaction_entries(&cx.lane.memory.arena) - entries.len();
+    let stored: Vec<EntryView<'_>> = stored.filter(|view| is_transaction_entry(view.map, view.key)).collect();
+    let entries: Vec<(TransactionId, Entry)> = stored.iter().copied().filter_map(decode).collect();
+    let invalid: usize = stored.len() - entries.len();
     if invalid > 0 {
         tracing::error!(partition = %cx.id, invalid, "the stored state of some transactions cannot be decoded; ignoring it");
         cx.lane.stats.invariant_alarms += 1;

@@ -38,9 +38,12 @@ mod rounds;
 mod step;
 mod trials;
 
+pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
+pub use entries::{PendingTransactions, is_transaction_entry};
 pub use locks::LockFigures;
 pub(super) use locks::Locks;
 pub use step::TransactionId;
+pub(super) use step::vote_to_start_again;
 
 use super::obstacles::read_would_write;
 use super::{Context, Executed, Primary};
@@ -105,6 +108,9 @@ impl Partition {
     /// Handles the answer to a step that this partition has sent. An earlier primary's steps are ignored.
     pub fn step_answered(&mut self, lane: &mut LaneState, call: StepId, reply: &ReplyBytes) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        if primary.cut_step_answered(&mut cx, call, reply) {
+            return;
+        }
         match primary.coordinator.as_mut().and_then(|coordinator| coordinator.calls.remove(&call)) {
             Some((id, Awaited::Vote(to, index, is_read))) => {
                 primary.count_vote(&mut cx, Sender { id, is_read, to }, index, reply)

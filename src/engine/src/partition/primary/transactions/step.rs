@@ -229,7 +229,7 @@ impl Sender {
 pub(super) enum Vote {
     /// A watched key has changed.
     Changed,
-    /// The participant's table has other maps for the databases than the coordinator's.
+    /// The participant's table has other maps for the databases than the coordinator's, or pauses writes for a switch.
     Swapped,
     /// A key has been locked by another transaction for too long to wait for it.
     Stuck,
@@ -246,6 +246,11 @@ pub(super) enum Vote {
     Facts(Facts),
     /// The locks of the earlier pass are gone.
     Lost,
+}
+
+/// The vote after which the coordinator releases all locks, and runs the client's operation anew.
+pub(in crate::partition::primary) fn vote_to_start_again() -> Vec<u8> {
+    Vote::Swapped.to_bytes()
 }
 
 impl Vote {
@@ -284,7 +289,7 @@ impl Vote {
 
 impl Context<'_> {
     /// Returns the id for the next step that this partition sends.
-    pub(super) fn new_step_id(&mut self) -> StepId {
+    pub(in crate::partition::primary) fn new_step_id(&mut self) -> StepId {
         StepId::new(self.id, self.lane.next_attempt())
     }
 }

@@ -1,0 +1,174 @@
+//! Backs up a running cluster as it was at one moment. An observer copies the cluster to a [`Spool`] up to a consistent cut,
+//! and the file is written from the spool.
+
+use super::save::{Saved, begin_file, end_file};
+use super::source::temporary_file_in;
+use super::spool::Spool;
+use crate::Failure;
+use crate::observing::{ClientLink, Terminal, utc};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::observer::{Blob, Totals};
+use ringdove_core::table::Table;
+use ringdove_core::text::visible_path;
+use ringdove_core::time::Now;
+use ringdove_engine::persistence::export::ShardWriter;
+use ringdove_observer::{Error, Host, Observer};
+use ringdove_server::config::ByteSize;
+use ringdove_store::{Arena, Shard};
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The backup gives up when it has made no progress for this long.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The memory that the backup needs besides that of a partition.
+const MEMORY_BYTES_MIN: u64 = 32 << 20;
+
+/// A cluster at one moment.
+pub struct Moment {
+    spool: Spool,
+    partitions: u16,
+    time_ms: u64,
+    schema: Table,
+    libraries: Vec<Blob>,
+}
+
+/// Where the spool is kept.
+pub struct SpoolPlace<'a> {
+    pub directory: &'a Path,
+    /// Whether the backup is written to the same directory.
+    pub is_shared: bool,
+}
+
+/// States what the backup needs, and fails if this machine lacks it.
+fn check_room(
+    Totals { bytes, largest_bytes, .. }: Totals,
+    value_bytes_max: u32,
+    place: &SpoolPlace<'_>,
+    terminal: &Terminal,
+) -> Result<(), Error> {
+    // A long string is in memory three times while it is written.
+    let strings: u64 = 2 * largest_bytes.min(value_bytes_max.into());
+    let (memory, directory) = (
+        ByteSize(largest_bytes + largest_bytes / 4 + strings + MEMORY_BYTES_MIN),
+        visible_path(place.directory),
+    );
+    terminal.say(&format!(
+        "the backup needs about {memory} of memory, and {} of temporary space in {directory}",
+        ByteSize(bytes)
+    ));
+    if let Some(available) =
+        ringdove_server::process::memory_available().filter(|&available| available < memory.0)
+    {
+        return Err(Error::Failed(format!("only {} of memory is available", ByteSize(available))));
+    }
+    check_space(place, bytes << u32::from(place.is_shared))
+}
+
+/// Fails unless the directory of the spool has room for this many further bytes.
+fn check_space(place: &SpoolPlace<'_>, bytes: u64) -> Result<(), Error> {
+    let directory = visible_path(place.directory);
+    let free: Option<u64> =
+        rustix::fs::statvfs(place.directory).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    match free.filter(|&free| free < bytes) {
+        Some(free) => Err(Error::Failed(format!(
+            "{directory} has only {} free; name another directory with --temp-dir",
+            ByteSize(free)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Repeats `attempt` while it fails with a temporary error, up to [`PATIENCE`].
+async fn with_patience<T>(
+    terminal: &Terminal,
+    mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let began: Instant = Instant::now();
+    loop {
+        match attempt().await {
+            Err(Error::Unavailable(why)) if began.elapsed() < PATIENCE => {
+                terminal
+                    .progress
+                    .borrow_mut()
+                    .state(|| format!("retrying for up to {} s: {why}", PATIENCE.as_secs()));
+                terminal.sleep(20_000 + terminal.random() % 100_000).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+impl Moment {
+    /// Copies the cluster up to a consistent cut.
+    pub async fn take(
+        link: &ClientLink,
+        place: &SpoolPlace<'_>,
+        terminal: &Terminal,
+    ) -> Result<Moment, Error> {
+        let mut observer = with_patience(terminal, async || Observer::new(link, terminal).await).await?;
+        check_room(observer.latest().0.totals, observer.value_bytes_max(), place, terminal)?;
+        let file = temporary_file_in(place.directory).map_err(|error| {
+            Error::Failed(format!(
+                "cannot create a file in {} (see --temp-dir): {error}",
+                visible_path(place.directory)
+            ))
+        })?;
+        let spool = Spool::new(file, observer.partitions());
+        let (mut parts, mut advanced): (u64, Instant) = (0, Instant::now());
+        loop {
+            if observer.is_repeating() || advanced.elapsed() > PATIENCE {
+                return Err(Error::Failed(
+                    "the backup cannot keep up with the writes; raise --observer-buffer or --observer-rate at the nodes".to_owned(),
+                ));
+            } else if observer.is_copying() {
+                let before: u64 = observer.received_bytes();
+                with_patience(terminal, async || observer.copy(&spool).await).await?;
+                if std::mem::replace(&mut parts, observer.parts()) < parts {
+                    advanced = Instant::now();
+                }
+                // The writes during the copy must not fill the disk, which a node may share.
+                let file_bytes: u64 = observer.latest().0.totals.bytes * u64::from(place.is_shared);
+                check_space(place, 2 * (observer.received_bytes() - before) + file_bytes)?;
+                let (percent, bytes) = (observer.percent(), ByteSize(observer.received_bytes()));
+                terminal.progress.borrow_mut().state(|| format!("copying: {bytes}, {percent} %"));
+            } else if with_patience(terminal, async || observer.advance().await).await? {
+                break;
+            }
+        }
+        observer.deliver(&spool).await?;
+        let (schema, libraries) = (observer.schema().to_table(), observer.definitions().libraries.clone());
+        Ok(Moment {
+            spool,
+            partitions: observer.partitions(),
+            time_ms: observer.latest().0.time_ms,
+            schema,
+            libraries,
+        })
+    }
+
+    /// Writes the backup file.
+    pub async fn write<W: Write>(self, out: W, terminal: &Terminal) -> Result<(Saved, W), Failure> {
+        let Moment { spool, partitions, time_ms, schema, libraries } = self;
+        let (mut file, mut writer) = (begin_file(out)?, ShardWriter::new(schema, time_ms));
+        libraries.iter().try_for_each(|code| file.library(code))?;
+        for partition in 0..partitions {
+            let (mut arena, mut cursor): (Arena, u64) = (Arena::new(), 0);
+            let shard: Shard = spool
+                .assemble(PartitionId(partition), &mut arena, Now { mono_us: 0, wall_ms: time_ms })
+                .await?;
+            while cursor < Shard::CURSOR_END {
+                cursor = writer.write(&shard, &arena, cursor, &mut file)?;
+                terminal.progress.borrow_mut().state(|| {
+                    let percent: u64 =
+                        (((u64::from(partition) << 32) + cursor) * 100 / u64::from(partitions)) >> 32;
+                    format!("writing: {} keys, {}, {percent} %", writer.keys(), ByteSize(file.bytes))
+                });
+                tokio::task::yield_now().await;
+            }
+        }
+        terminal.say(&format!("the backup holds the cluster as it was at {}", utc(time_ms)));
+        end_file(file, writer.keys())
+    }
+}

@@ -1,0 +1,141 @@
+//! Backs up a running cluster page by page, where no [moment](super::moment) can be taken. Each key is consistent, but different
+//! keys are from different times.
+
+use super::save::{Saved, begin_file, end_file};
+use super::{functions, with_retries};
+use crate::Failure;
+use crate::progress::Progress;
+use ringdove_client::{Caller, Client, Error};
+use ringdove_core::resp::Reply;
+use ringdove_core::text::visible;
+use ringdove_server::config::ByteSize;
+use ringdove_store::rdb::file::{LARGE, NamedMap, is_map, map_of};
+use std::collections::{BTreeSet, HashSet};
+use std::io::Write;
+
+/// Keys per page; long values make pages shorter.
+const PAGE_KEYS: &[u8] = b"1000";
+/// A scan cursor holds the partition id above this many low bits.
+const CURSOR_BITS: u32 = 32;
+
+/// Writes the backup file.
+pub async fn copy<W: Write>(client: Client, out: W) -> Result<(Saved, W), Failure> {
+    let mut writer = begin_file(out)?;
+    functions::libraries(&client).await?.iter().try_for_each(|code| writer.library(code))?;
+    let partitions = u64::from(client.view().await?.partition_count());
+    let (mut keys, mut progress, mut maps) = (0, Progress::new(), HashSet::new());
+    let mut cursor = b"0".to_vec();
+    loop {
+        let (next, mut records) = page(&client, &cursor).await?;
+        records.sort_by_key(|(database, _)| *database);
+        for (database, record) in &records {
+            match record.first() {
+                Some(&LARGE) => {
+                    if let Some(entry) = large(&client, *database, &record[1..]).await? {
+                        writer.entry(*database, &entry)?;
+                        keys += 1;
+                    }
+                }
+                // Every page repeats the definitions of the maps that it uses, so write each definition only once.
+                _ if is_map(record) => {
+                    if maps.insert(record.clone()) {
+                        writer.entry(*database, record)?;
+                    }
+                }
+                _ => {
+                    writer.entry(*database, record)?;
+                    keys += 1;
+                }
+            }
+        }
+        progress.state(|| {
+            let at: u64 = std::str::from_utf8(&next).ok().and_then(|at| at.parse().ok()).unwrap_or(0);
+            let percent = u128::from(at) * 100 / (u128::from(partitions.max(1)) << CURSOR_BITS);
+            format!("{keys} keys, {}, {percent} %", ByteSize(writer.bytes))
+        });
+        if next == b"0" {
+            break;
+        }
+        cursor = next;
+    }
+    progress.clear();
+    end_file(writer, keys)
+}
+
+/// Returns one of these named maps that has keys, if there is any. Asking for a map by its name would create the map, so
+/// this function scans the cluster instead.
+pub async fn find_map_with_keys(client: &Client, names: &BTreeSet<&str>) -> Result<Option<String>, Failure> {
+    let mut cursor = b"0".to_vec();
+    loop {
+        let (next, records) = page(client, &cursor).await?;
+        let mut maps =
+            records.iter().filter_map(|(_, record)| Some(NamedMap::of_record(record)?.definition.name));
+        let found = maps.find(|name| names.contains(name.as_str()));
+        if found.is_some() || next == b"0" {
+            return Ok(found);
+        }
+        cursor = next;
+    }
+}
+
+/// One page of a scan: the cursor of the next page, and the records, each with its database number.
+type Page = (Vec<u8>, Vec<(u16, Vec<u8>)>);
+
+async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {
+    let command: [&[u8]; 4] = [b"RD.BACKUP", cursor, b"COUNT", PAGE_KEYS];
+    let reply = with_retries(async || client.command(&command).await).await.map_err(|error| match error {
+        Error::Command(text) if text.contains("unknown command") => {
+            Failure("a node runs a version without backups: upgrade all nodes first".to_owned())
+        }
+        other => other.into(),
+    })?;
+    let unexpected = || Failure("unexpected reply to RD.BACKUP: expected a page of keys".to_owned());
+    let Reply::Array(page) = reply else { return Err(unexpected()) };
+    let Ok([Reply::Bulk(next), Reply::Array(records)]) = <[Reply; 2]>::try_from(page) else {
+        return Err(unexpected());
+    };
+    let records = records.into_iter().map(|record| match record {
+        Reply::Bulk(mut record) if record.len() > 2 => {
+            let rest = record.split_off(2);
+            Ok((u16::from_le_bytes([record[0], record[1]]), rest))
+        }
+        _ => Err(unexpected()),
+    });
+    Ok((next, records.collect::<Result<_, _>>()?))
+}
+
+/// Reads a large collection in chunks, so that other requests can run in between. Starts over if the collection
+/// changes, and reads it in a single request after `TRIES` attempts. Returns `None` if the key no longer exists.
+async fn large(client: &Client, database: u16, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+    const CHUNK_BYTES: &str = "262144";
+    const ALL_BYTES: &str = "9223372036854775807";
+    const TRIES: u32 = 20;
+    let failed = |why: String| Failure(format!("key {}: {why}", visible(&String::from_utf8_lossy(key))));
+    for tried in 0..=TRIES {
+        let bytes = if tried < TRIES { CHUNK_BYTES } else { ALL_BYTES }.to_owned();
+        let (mut entry, mut position) = (Vec::new(), vec!["0".to_owned(), bytes.clone()]);
+        loop {
+            let mut command: Vec<&[u8]> = vec![b"RD.PIECE", key];
+            command.extend(position.iter().map(String::as_bytes));
+            let reply = with_retries(async || client.call(map_of(database), &command).await).await;
+            let reply = match reply.map_err(|error| failed(error.to_string()))? {
+                Reply::Null if entry.is_empty() => return Ok(None),
+                // The collection has changed, so start over.
+                Reply::Null => break,
+                reply => reply,
+            };
+            let Reply::Array(reply) = &reply else { return Err(failed("an unexpected reply".to_owned())) };
+            let [Reply::Integer(next), Reply::Integer(version), Reply::Integer(now_ms), Reply::Bulk(chunk)] =
+                reply.as_slice()
+            else {
+                return Err(failed("an unexpected reply".to_owned()));
+            };
+            entry.extend_from_slice(chunk);
+            if *next == 0 {
+                return Ok(Some(entry));
+            }
+            position = vec![next.to_string(), bytes.clone(), version.to_string(), now_ms.to_string()];
+        }
+    }
+    Err(failed("the collection keeps changing, and is too large to read in one request".to_owned()))
+}

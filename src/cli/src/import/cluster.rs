@@ -1,0 +1,110 @@
+//! `ringdove import ringdove://…`: copies another ringdove cluster, or makes this cluster its standby.
+
+use super::ImportArgs;
+use crate::client::Connection;
+use crate::observing::{ClientLink, Terminal};
+use crate::signals::Signals;
+use crate::{Failure, Outcome, block_on};
+use ringdove_client::Client;
+use ringdove_observer::{Ending, Error, Follower, Options};
+use ringdove_server::config::HostPort;
+use std::process::ExitCode;
+
+const SCHEME: &str = "ringdove://";
+const DEFAULT_PORT: u16 = 7379;
+
+/// The part of a URL that follows `ringdove://`; `None` for another scheme.
+pub fn seeds_of(url: &str) -> Option<&str> {
+    url.split_at_checked(SCHEME.len())
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case(SCHEME))
+        .map(|(_, seeds)| seeds)
+}
+
+fn parse(seeds: &str) -> Result<Vec<HostPort>, Failure> {
+    let seed = |seed: &str| seed.parse().or_else(|_| format!("{seed}:{DEFAULT_PORT}").parse()).ok();
+    let seeds: Option<Vec<HostPort>> = seeds
+        .trim_end_matches('/')
+        .split(',')
+        .map(|text| seed(text).filter(|_| !text.contains('@')))
+        .collect();
+    // The URL is not quoted, because it may contain a password.
+    seeds.ok_or_else(|| {
+        Failure("the source must be a URL such as ringdove://host:7379,other:7379. Name its secret with --source-secret-file".to_owned())
+    })
+}
+
+pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcome {
+    if args.shard
+        || args.skip_unsupported
+        || args.user.is_some()
+        || args.password_file.is_some()
+        || args.cacert.is_some()
+        || args.cert.is_some()
+    {
+        return Err(Failure(
+            "--shard, --skip-unsupported, --user, --password-file, --cacert and --cert are for Redis. For a ringdove cluster, use \
+             --source-secret-file or --source-certs"
+                .to_owned(),
+        ));
+    }
+    let source: Connection =
+        connection.to_cluster(parse(seeds)?, (args.source_secret_file.clone(), args.source_certs.clone()));
+    let options = Options {
+        source: source.seeds(),
+        follows: args.follow,
+        replaces: args.over,
+        copies_users: args.users,
+    };
+    block_on(async {
+        let target = ClientLink(Client::connect(connection.config()?).await?);
+        let failed = |error: &dyn std::error::Error| {
+            Failure(format!("cannot import from {}: {error}", source.seeds()))
+        };
+        let config = source.config()?.deadline(args.source_timeout.into());
+        let link = ClientLink(Client::connect(config).await.map_err(|error| failed(&error))?);
+        let (terminal, mut signals) = (Terminal::new(), Signals::catch()?);
+        let work = async {
+            let mut follower = Follower::start(&link, &target, &terminal, options).await?;
+            terminal
+                .say(&format!("the cluster is a standby of {}, and refuses other writes", source.seeds()));
+            follower.run().await
+        };
+        let ending: Result<Ending, Error> = tokio::select! {
+            ending = work => ending,
+            () = signals.next() => {
+                terminal.say("interrupted. Start the import again to continue, or open a standby with `ringdove promote --force`");
+                return Ok(if args.follow { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            }
+        };
+        terminal.say(&match ending {
+            Ok(Ending::Copied(keys)) => format!("imported {keys} keys from {}. The cluster is ready for clients", source.seeds()),
+            Ok(Ending::Switched { keys, paused_us }) => format!(
+                "switched: both clusters have the same {keys} keys, and writes were paused for {} ms. The cluster is ready for clients",
+                paused_us / 1_000
+            ),
+            Ok(Ending::Completed) => "completed the switch or promotion that had been interrupted. The cluster is ready for clients".to_owned(),
+Err(error @ Error::Lost) => {
+                return Err(Failure(format!(
+                    "{}. The standby keeps what it has: open it with `ringdove promote --force`. To replace its contents by the \
+                     source's, then import again with --over",
+                    failed(&error)
+                )));
+            }
+            Err(error) => return Err(failed(&error)),
+        });
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_lists_seeds() {
+        let seeds = parse(seeds_of("Ringdove://a,[::1]:7,b:8/").unwrap()).unwrap();
+        assert_eq!(seeds.iter().map(HostPort::to_string).collect::<Vec<_>>(), ["a:7379", "[::1]:7", "b:8"]);
+        assert!(["", "a,", "a:x", "secret@a"].iter().all(|seeds| parse(seeds).is_err()));
+        assert_eq!(seeds_of("redis://é"), None);
+    }
+}

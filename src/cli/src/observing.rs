@@ -1,0 +1,131 @@
+//! Connects the observer of a backup or an import to the QUIC client, the clock and the terminal.
+
+use crate::progress::Progress;
+use ringdove_client::{Client, Error as ClientError};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::observer::Request;
+use ringdove_core::resp::Reply;
+use ringdove_core::text::visible;
+use ringdove_observer::{Error, Event, Host, Link};
+use ringdove_server::config::ByteSize;
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+/// A cluster that is reached through the Rust client.
+pub struct ClientLink(pub Client);
+
+impl Link for ClientLink {
+    async fn call(&self, partition: PartitionId, request: &Request) -> Result<Vec<u8>, Error> {
+        let [name, number, payload] = &request.to_args(partition);
+        match self.0.call_partition(partition, &[name, number, payload]).await {
+            Ok(Reply::Bulk(payload)) => Ok(payload),
+            Ok(_) => Ok(Vec::new()),
+            Err(error) if crate::backup::needs_upgrade(&error) => Err(Error::Failed(
+                "the cluster has not reached level 5, which needs ringdove 0.3.0 or later on all nodes"
+                    .to_owned(),
+            )),
+            Err(ClientError::Command(text)) => Err(Error::of_reply(&visible(&text))),
+            Err(error @ (ClientError::TooLarge(_) | ClientError::NotAuthorised(_))) => {
+                Err(Error::Failed(error.to_string()))
+            }
+            Err(error) => Err(Error::Unavailable(visible(&error.to_string()))),
+        }
+    }
+}
+
+/// This process as the host of an observer. It reports on standard error.
+pub struct Terminal {
+    start: Instant,
+    pub progress: RefCell<Progress>,
+    /// Whether the last report was that the standby has caught up.
+    is_current: Cell<bool>,
+}
+
+impl Terminal {
+    pub fn new() -> Terminal {
+        Terminal {
+            start: Instant::now(),
+            progress: RefCell::new(Progress::new()),
+            is_current: Cell::new(false),
+        }
+    }
+
+    /// Prints a line that stays.
+    pub fn say(&self, line: &str) {
+        self.progress.borrow().clear();
+        eprintln!("ringdove: {line}");
+    }
+}
+
+impl Host for Terminal {
+    fn now_us(&self) -> u64 {
+        self.start.elapsed().as_micros() as u64
+    }
+
+    async fn sleep(&self, us: u64) {
+        tokio::time::sleep(Duration::from_micros(us)).await;
+    }
+
+    fn random(&self) -> u64 {
+        rand::random()
+    }
+
+    fn report(&self, event: Event<'_>) {
+        let was_current: bool = self.is_current.replace(matches!(event, Event::AtCut(_)));
+        match event {
+            Event::AtCut(_) if was_current => {}
+            Event::AtCut(cut) => {
+                self.say(&format!(
+                    "the cluster has caught up with the source, which has {} keys",
+                    cut.totals.keys
+                ));
+            }
+            Event::Copying { .. } if was_current => {
+                self.say("the import has fallen behind; comparing keys with the source")
+            }
+            Event::Copying { percent, bytes } => {
+                self.progress
+                    .borrow_mut()
+                    .state(|| format!("copying: {percent} %, {} received", ByteSize(bytes)));
+            }
+            Event::Waiting(why) if was_current => self.say(&format!("waiting for {}", visible(why))),
+            Event::Waiting(why) => {
+                self.progress.borrow_mut().state(|| format!("waiting for {}", visible(why)))
+            }
+            Event::SwitchFailed(why) => self.say(&format!("the switch has failed: {why}")),
+        }
+    }
+}
+
+/// A time in milliseconds since 1970, as in `2026-12-31 08:15:00.250 UTC`.
+pub fn utc(ms: u64) -> String {
+    let is_leap =
+        |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
+    let (mut days, seconds, mut year, mut month): (u64, u64, u64, u64) =
+        (ms / 86_400_000 % 3_000_000, ms / 1_000 % 86_400, 1970, 1);
+    loop {
+        let length: u64 = match month {
+            2 => 28 + u64::from(is_leap(year)),
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        };
+        let Some(rest) = days.checked_sub(length) else { break };
+        (days, year, month) = (rest, year + month / 12, month % 12 + 1);
+    }
+    let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+    format!(
+        "{year}-{month:02}-{:02} {hours:02}:{minutes:02}:{:02}.{:03} UTC",
+        days + 1,
+        seconds % 60,
+        ms % 1_000
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn times_are_shown_in_utc() {
+        assert_eq!(super::utc(0), "1970-01-01 00:00:00.000 UTC");
+        assert_eq!(super::utc(1_709_251_199_999), "2024-02-29 23:59:59.999 UTC");
+    }
+}

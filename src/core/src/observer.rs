@@ -1,0 +1,194 @@
+//! The requests with which an observer reads a cluster and writes to a standby, and their replies.
+//!
+//! A request is the command `NAME partition payload`, where [`Request::command`] gives the name. The payload and the reply, a
+//! bulk string, are encoded with postcard. Every request may be repeated.
+//!
+//! - `source.rs`: the log, the copy and the cut.
+//! - `standby.rs`: writing to a standby, and its progress.
+
+mod source;
+mod standby;
+
+pub use source::{
+    Cut, CutMode, CutRequest, Definitions, Freeze, KeyRange, KeysPart, LargeValue, Mark, Part, Position,
+    Pull, Pulled, RangeDigest, Totals, ValuePart, ValueRange, Wanted,
+};
+pub use standby::{
+    Applied, Apply, Elements, Held, Listing, Moment, Phase, Progress, Record, Status, Wish, staged_key,
+    staged_slot,
+};
+
+use crate::acl::User;
+use crate::ids::{MapId, PartitionId, Sequence, Slot, Version};
+use crate::role::{ImportId, RoleChange};
+use crate::table::Schema;
+use serde::de::{DeserializeOwned, Error, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+use std::sync::Arc;
+
+/// The partition that coordinates cuts, and stores the progress of a standby.
+pub const HOME: PartitionId = PartitionId(0);
+/// The error reply to an import that may no longer write.
+pub const FENCED: &str = "FENCED The cluster has been opened, or another import has taken over";
+
+/// A request to the primary of a partition. The description of each variant names the type of the reply.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Collects a position from every partition: an `Option<`[`Cut`]`>`, which is `None` if the attempt has failed.
+    Cut(CutRequest),
+    /// A step of a cut: an `Option<`[`Mark`]`>`, which is `None` if the partition cannot take part now.
+    Mark {
+        /// Whether the partition keeps its recent records from now on.
+        keeps_log: bool,
+        /// Set if the partition must commit no later record.
+        freeze: Option<Freeze>,
+    },
+    /// The last step of a cut, which ends a freeze: a `bool` that says whether the freeze has lasted until now.
+    Thaw {
+        /// See [`Freeze::id`].
+        id: u64,
+        /// The position at which the partition was frozen.
+        at: Sequence,
+    },
+    /// Reads records, and a part of the copy: [`Pulled`].
+    Pull(Pull),
+    /// Reads the role of the cluster and the progress of its import: [`Status`].
+    Status {
+        /// Whether to read [`Status::resume`].
+        with_resume: bool,
+    },
+    /// Lists the keys of some slots from a scan cursor on: [`Listing`].
+    List {
+        /// The first and the last slot.
+        slots: (Slot, Slot),
+        /// The scan cursor.
+        from: u64,
+        /// The number of entries to visit.
+        count: u32,
+    },
+    /// Reads a part of a value: [`Elements`].
+    Read {
+        /// The map of the key.
+        map: MapId,
+        /// The key.
+        key: Blob,
+        /// The sort key of the first element.
+        from: Blob,
+    },
+    /// Applies records to a standby: the [`Applied`] of each partition of the source that has written here.
+    Apply(Apply),
+    /// Stores the progress of an import: [`Status`].
+    Record(Record),
+    /// Changes a part of the progress: [`Status`].
+    Wish(Wish),
+    /// Prepares a partition of a standby for the writes of clients, by raising its clock: `()`.
+    Finish(Version),
+    /// Changes the catalog. The reply is `OK`.
+    Change(Change),
+}
+
+/// A change of the catalog by an import or an operator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Change {
+    /// Changes the role.
+    Role(RoleChange),
+    /// Replaces the named maps and the mapping of the databases in a standby.
+    Schema(ImportId, Schema),
+    /// Replaces the function libraries of a standby by those with this source code.
+    Libraries(ImportId, Vec<Blob>),
+    /// Replaces the users of a standby.
+    Users(ImportId, Vec<Arc<User>>),
+}
+
+impl Request {
+    /// Whether the request logs records.
+    pub fn is_write(&self) -> bool {
+        matches!(self, Request::Apply(_) | Request::Record(_) | Request::Wish(_) | Request::Finish(_))
+    }
+
+    /// The name of the command that carries the request.
+    pub fn command(&self) -> &'static str {
+        match self {
+            Request::Change(_) => "RD.ROLE",
+            _ if self.is_write() => "RD.FOLLOW",
+            _ => "RD.OBSERVE",
+        }
+    }
+
+    /// The command that carries the request to a partition.
+    pub fn to_args(&self, partition: PartitionId) -> [Vec<u8>; 3] {
+        [self.command().into(), partition.0.to_string().into(), encode(self)]
+    }
+}
+
+/// Encodes a request or a reply.
+pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    // Writing plain data to memory has no way to fail.
+    postcard::to_stdvec(value).unwrap_or_default()
+}
+
+/// Decodes a request or a reply; `None` if the bytes are malformed.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    postcard::from_bytes(bytes).ok()
+}
+
+/// The payload of a reply in RESP; `None` for an error.
+pub fn payload(reply: &[u8]) -> Option<&[u8]> {
+    let rest: &[u8] = reply.strip_suffix(b"\r\n")?;
+    match rest.first()? {
+        b'+' => Some(&[]),
+        b'$' => rest.get(rest.iter().position(|&byte| byte == b'\n')? + 1..),
+        _ => None,
+    }
+}
+
+/// Bytes that serde copies at once.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Blob(pub Vec<u8>);
+
+impl fmt::Debug for Blob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+impl From<&[u8]> for Blob {
+    fn from(bytes: &[u8]) -> Blob {
+        Blob(bytes.to_vec())
+    }
+}
+
+impl std::ops::Deref for Blob {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Blob, D::Error> {
+        deserializer.deserialize_bytes(BlobVisitor)
+    }
+}
+
+struct BlobVisitor;
+
+impl Visitor<'_> for BlobVisitor {
+    type Value = Blob;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("bytes")
+    }
+
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Blob, E> {
+        Ok(bytes.into())
+    }
+}

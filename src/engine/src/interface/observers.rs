@@ -1,0 +1,91 @@
+//! Keeps the memory and the bandwidth that observers use within the limits of the node.
+
+use super::{Engine, EngineView};
+use crate::lane::LaneId;
+use std::collections::BTreeMap;
+
+/// How often the backlogs are measured while few records are added.
+const TRIM_US: u64 = 500_000;
+
+/// What observers have used.
+#[derive(Debug, Default)]
+pub(super) struct ObserverLimits {
+    /// The size of each lane's backlogs when they were last trimmed. A busy lane keeps its share.
+    backlog_bytes: BTreeMap<LaneId, usize>,
+    /// The bytes that this node has sent to observers.
+    sent_bytes: u64,
+    /// When the rate limit will have allowed those bytes.
+    paid_until_us: u64,
+    ticked_us: u64,
+}
+
+impl ObserverLimits {
+    fn bytes(&self) -> usize {
+        self.backlog_bytes.values().sum()
+    }
+}
+
+impl Engine {
+    /// Applies the rate limit to what the lanes have sent, and trims the backlogs. A lane may be busy in every tick, so this is
+    /// also called when a lane returns from a job.
+    pub(super) fn tick_observers(&mut self) {
+        let (mut sent, mut appended, mut is_due): (u64, usize, bool) = (0, 0, false);
+        let (now_us, config) = (self.node.view.now.mono_us, &self.node.view.config);
+        for lane in self.lanes.lanes_mut() {
+            sent += std::mem::take(&mut lane.state.observed.sent_bytes);
+            appended += lane.state.observed.appended_bytes;
+            is_due |= lane.state.observed.has_backlogs && now_us >= lane.state.observed.trimmed_us + TRIM_US;
+        }
+        let (bytes_max, rate, limits) =
+            (config.backlog_bytes_max, config.observer_bytes_per_s, &mut self.observers);
+        let since_us: u64 = std::mem::replace(&mut limits.ticked_us, now_us);
+        limits.sent_bytes += sent;
+        if sent > 0 && rate > 0 {
+            limits.paid_until_us = limits.paid_until_us.max(since_us) + sent * 1_000_000 / rate;
+            self.node.view.edit().observers_wait_until_us = limits.paid_until_us;
+        }
+        if is_due || (appended > 0 && limits.bytes() + appended > bytes_max) {
+            self.trim_backlogs(bytes_max);
+        }
+    }
+
+    /// Drops the backlogs that no observer uses. If the others are too large, drops their oldest records.
+    fn trim_backlogs(&mut self, bytes_max: usize) {
+        self.lanes.lanes_mut().for_each(|lane| lane.drop_unused_backlogs());
+        self.measure_backlogs();
+        let mut bytes: usize = self.observers.bytes();
+        if bytes <= bytes_max {
+            return;
+        }
+        let backlogs = self.lanes.lanes_mut().flat_map(|lane| lane.backlogs());
+        let (mut segments, mut until_us): (Vec<(u64, usize)>, u64) =
+            (backlogs.flat_map(|backlog| backlog.segments()).collect(), 0);
+        segments.sort_unstable();
+        for (written_us, dropped) in segments {
+            if bytes <= bytes_max / 8 * 7 {
+                break;
+            }
+            (until_us, bytes) = (written_us, bytes - dropped);
+        }
+        self.lanes
+            .lanes_mut()
+            .flat_map(|lane| lane.backlogs())
+            .for_each(|backlog| backlog.drop_until(until_us));
+        self.measure_backlogs();
+    }
+
+    fn measure_backlogs(&mut self) {
+        for id in self.lanes.available() {
+            let backlogs = self.lanes.lane_mut(id).into_iter().flat_map(|lane| lane.backlogs());
+            let bytes: usize = backlogs.flat_map(|backlog| backlog.segments()).map(|(_, bytes)| bytes).sum();
+            self.observers.backlog_bytes.insert(id, bytes);
+        }
+    }
+}
+
+impl EngineView<'_> {
+    /// The memory that this node uses for the records of observers, and the bytes that it has sent to observers.
+    pub fn observer_bytes(&self) -> (u64, u64) {
+        (self.observers.bytes() as u64, self.observers.sent_bytes)
+    }
+}

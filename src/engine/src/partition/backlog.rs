@@ -1,0 +1,176 @@
+//! The *backlog* of a replica: its recent records, which observers read.
+//!
+//! **Invariant:** a backlog is a suffix of its replica's log. Nothing waits for an observer, and the engine drops the oldest
+//! records of a node when its backlogs are too large (`interface/observers.rs`).
+//!
+//! The followers of an observed partition keep backlogs too, so that an observer continues at the next primary.
+
+use super::{Partition, Replica};
+use crate::context::{LaneState, NodeView};
+use ringdove_core::ids::{NodeId, Sequence};
+use ringdove_core::observer::Blob;
+use ringdove_store::record;
+use std::collections::VecDeque;
+
+/// A backlog is dropped when no observer has used it for this long.
+const KEPT_US: u64 = 60_000_000;
+/// Operations share a segment up to this size.
+const SEGMENT_BYTES: usize = 64 << 10;
+/// A larger operation is divided among several segments.
+const SEGMENT_BYTES_MAX: usize = 32 << 20;
+
+/// The recent records of a replica.
+#[derive(Debug)]
+pub struct Backlog {
+    segments: VecDeque<Segment>,
+    /// The last record.
+    last: Sequence,
+    used_us: u64,
+}
+
+/// Consecutive records.
+#[derive(Debug)]
+struct Segment {
+    /// The record before the first.
+    after: Sequence,
+    records: Vec<u8>,
+    written_us: u64,
+}
+
+/// The size of the first `count` records.
+fn prefix_len(records: &[u8], count: u64) -> usize {
+    let mut rest: &[u8] = records;
+    let _all_are_valid: bool = (0..count).all(|_| record::decode(&mut rest).is_ok());
+    records.len() - rest.len()
+}
+
+impl Backlog {
+    /// Whether no observer has used the backlog for some time.
+    pub(crate) fn is_unused(&self, now_us: u64) -> bool {
+        now_us >= self.used_us + KEPT_US
+    }
+
+    /// When each segment was last written, and its memory.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = (u64, usize)> {
+        self.segments
+            .iter()
+            .map(|segment| (segment.written_us, segment.records.capacity() + size_of::<Segment>()))
+    }
+
+    /// Drops the segments that were not written after this time.
+    pub(crate) fn drop_until(&mut self, until_us: u64) {
+        while self.segments.pop_front_if(|segment| segment.written_us <= until_us).is_some() {}
+    }
+
+    /// Appends the `count` records of whole operations that end at `last`. `records` is empty if they were only counted. Returns the size of the kept records.
+    #[inline(never)]
+    pub(super) fn append(
+        &mut self,
+        view: &NodeView,
+        (last, count): (Sequence, u64),
+        records: &[u8],
+    ) -> usize {
+        let after = Sequence(last.0 - count);
+        let is_kept: bool = (1..=view.config.backlog_bytes_max).contains(&records.len());
+        if std::mem::replace(&mut self.last, last) != after || !is_kept {
+            self.segments.clear();
+        }
+        if is_kept {
+            self.push(after, records, view.now.mono_us);
+        }
+        if is_kept { records.len() } else { 0 }
+    }
+
+    fn push(&mut self, mut after: Sequence, mut records: &[u8], written_us: u64) {
+        if let Some(open) =
+            self.segments.back_mut().filter(|it| it.records.len() + records.len() <= SEGMENT_BYTES)
+        {
+            open.records.extend_from_slice(records);
+            open.written_us = written_us;
+            return;
+        }
+        self.segments.back_mut().into_iter().for_each(|full| full.records.shrink_to_fit());
+        while records.len() > SEGMENT_BYTES_MAX {
+            let (mut rest, first): (&[u8], Sequence) = (records, after);
+            while records.len() - rest.len() < SEGMENT_BYTES_MAX / 2 && record::decode(&mut rest).is_ok() {
+                after = after.next();
+            }
+            if after == first {
+                return self.segments.clear();
+            }
+            let part: Vec<u8> = records[..records.len() - rest.len()].to_vec();
+            self.segments.push_back(Segment { after: first, records: part, written_us });
+            records = rest;
+        }
+        self.segments.extend((!records.is_empty()).then(|| Segment {
+            after,
+            records: records.to_vec(),
+            written_us,
+        }));
+    }
+
+    /// Reads about `bytes_max` bytes of the records in `(after, until]`. Returns them with the sequence of the last one, or
+    /// `None` if the first is no longer kept.
+    pub(super) fn read(
+        &self,
+        after: Sequence,
+        until: Sequence,
+        bytes_max: usize,
+    ) -> Option<(Vec<Blob>, Sequence)> {
+        let (mut groups, mut reached, mut bytes): (Vec<Blob>, Sequence, usize) = (Vec::new(), after, 0);
+        if after >= until {
+            return Some((groups, reached));
+        }
+        let first: usize = self.segments.partition_point(|segment| segment.after <= after).checked_sub(1)?;
+        for (index, segment) in self.segments.iter().enumerate().skip(first) {
+            if reached >= until || bytes >= bytes_max {
+                break;
+            }
+            let end: Sequence = self.segments.get(index + 1).map_or(self.last, |next| next.after);
+            let rest: &[u8] = &segment.records[prefix_len(&segment.records, reached.0 - segment.after.0)..];
+            let taken: &[u8] =
+                if end <= until { rest } else { &rest[..prefix_len(rest, until.0 - reached.0)] };
+            (reached, bytes) = (end.min(until), bytes + taken.len());
+            groups.push(taken.into());
+        }
+        Some((groups, reached))
+    }
+}
+
+impl Replica {
+    /// Begins to keep the replica's records, or keeps them for longer.
+    pub(super) fn keep_backlog(&mut self, lane: &mut LaneState) -> &Backlog {
+        let (last, used_us) = (self.last, lane.view.now.mono_us);
+        lane.set_has_backlogs(true);
+        self.backlog.take_if(|backlog| backlog.last != last);
+        let backlog = self
+            .backlog
+            .get_or_insert_with(|| Box::new(Backlog { segments: VecDeque::new(), last, used_us }));
+        backlog.used_us = used_us;
+        backlog
+    }
+
+    /// Adds the `count` records that the replica has just applied to its backlog, if it has one.
+    #[inline(always)]
+    pub(super) fn extend_backlog(&mut self, lane: &mut LaneState, count: u32, records: &[u8]) {
+        if let Some(backlog) = &mut self.backlog {
+            lane.observed.appended_bytes += backlog.append(&lane.view, (self.last, count.into()), records);
+        }
+    }
+}
+
+impl Partition {
+    /// The places of the backlogs of the complete replica and of the staging replica.
+    pub(crate) fn backlogs(&mut self) -> impl Iterator<Item = &mut Option<Box<Backlog>>> {
+        let staged = self.staging.iter_mut().map(|staging| &mut staging.replica);
+        self.replica.iter_mut().chain(staged).map(|replica| &mut replica.backlog)
+    }
+
+    /// Handles the primary's message that the partition has an observer.
+    pub(super) fn note_observed(&mut self, lane: &mut LaneState, from: NodeId) {
+        if self.follows(from) {
+            let staged: Option<&mut Replica> = self.staging.as_mut().map(|staging| &mut staging.replica);
+            staged.or(self.replica.as_mut()).into_iter().for_each(|replica| _ = replica.keep_backlog(lane));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Answers the [requests of observers](ringdove_core::observer).
+//!
+//! **Invariant:** no write waits for an observer, except during the freeze of a cut, which a node coordinates and which ends by
+//! itself. A primary stores nothing about an observer, so any primary can answer its next request.
+//!
+//! **Invariant:** an observer only receives committed data. Each reply waits, like that to a read, until the records that it
+//! reflects are committed and the primary's leases are valid.
+//!
+//! - `pull.rs`: the records and the parts of the copy.
+//! - `cut.rs`: the coordinator of a cut, and the freeze of a partition.
+//! - `standby.rs`: the writes of an import, and the refusal of all other writes.
+
+mod cut;
+mod pull;
+mod standby;
+
+pub(super) use cut::Frozen;
+
+use super::{Context, Executed, Primary};
+use crate::context::{Release, ReleaseCondition};
+use crate::message::Message;
+use crate::waiting::{ReplyTo, WaitReason};
+use ringdove_commands::op::{Op, append_error};
+use ringdove_core::ids::{Level, Sequence};
+use ringdove_core::key::KeyRef;
+use ringdove_core::observer::{self, Position, Request};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use serde::Serialize;
+
+/// How often the in-sync followers are told that the partition has an observer.
+const TELL_US: u64 = 2_000_000;
+
+/// What a primary keeps for observers.
+#[derive(Default)]
+pub(super) struct Observers {
+    /// The cuts that this primary coordinates.
+    cuts: Vec<cut::Attempt>,
+    /// How long a round of a cut usually takes.
+    round_us: u64,
+    /// When the in-sync followers are told again.
+    tell_at_us: u64,
+    /// Whether the cluster was read-only at the last tick of the blocked commands.
+    was_read_only: bool,
+}
+
+/// An observer's operation, and where its reply goes.
+struct Asked<'a, 'o> {
+    op: &'a Op<'o>,
+    reply_to: ReplyTo,
+    out: &'a mut Vec<u8>,
+}
+
+fn write_reply<T: Serialize>(reply: &T, out: &mut Vec<u8>) {
+    ReplyWriter::new(out, Proto::Resp3).bulk(&observer::encode(reply));
+}
+
+impl Context<'_> {
+    /// The position of the record `sequence` in this partition's history.
+    fn position(&self, sequence: Sequence) -> Position {
+        let table = &self.lane.view.table;
+        let lossless_since = table.assignment(self.id).map(|it| it.lossless_since()).unwrap_or_default();
+        Position { incarnation: table.incarnation, lossless_since, sequence }
+    }
+}
+
+impl Primary {
+    /// Executes the request of an observer.
+    #[inline(never)]
+    pub(super) fn execute_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        (reply_to, deadline_us): (ReplyTo, u64),
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let request: Option<Request> = op.args.get(2).and_then(|payload| observer::decode(payload));
+        let Some(request) = request.filter(|request| op.spec.is_named(request.command().as_bytes())) else {
+            append_error(
+                out,
+                "ERR malformed request of an observer; use the same version of ringdove as the nodes",
+            );
+            return Executed::Done;
+        };
+        let needs_entries: bool =
+            !matches!(request, Request::Cut(_) | Request::Mark { .. } | Request::Thaw { .. });
+        let obstacle: Option<WaitReason> = match () {
+            () if cx.is_sealed => Some(WaitReason::Failover),
+            () if cx.lane.view.table.level < Level::OBSERVERS => Some(WaitReason::Level),
+            () if needs_entries && self.has_paused_script() => Some(WaitReason::Script),
+            () => self.obstacle_to(cx, op),
+        };
+        if let Some(reason) = obstacle {
+            return Executed::NotNow(reason);
+        }
+        let (asked, last) = (Asked { op, reply_to, out }, cx.replica.last);
+        match request {
+            Request::Cut(request) => self.begin_cut(cx, asked, request, deadline_us),
+            Request::Mark { keeps_log, freeze } => self.mark(cx, asked, keeps_log, freeze),
+            Request::Thaw { id, at } => self.thaw(cx, asked, id, at),
+            Request::Pull(pull) => self.pull(cx, asked, &pull),
+            Request::Status { with_resume } => {
+                let status = standby::status(cx, with_resume);
+                // Only a standby's status depends on its entries.
+                let last: Sequence = if status.progress.is_some() { last } else { Sequence(0) };
+                self.reply(cx, asked, last, &status)
+            }
+            // A transaction that began before the cluster became a standby may still change its keys.
+            Request::List { .. } if self.locks.is_some() => Executed::NotNow(WaitReason::Lock),
+            Request::List { slots, from, count } => {
+                let listing = cx.replica.shard.list_slots(&cx.lane.memory.arena, slots, from, count as usize);
+                self.reply(cx, asked, last, &listing)
+            }
+            Request::Read { map, key, from } => {
+                let elements =
+                    cx.replica.shard.elements_from(&cx.lane.memory.arena, KeyRef::new(map, &key), &from);
+                self.reply(cx, asked, last, &elements)
+            }
+            Request::Apply(apply) => self.apply(cx, asked, &apply),
+            Request::Record(record) => self.record_progress(cx, asked, record),
+            Request::Wish(wish) => self.note_wish(cx, asked, wish),
+            Request::Finish(clock) => self.finish_standby(cx, asked, clock),
+            Request::Change(_) => {
+                append_error(asked.out, "ERR this request is not for a partition");
+                Executed::Done
+            }
+        }
+    }
+
+    /// Sends a reply that reflects the records up to `sequence`.
+    fn reply<T: Serialize>(
+        &mut self,
+        cx: &mut Context<'_>,
+        asked: Asked<'_, '_>,
+        sequence: Sequence,
+        reply: &T,
+    ) -> Executed {
+        let Asked { op, reply_to, out } = asked;
+        let start: usize = out.len();
+        write_reply(reply, out);
+        self.answer(
+            cx,
+            reply_to,
+            Release { sequence, condition: ReleaseCondition::Leases },
+            Some(op),
+            out,
+            start,
+        )
+    }
+
+    /// Makes all replicas keep their recent records. A paused script may have counted its records without encoding them, so
+    /// the primary's backlog begins only after the script.
+    fn keep_log(&mut self, cx: &mut Context<'_>) {
+        if cx.replica.backlog.is_some() || !self.has_paused_script() {
+            cx.replica.keep_backlog(cx.lane);
+        }
+        let now_us: u64 = cx.lane.view.now.mono_us;
+        let is_due: bool = now_us >= self.observers.tell_at_us;
+        if is_due {
+            self.observers.tell_at_us = now_us + TELL_US;
+        }
+        for follower in self.followers.iter().filter(|follower| is_due || !follower.is_in_sync()) {
+            cx.lane.outbox.send(follower.node, &Message::Observed { partition: cx.id });
+        }
+    }
+}

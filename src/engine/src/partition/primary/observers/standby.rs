@@ -1,0 +1,350 @@
+//! The primary of a cluster that is not open: applies the records of an import, stores its progress, and refuses other writes.
+//!
+//! **Invariant:** a partition applies each record of the source at most once. It stores how far it has come in the same
+//! operation as the records.
+
+use super::super::transactions::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, vote_to_start_again};
+use super::super::{Context, Executed, Primary};
+use super::{Asked, write_reply};
+use crate::context::{LaneState, Release, ReleaseCondition};
+use crate::partition::RecordWork;
+use crate::waiting::{ReplyTo, WaitReason};
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::{Op, append_error};
+use ringdove_core::ids::{MapId, Sequence, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::observer::{
+    self, Applied, Apply, Blob, FENCED, HOME, Moment, Phase, Progress, Record, Status, Wish, staged_slot,
+};
+use ringdove_core::role::{ClusterRole, ImportId};
+use ringdove_store::differences::home_slot;
+use ringdove_store::record::{self, Effect};
+use ringdove_store::{EntryKind, Keyspace};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// How long a wish for a switch lasts.
+const WISH_MS: u64 = 1_000;
+/// An import that has not reported for this long is taken for dead.
+const SILENCE_MS: u64 = 30_000;
+/// The steps of work for visiting an entry, and for logging one byte of a shared value.
+const VISIT_STEPS: u64 = 256;
+const BYTE_STEPS: u64 = 4;
+
+/// A stored value, with the import that has written it.
+#[derive(Default, Serialize, Deserialize)]
+struct Stamped<T> {
+    since: ImportId,
+    import: ImportId,
+    value: T,
+}
+
+impl Context<'_> {
+    /// The ids of the standby and of its import; `None` unless the cluster is a standby.
+    fn standby(&self) -> Option<(ImportId, ImportId)> {
+        match ClusterRole::of(&self.lane.view.table.catalog) {
+            ClusterRole::Standby { since, import, .. } => Some((since, import)),
+            _ => None,
+        }
+    }
+
+    /// An entry that an import has stored since the cluster became a standby.
+    fn stored<T: DeserializeOwned>(&self, key: &[u8]) -> Option<Stamped<T>> {
+        let (since, _) = self.standby()?;
+        let entry = self.replica.shard.get(&self.lane.memory.arena, KeyRef::new(MapId::TRANSACTIONS, key))?;
+        observer::decode::<Stamped<T>>(entry.value.whole_string()?).filter(|stored| stored.since == since)
+    }
+
+    /// Whether applying `effect` for `apply` has to visit all keys, because it clears only some of this partition's slots.
+    fn clears_a_part(&self, effect: &Effect<'_>, apply: &Apply) -> bool {
+        let (first, last) = self.id.slots(self.lane.view.table.settings.partitions);
+        matches!(effect, Effect::Clear { map, .. } if map.database().is_none_or(|number| number == 0))
+            && (apply.slots.0 > first || apply.slots.1 < last)
+    }
+}
+
+fn put<T: Serialize>(keys: &mut Keyspace<'_>, key: &[u8], value: &Stamped<T>) {
+    let (map, value, kind) = (MapId::TRANSACTIONS, &observer::encode(value), EntryKind::String);
+    keys.apply_stored(Effect::Put { map, key, value, kind, expire_at_ms: 0, version: Version(0) });
+}
+
+/// The role of the cluster, and the progress that this partition stores.
+pub(super) fn status(cx: &Context<'_>, with_resume: bool) -> Status {
+    let (view, table) = (&cx.lane.view, &cx.lane.view.table);
+    let losses = table.partitions.iter().map(|assignment| assignment.lossless_since().0);
+    Status {
+        role: ClusterRole::of(&table.catalog),
+        incarnation: table.incarnation,
+        tokens: view.token_incarnation,
+        switched_as: table.catalog.switched_as(),
+        partitions: table.settings.partitions,
+        value_bytes_max: view.config.limits.value_bytes_max,
+        history: losses.fold(table.incarnation.0, u64::wrapping_add),
+        now_ms: view.now.wall_ms,
+        progress: cx.stored::<(u64, Progress)>(PROGRESS_KEY).map(|stored| stored.value.1),
+        resume: with_resume.then(|| cx.stored::<Blob>(RESUME_KEY)).flatten().map(|stored| stored.value),
+    }
+}
+
+/// Whether this partition shows that its cluster is a standby that holds no cut of its source.
+pub(super) fn is_between_cuts(cx: &Context<'_>) -> bool {
+    cx.id == HOME
+        && cx.standby().is_some()
+        && (cx.replica.shard.is_paused()
+            || cx
+                .stored::<(u64, Progress)>(PROGRESS_KEY)
+                .is_none_or(|stored| stored.value.1.phase != Phase::AtCut))
+}
+
+fn refuse(asked: Asked<'_, '_>, error: &str) -> Executed {
+    append_error(asked.out, error);
+    Executed::Done
+}
+
+impl Primary {
+    /// Refuses or parks an operation that a cluster with this role must not run. Returns `None` if the operation may run.
+    pub(in crate::partition::primary) fn refuse_if_read_only(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        out: &mut Vec<u8>,
+    ) -> Option<Executed> {
+        if !cx.lane.view.is_read_only || !op.spec.is_write() {
+            return None;
+        }
+        // A transaction that has been decided is completed, and no further one is decided.
+        let step: Option<&[u8]> = op.args.get(1).copied().filter(|_| op.spec.flags.has(Flags::DISTRIBUTED));
+        let is_prepare: bool = step == Some(b"PREPARE");
+        if step.is_some_and(|step| step != b"RUN") && !is_prepare {
+            return None;
+        }
+        if cx.is_sealed {
+            return Some(Executed::NotNow(WaitReason::Failover));
+        }
+        if let Some(executed) = self.answer_retry(cx, op, reply_to, out) {
+            return Some(executed);
+        }
+        match ClusterRole::of(&cx.lane.view.table.catalog) {
+            // A transaction must not keep its locks during the pause.
+            ClusterRole::Switching { .. } if is_prepare => {
+                out.extend(vote_to_start_again());
+                Some(Executed::Done)
+            }
+            ClusterRole::Switching { .. } => Some(Executed::NotNow(WaitReason::Switch)),
+            role => {
+                append_error(out, role.refusal());
+                Some(Executed::Done)
+            }
+        }
+    }
+
+    /// Whether the cluster has become read-only since the last call.
+    pub(in crate::partition::primary) fn has_become_read_only(&mut self, lane: &LaneState) -> bool {
+        !std::mem::replace(&mut self.observers.was_read_only, lane.view.is_read_only)
+            && lane.view.is_read_only
+    }
+
+    /// Sends a reply once the `logged` records, and all earlier ones, are committed.
+    fn conclude_request<T: Serialize>(
+        &mut self,
+        cx: &mut Context<'_>,
+        asked: Asked<'_, '_>,
+        logged: usize,
+        reply: &T,
+    ) -> Executed {
+        let Asked { op, reply_to, out } = asked;
+        let start: usize = out.len();
+        write_reply(reply, out);
+        let has_written: bool = self.account_as_one(cx, logged, ReplyTo::Nobody);
+        let condition = if has_written { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
+        let sequence: Sequence = cx.replica.last;
+        let executed: Executed =
+            self.answer(cx, reply_to, Release { sequence, condition }, Some(op), out, start);
+        if self.has_to_serve() {
+            self.serve(cx);
+        }
+        executed
+    }
+
+    /// The work of applying records, beyond what [`RecordWork`] counts.
+    fn further_steps(&self, cx: &Context<'_>, apply: &Apply) -> u64 {
+        let (shard, arena) = (&cx.replica.shard, &cx.lane.memory.arena);
+        let steps = |effect: Effect<'_>| match effect {
+            Effect::Share { source_map, source, .. } if !self.may_share(cx.lane) => shard
+                .get(arena, KeyRef::new(source_map, source))
+                .map_or(0, |entry| entry.value.len() as u64 * BYTE_STEPS),
+            _ if cx.clears_a_part(&effect, apply) => shard.len() as u64 * VISIT_STEPS,
+            _ => 0,
+        };
+        record::effects(&apply.records).map(steps).sum()
+    }
+
+    pub(super) fn apply(&mut self, cx: &mut Context<'_>, asked: Asked<'_, '_>, apply: &Apply) -> Executed {
+        let Some((since, import)) = cx.standby().filter(|&(_, import)| import == apply.import) else {
+            return refuse(asked, FENCED);
+        };
+        if record::count(&apply.records).is_none() {
+            return refuse(asked, "ERR malformed records");
+        }
+        let stored: Option<Stamped<Vec<Applied>>> = cx.stored(APPLIED_KEY);
+        let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
+        let mut all: Vec<Applied> = stored.map(|stored| stored.value).unwrap_or_default();
+        all.iter_mut().filter(|_| is_new_import).for_each(|applied| applied.serial = 0);
+        let index: usize = all.iter().position(|applied| applied.from == apply.from).unwrap_or_else(|| {
+            all.push(Applied { from: apply.from, serial: 0, reached: None });
+            all.len() - 1
+        });
+        // Only the first request of an import needs an answer.
+        let reply = |all: Vec<Applied>| if apply.records.is_empty() { all } else { Vec::new() };
+        if apply.serial <= all[index].serial {
+            return self.conclude_request(cx, asked, 0, &reply(all));
+        }
+        let steps_max: u64 = cx.lane.short_steps_max();
+        if RecordWork::new(Some(cx.replica), &cx.lane.memory.arena, steps_max).is_long(&apply.records)
+            || self.further_steps(cx, apply) > steps_max
+        {
+            return Executed::Long;
+        }
+        let adds = |effect: Effect<'_>| matches!(effect, Effect::Put { .. } | Effect::Change { .. });
+        if !self.has_capacity(cx.lane, asked.op) && record::effects(&apply.records).any(adds) {
+            return match cx.lane.has_freed_memory || steps_max == u64::MAX {
+                true => {
+                    let error: String = self.capacity_error(cx.lane, asked.op);
+                    refuse(asked, &error)
+                }
+                false => Executed::Full,
+            };
+        }
+        all[index] =
+            Applied { from: apply.from, serial: apply.serial, reached: apply.reached.or(all[index].reached) };
+        let stamped = Stamped { since, import, value: all };
+        let has_leftovers: bool = is_new_import && cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
+        let is_part: Vec<bool> =
+            record::effects(&apply.records).map(|effect| cx.clears_a_part(&effect, apply)).collect();
+        let (logged, ()) = self.with_keyspace(cx, |keys| {
+            if has_leftovers {
+                keys.delete_where(MapId::TRANSACTIONS, |key| staged_slot(MapId::TRANSACTIONS, key).is_some());
+            }
+            for (effect, is_part) in record::effects(&apply.records).zip(is_part) {
+                let (map, slots) = (effect.map(), apply.slots.0..=apply.slots.1);
+                match is_part {
+                    true => keys.delete_where(map, |key| slots.contains(&home_slot(map, key))),
+                    false => keys.apply_foreign(&effect),
+                }
+            }
+            put(keys, APPLIED_KEY, &stamped);
+        });
+        self.conclude_request(cx, asked, logged, &reply(stamped.value))
+    }
+
+    /// Stores the progress, and replies with the resulting status.
+    fn store_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        asked: Asked<'_, '_>,
+        progress: &Stamped<(u64, Progress)>,
+        resume: Option<Blob>,
+    ) -> Executed {
+        let (logged, ()) = self.with_keyspace(cx, |keys| {
+            put(keys, PROGRESS_KEY, progress);
+            if let Some(value) = resume {
+                put(keys, RESUME_KEY, &Stamped { since: progress.since, import: progress.import, value });
+            }
+        });
+        let status: Status = status(cx, false);
+        self.conclude_request(cx, asked, logged, &status)
+    }
+
+    pub(super) fn record_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        asked: Asked<'_, '_>,
+        record: Record,
+    ) -> Executed {
+        let Some((since, import)) = cx.standby().filter(|&(_, import)| import == record.import) else {
+            return refuse(asked, FENCED);
+        };
+        let stored: Option<Stamped<(u64, Progress)>> = cx.stored(PROGRESS_KEY);
+        let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
+        let serial: u64 =
+            stored.as_ref().filter(|stored| stored.import == import).map_or(0, |stored| stored.value.0);
+        let before: Option<Progress> = stored.map(|stored| stored.value.1);
+        if before.as_ref().is_some_and(|before| before.is_closed) {
+            return refuse(asked, FENCED);
+        }
+        if record.serial <= serial {
+            let status: Status = status(cx, false);
+            return self.conclude_request(cx, asked, 0, &status);
+        }
+        let Record { serial, phase, cut, clock, tokens, history, problem, switch_failure, resume, .. } =
+            record;
+        let now_ms: u64 = cx.lane.view.now.wall_ms;
+        let moment =
+            cut.map(|(source_ms, age_ms)| Moment { source_ms, local_ms: now_ms.saturating_sub(age_ms) });
+        let progress = Progress {
+            since,
+            phase,
+            moment: moment.or_else(|| before.as_ref()?.moment),
+            clock: before.as_ref().map_or(clock, |before| before.clock.max(clock)),
+            tokens: before.as_ref().map_or(tokens, |before| before.tokens.max(tokens)),
+            history,
+            recorded_ms: now_ms,
+            problem,
+            switch_until_ms: before
+                .as_ref()
+                .filter(|_| switch_failure.is_none() && !is_new_import)
+                .map_or(0, |before| before.switch_until_ms),
+            switch_failure: switch_failure.or_else(|| before?.switch_failure),
+            is_closed: false,
+        };
+        self.store_progress(cx, asked, &Stamped { since, import, value: (serial, progress) }, resume)
+    }
+
+    pub(super) fn note_wish(&mut self, cx: &mut Context<'_>, asked: Asked<'_, '_>, wish: Wish) -> Executed {
+        if matches!(wish, Wish::Close(Some(by)) | Wish::Problem(by, _) if cx.standby().is_none_or(|(_, import)| import != by))
+        {
+            return refuse(asked, FENCED);
+        }
+        let Some(mut stored) = cx.stored::<(u64, Progress)>(PROGRESS_KEY) else {
+            let status: Status = status(cx, false);
+            return self.conclude_request(cx, asked, 0, &status);
+        };
+        let (progress, now_ms) = (&mut stored.value.1, cx.lane.view.now.wall_ms);
+        match wish {
+            Wish::Switch { is_new } if is_new || progress.switch_failure.is_none() => {
+                (progress.switch_until_ms, progress.switch_failure) = (now_ms + WISH_MS, None);
+            }
+            Wish::Switch { .. } => {}
+            Wish::Problem(_, problem) => progress.problem = Some(problem),
+            Wish::Close(_) => {
+                progress.is_closed |=
+                    progress.phase != Phase::Applying || now_ms >= progress.recorded_ms + SILENCE_MS;
+            }
+        }
+        self.store_progress(cx, asked, &stored, None)
+    }
+
+    /// Raises the clock, and removes the entries of the import. The progress stays until the cluster is open.
+    pub(super) fn finish_standby(
+        &mut self,
+        cx: &mut Context<'_>,
+        asked: Asked<'_, '_>,
+        clock: Version,
+    ) -> Executed {
+        let has_staged: bool = cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
+        let is_open: bool = !cx.lane.view.is_read_only;
+        // The standby has missed the reads of the source while no import was following.
+        cx.lane.memory.arena.reset_idle_times(cx.lane.view.now);
+        let (logged, ()) = self.with_keyspace(cx, |keys| {
+            keys.raise_clock(clock.min(Version(Version::MAX.0 / 2)));
+            if has_staged {
+                keys.delete_where(MapId::TRANSACTIONS, |key| staged_slot(MapId::TRANSACTIONS, key).is_some());
+            }
+            for key in [APPLIED_KEY, RESUME_KEY].into_iter().chain(is_open.then_some(PROGRESS_KEY)) {
+                keys.apply_stored(Effect::Delete { map: MapId::TRANSACTIONS, key, version: Version(0) });
+            }
+        });
+        self.conclude_request(cx, asked, logged, &())
+    }
+}

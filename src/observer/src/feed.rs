@@ -1,0 +1,242 @@
+//! An observer's position in the log of one partition.
+
+use crate::copy::{Copy, Piece, Sink};
+use crate::host::{Error, Host, Link};
+use crate::source::Source;
+use ringdove_core::ids::{Incarnation, PartitionId, Sequence};
+use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Wanted};
+use ringdove_engine::partition::primary::PendingTransactions;
+use ringdove_store::Shard;
+use ringdove_store::record;
+use serde::{Deserialize, Serialize};
+
+/// What a later run needs in order to continue with a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Bookmark {
+    /// The sink has applied the log up to here.
+    position: Option<Position>,
+    /// Whether the sink has all keys.
+    is_complete: bool,
+}
+
+/// The records of one partition on their way to the sink.
+pub(crate) struct Feed {
+    pub partition: PartitionId,
+    /// The end of the records that have been received.
+    pub position: Option<Position>,
+    /// The end of the records that the sink has applied.
+    applied: Option<Position>,
+    /// What has been received but not applied.
+    pieces: Vec<Piece>,
+    /// `None` if the copy has to begin, or to begin again.
+    copy: Option<Copy>,
+    /// The transactions at `position`; `None` until they have been fetched.
+    pub transactions: Option<PendingTransactions>,
+    /// Whether the feed applies its records without cuts until it has reached the end of the log.
+    is_lagging: bool,
+    /// How often a copy has begun.
+    pub copies: u32,
+    /// The number of the parts that have arrived, and their size.
+    pub parts: u64,
+    pub part_bytes: u64,
+}
+
+impl Feed {
+    pub fn new(partition: PartitionId, Bookmark { position, is_complete }: Bookmark) -> Feed {
+        let copy: Option<Copy> = is_complete.then(|| Copy::new(partition, Shard::CURSOR_END));
+        Feed {
+            partition,
+            position,
+            applied: position,
+            pieces: Vec::new(),
+            copy,
+            transactions: None,
+            is_lagging: false,
+            copies: 0,
+            parts: 0,
+            part_bytes: 0,
+        }
+    }
+
+    pub fn bookmark(&self) -> Bookmark {
+        Bookmark { position: self.applied, is_complete: self.is_complete() }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.copy.as_ref().is_some_and(Copy::is_complete)
+    }
+
+    pub fn is_copying(&self) -> bool {
+        self.is_lagging || !self.is_complete()
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.copy.is_some()
+    }
+
+    pub fn has_pieces(&self) -> bool {
+        !self.pieces.is_empty()
+    }
+
+    /// The share of the keys that has been compared, in units of 2⁻³².
+    pub fn cursor(&self) -> u64 {
+        self.copy.as_ref().map_or(0, Copy::cursor)
+    }
+
+    /// Makes the copy begin again, because the log cannot be continued.
+    pub fn start_over(&mut self) {
+        let mut piece = Piece::default();
+        self.copy.take().into_iter().for_each(|mut copy| copy.drop_staged(&mut piece));
+        self.add(piece);
+        self.transactions = None;
+    }
+
+    pub fn add(&mut self, piece: Piece) {
+        self.pieces.extend((!piece.records.is_empty()).then_some(piece));
+    }
+
+    /// Writes all that has been received to the sink.
+    pub async fn flush(&mut self, sink: &impl Sink) -> Result<(), Error> {
+        if self.has_pieces() {
+            sink.write(self.partition, std::mem::take(&mut self.pieces)).await?;
+        }
+        self.applied = self.position;
+        Ok(())
+    }
+
+    /// Copies the next part, and writes it to the sink together with the records before it.
+    pub async fn copy_part(
+        &mut self,
+        source: &Source<'_, impl Link, impl Host>,
+        sink: &impl Sink,
+    ) -> Result<(), Error> {
+        self.flush(sink).await?;
+        let (begins, mut new) = (self.copy.is_none(), Copy::new(self.partition, 0));
+        if begins {
+            sink.begin(self.partition);
+        }
+        let wanted: Wanted = match self.is_complete() {
+            true => Wanted::Nothing,
+            false => self.copy.as_mut().unwrap_or(&mut new).next_part(sink).await?,
+        };
+        let pull = Pull {
+            after: self.position,
+            begins,
+            until: Sequence::MAX,
+            bytes_max: source.part_bytes(),
+            wanted,
+            wants_transactions: self.transactions.is_none(),
+        };
+        let pulled: Pulled = source.pull(self.partition, pull).await?;
+        if begins && matches!(pulled, Pulled::Log { .. }) {
+            (self.copy, self.position, self.copies) = (Some(new), None, self.copies + 1);
+        }
+        self.take(pulled)?;
+        self.flush(sink).await
+    }
+
+    /// Receives the log up to `goal`, or until the copy has to begin again.
+    pub async fn receive(
+        &mut self,
+        source: &Source<'_, impl Link, impl Host>,
+        goal: Position,
+    ) -> Result<(), Error> {
+        let has_reached =
+            |feed: &Feed| feed.position.is_some_and(|position| position.sequence >= goal.sequence);
+        let mut is_due: bool = self.position != Some(goal);
+        while is_due && self.has_begun() {
+            is_due = !self.pull(source, goal.sequence, false).await? || !has_reached(self);
+        }
+        Ok(())
+    }
+
+    /// Receives the log up to its end, with the transactions at that point. The end moves, so the feed gives up when the source has
+    /// sent `received_max` bytes in all.
+    pub async fn fetch_transactions(
+        &mut self,
+        source: &Source<'_, impl Link, impl Host>,
+        received_max: u64,
+    ) -> Result<(), Error> {
+        while self.transactions.is_none() && !self.is_copying() {
+            self.pull(source, Sequence::MAX, true).await?;
+            self.is_lagging = self.transactions.is_none() && source.received_bytes() > received_max;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the source was too busy to answer.
+    async fn pull(
+        &mut self,
+        source: &Source<'_, impl Link, impl Host>,
+        until: Sequence,
+        wants_transactions: bool,
+    ) -> Result<bool, Error> {
+        let pull = Pull {
+            after: self.position,
+            begins: false,
+            until,
+            bytes_max: source.part_bytes(),
+            wanted: Wanted::Nothing,
+            wants_transactions,
+        };
+        let pulled: Pulled = source.pull(self.partition, pull).await?;
+        let is_answered: bool = !matches!(pulled, Pulled::Busy { .. });
+        self.take(pulled).map(|()| is_answered)
+    }
+
+    fn take(&mut self, pulled: Pulled) -> Result<(), Error> {
+        match pulled {
+            Pulled::Busy { .. } => {}
+            Pulled::Lost => return Err(Error::Lost),
+            Pulled::Behind => self.start_over(),
+            Pulled::Log { groups, position, transactions, part } => {
+                let mut sequence: Sequence = self.position.unwrap_or(position).sequence;
+                groups.iter().try_for_each(|group| self.take_records(group, &mut sequence))?;
+                if sequence != position.sequence {
+                    return Err(Error::malformed());
+                }
+                self.position = Some(position);
+                if let Some(records) = transactions {
+                    let transactions: &mut PendingTransactions =
+                        self.transactions.insert(PendingTransactions::default());
+                    record::effects(&records).for_each(|effect| transactions.apply(&effect));
+                    self.is_lagging = false;
+                }
+                part.into_iter().try_for_each(|part| self.take_part(part))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the records after `sequence`.
+    fn take_records(&mut self, group: &Blob, sequence: &mut Sequence) -> Result<(), Error> {
+        let incarnation: Incarnation = self.position.map(|position| position.incarnation).unwrap_or_default();
+        let (mut piece, mut rest): (Piece, &[u8]) = (Piece { incarnation, ..Piece::default() }, group);
+        let copy: &mut Copy = self.copy.as_mut().ok_or_else(Error::malformed)?;
+        while !rest.is_empty() {
+            let (before, len) = (rest, piece.records.len());
+            let effect = record::decode(&mut rest).map_err(|_| Error::malformed())?;
+            *sequence = sequence.next();
+            self.transactions.iter_mut().for_each(|transactions| transactions.apply(&effect));
+            let encoded: &[u8] = &before[..before.len() - rest.len()];
+            copy.pass(&effect, encoded, &mut piece);
+            let added: &[u8] = &piece.records[len..];
+            let count: usize = if added == encoded { 1 } else { record::effects(added).count() };
+            piece.sequences.extend(std::iter::repeat_n(*sequence, count));
+        }
+        self.add(piece);
+        Ok(())
+    }
+
+    fn take_part(&mut self, part: Part) -> Result<(), Error> {
+        let copy: &mut Copy = self.copy.as_mut().ok_or_else(Error::malformed)?;
+        self.parts += 1;
+        let pieces: Vec<Piece> = match part {
+            Part::Keys(keys) => copy.take_keys(keys),
+            Part::Value(value) => vec![copy.take_value(&value)?],
+        };
+        self.part_bytes += pieces.iter().map(|piece| piece.records.len() as u64).sum::<u64>();
+        pieces.into_iter().for_each(|piece| self.add(piece));
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! What the driver provides: the links to the clusters, a clock, and a place for reports.
+
+use ringdove_core::ids::PartitionId;
+use ringdove_core::mutants::Mutation;
+use ringdove_core::observer::{self, Cut, FENCED, Request};
+use serde::de::DeserializeOwned;
+
+/// Why an observer cannot continue.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// A request has failed, and may succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The source may have lost writes that the observer has received.
+    #[error("the source has lost data, or is another cluster than before")]
+    Lost,
+    /// The cluster no longer has the role that a request expects.
+    #[error("the cluster has been opened, or another import has taken over")]
+    Fenced,
+    /// Any other error, which repeating does not cure.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Error {
+    /// The meaning of an error reply, which lacks its leading `-`.
+    pub fn of_reply(text: &str) -> Error {
+        match text.split(' ').next().unwrap_or_default() {
+            _ if text == FENCED => Error::Fenced,
+            "ERR" | "NOPERM" | "READONLY" => Error::Failed(text.to_owned()),
+            _ => Error::Unavailable(text.to_owned()),
+        }
+    }
+
+    pub(crate) fn malformed() -> Error {
+        Error::Failed(
+            "a node has sent a malformed reply; use the same version of ringdove as the nodes".to_owned(),
+        )
+    }
+}
+
+/// The connection to a cluster.
+pub trait Link {
+    /// Sends a request to the primary of a partition, and returns the [payload](observer::payload) of the reply.
+    ///
+    /// # Errors
+    /// If the request was refused, or has not been answered in time.
+    async fn call(&self, partition: PartitionId, request: &Request) -> Result<Vec<u8>, Error>;
+}
+
+/// Sends a request, and decodes the reply.
+///
+/// # Errors
+/// As for [`Link::call`], or if the reply is malformed.
+pub async fn ask<T: DeserializeOwned>(
+    link: &impl Link,
+    partition: PartitionId,
+    request: &Request,
+) -> Result<T, Error> {
+    observer::decode(&link.call(partition, request).await?).ok_or_else(Error::malformed)
+}
+
+/// What an import tells its operator.
+#[derive(Clone, Copy, Debug)]
+pub enum Event<'a> {
+    /// Keys are being copied or compared.
+    Copying {
+        /// The share that is done.
+        percent: u8,
+        /// The bytes that have been received from the source.
+        bytes: u64,
+    },
+    /// The standby holds exactly this cut.
+    AtCut(&'a Cut),
+    /// The import waits, for this reason.
+    Waiting(&'a str),
+    /// A planned switch has failed for this reason, and the source accepts writes again.
+    SwitchFailed(&'a str),
+}
+
+/// The process in which an observer runs.
+pub trait Host {
+    /// A monotonic clock.
+    fn now_us(&self) -> u64;
+    /// Waits for this time.
+    async fn sleep(&self, us: u64);
+    /// Returns random bits.
+    fn random(&self) -> u64;
+    /// Reports an event.
+    fn report(&self, event: Event<'_>);
+    /// The bug that the simulator injects, if any.
+    fn mutation(&self) -> Mutation {
+        Mutation::default()
+    }
+}
+
+/// The pause before a failed request is repeated.
+pub(crate) const RETRY_US: u64 = 200_000;
+
+/// Repeats a request until it is answered or fails for good. `cluster` names the receiver in reports.
+pub(crate) async fn insist<T: DeserializeOwned>(
+    (link, cluster): (&impl Link, &str),
+    host: &impl Host,
+    partition: PartitionId,
+    request: &Request,
+) -> Result<T, Error> {
+    loop {
+        match ask(link, partition, request).await {
+            Err(Error::Unavailable(why)) => host.report(Event::Waiting(&format!("{cluster}: {why}"))),
+            result => return result,
+        }
+        host.sleep(RETRY_US).await;
+    }
+}
+
+/// Runs up to `limit` of the futures at a time. All of them run to their ends, because a future that is dropped in the middle of
+/// a write would lose records. A permanent error takes precedence over a temporary one.
+pub(crate) async fn run_all<F: Future<Output = Result<(), Error>>>(
+    limit: usize,
+    futures: impl IntoIterator<Item = F>,
+) -> Result<(), Error> {
+    use futures_util::StreamExt;
+    let results = futures_util::stream::iter(futures).buffer_unordered(limit);
+    results.fold(Ok(()), async |all, one| worse(all, one)).await
+}
+
+/// The more serious of two results.
+pub(crate) fn worse(one: Result<(), Error>, other: Result<(), Error>) -> Result<(), Error> {
+    match one {
+        Ok(()) | Err(Error::Unavailable(_)) if other.is_err() => other,
+        _ => one,
+    }
+}

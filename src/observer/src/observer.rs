@@ -1,0 +1,257 @@
+//! Copies all partitions of a source, and then advances from cut to cut.
+
+use crate::copy::{Piece, Sink};
+use crate::feed::{Bookmark, Feed};
+use crate::host::{Error, Host, Link, ask, run_all, worse};
+use crate::source::Source;
+use futures_util::future::join;
+use ringdove_core::ids::{Incarnation, PartitionId, TableVersion};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::observer::{Cut, CutMode, CutRequest, Definitions, HOME, Request, Status};
+use ringdove_core::table::Schema;
+use std::cell::Cell;
+
+/// The bounds of a round of a copy. Between two rounds, the partitions that are already copied catch up with their logs.
+const ROUND_US_MIN: u64 = 200_000;
+const ROUND_US_MAX: u64 = 3_000_000;
+/// The most bytes of records that a resumed observer holds before its first cut.
+const HELD_BYTES_MAX: u64 = 256 << 20;
+/// See [`Observer::is_repeating`].
+const COPIES_MAX: u32 = 5;
+/// How many partitions receive or write their records at a time.
+const FEEDS_AT_A_TIME: usize = 256;
+
+/// The schema and the definitions of the source at the latest request for a cut.
+#[derive(Default)]
+struct Known {
+    schema: Schema,
+    definitions: Definitions,
+    schema_of: (Incarnation, TableVersion),
+    definitions_of: (Incarnation, TableVersion),
+}
+
+impl Known {
+    /// Asks for a cut. Returns `None` if the attempt has failed.
+    async fn cut(&mut self, link: &impl Link, mode: CutMode) -> Result<Option<Cut>, Error> {
+        let request =
+            CutRequest { mode, schema_of: self.schema_of, definitions_of: Some(self.definitions_of) };
+        let Some(mut cut) = ask::<Option<Cut>>(link, HOME, &Request::Cut(request)).await? else {
+            return Ok(None);
+        };
+        if let Some(schema) = cut.schema.take() {
+            self.schema = schema.is_valid().then_some(schema).ok_or_else(Error::malformed)?;
+        }
+        cut.definitions.take().into_iter().for_each(|definitions| self.definitions = definitions);
+        (self.schema_of, self.definitions_of) =
+            ((cut.incarnation, cut.versions.0), (cut.incarnation, cut.versions.1));
+        Ok(Some(cut))
+    }
+}
+
+/// Reads a source cluster.
+///
+/// Call [`copy`](Observer::copy) while [`is_copying`](Observer::is_copying) is true. After that, each
+/// [`advance`](Observer::advance) and [`deliver`](Observer::deliver) brings the sink to a consistent cut. An observer that falls
+/// too far behind is copying again. After [`Error::Unavailable`], any of these calls may be repeated.
+pub struct Observer<'a, L, H> {
+    pub(crate) source: Source<'a, L, H>,
+    feeds: Vec<Feed>,
+    known: Known,
+    /// The source's answer to the latest request for a cut, consistent or not.
+    latest: Cut,
+    /// When that request was sent.
+    latest_us: u64,
+    /// The most data that the source has had.
+    largest_total: u64,
+    value_bytes_max: u32,
+}
+
+/// The error for a cut that some partition has not taken part in.
+fn no_cut() -> Error {
+    Error::Unavailable(
+        "not all partitions have taken part in a cut; `ringdove status` shows whether some are unavailable"
+            .to_owned(),
+    )
+}
+
+impl<'a, L: Link, H: Host> Observer<'a, L, H> {
+    /// Contacts the source, of which the sink has nothing.
+    ///
+    /// # Errors
+    /// If the source does not answer for all its partitions.
+    pub async fn new(link: &'a L, host: &'a H) -> Result<Observer<'a, L, H>, Error> {
+        let (source, Status { partitions, value_bytes_max, .. }) = Source::connect(link, host).await?;
+        let (mut known, latest_us) = (Known::default(), host.now_us());
+        let latest: Cut = known.cut(link, CutMode::Look).await?.ok_or_else(no_cut)?;
+        let feeds = (0..partitions).map(|id| Feed::new(PartitionId(id), Bookmark::default())).collect();
+        Ok(Observer { source, feeds, known, largest_total: 0, latest, latest_us, value_bytes_max })
+    }
+
+    /// Continues where an earlier observer of the same source has stopped.
+    pub(crate) fn resume(&mut self, bookmarks: &[Bookmark]) -> Result<(), Error> {
+        if bookmarks.len() != self.feeds.len() {
+            return Err(Error::Lost);
+        }
+        self.feeds
+            .iter_mut()
+            .zip(bookmarks)
+            .for_each(|(feed, &bookmark)| *feed = Feed::new(feed.partition, bookmark));
+        Ok(())
+    }
+
+    pub(crate) fn bookmarks(&self) -> Vec<Bookmark> {
+        self.feeds.iter().map(Feed::bookmark).collect()
+    }
+
+    /// Compares all keys again, because the sink may have lost some.
+    pub(crate) fn start_over(&mut self) {
+        self.feeds.iter_mut().for_each(Feed::start_over);
+    }
+
+    /// The source's answer to the latest request for a cut, and how long ago that request was sent.
+    pub fn latest(&self) -> (&Cut, u64) {
+        (&self.latest, self.source.host.now_us() - self.latest_us)
+    }
+
+    /// The source's schema at that time.
+    pub fn schema(&self) -> &Schema {
+        &self.known.schema
+    }
+
+    /// The source's function libraries and users at that time.
+    pub fn definitions(&self) -> &Definitions {
+        &self.known.definitions
+    }
+
+    /// The number of partitions in the source.
+    pub fn partitions(&self) -> u16 {
+        self.feeds.len() as u16
+    }
+
+    /// Whether the sink lacks some keys.
+    pub fn is_copying(&self) -> bool {
+        self.feeds.iter().any(Feed::is_copying)
+    }
+
+    /// How much of the copy is done.
+    pub fn percent(&self) -> u8 {
+        // Large values are copied after their cursors have passed them.
+        ((self.feeds.iter().map(Feed::cursor).sum::<u64>() * 99 / self.feeds.len().max(1) as u64) >> 32) as u8
+    }
+
+    /// The bytes that have been received from the source.
+    pub fn received_bytes(&self) -> u64 {
+        self.source.received_bytes()
+    }
+
+    /// The number of the parts that have been copied.
+    pub fn parts(&self) -> u64 {
+        self.feeds.iter().map(|feed| feed.parts).sum()
+    }
+
+    /// Whether keys have been copied so often that the copy will probably never end.
+    pub fn is_repeating(&self) -> bool {
+        let bytes: u64 = self.feeds.iter().map(|feed| feed.part_bytes).sum();
+        self.feeds.iter().any(|feed| feed.copies > COPIES_MAX)
+            || bytes / u64::from(COPIES_MAX) > self.largest_total + HELD_BYTES_MAX / 16
+    }
+
+    /// The longest value that the source accepts.
+    pub fn value_bytes_max(&self) -> u32 {
+        self.value_bytes_max
+    }
+
+    /// Whether [`deliver`](Observer::deliver) has records to write.
+    pub(crate) fn has_records(&self) -> bool {
+        self.feeds.iter().any(Feed::has_pieces)
+    }
+
+    /// Copies keys for a moment, while the partitions that are already copied keep up with their logs.
+    ///
+    /// # Errors
+    /// If a request to the source has failed, or the sink has.
+    pub async fn copy(&mut self, sink: &impl Sink) -> Result<(), Error> {
+        self.deliver(sink).await?;
+        self.largest_total = self.largest_total.max(self.latest.totals.bytes);
+        let Observer { source, feeds, known, latest, latest_us, .. } = self;
+        let (source, began_us): (&Source<'_, L, H>, u64) = (source, source.host.now_us());
+        // A round is long enough for its cut to cost little.
+        let end_us: Cell<u64> = Cell::new(began_us + ROUND_US_MAX);
+        let at_a_time: usize = source.copies_at_a_time(latest.totals.largest_bytes);
+        let (mut copying, complete): (Vec<&mut Feed>, Vec<&mut Feed>) =
+            feeds.iter_mut().partition(|feed| feed.is_copying());
+        copying.sort_by_key(|feed| !feed.has_begun());
+        let copy = run_all(
+            at_a_time,
+            copying.into_iter().map(async |feed| {
+                while feed.is_copying() && source.host.now_us() < end_us.get() {
+                    feed.copy_part(source, sink).await?;
+                }
+                Ok(())
+            }),
+        );
+        let keep_up = async {
+            let cut: Result<Option<Cut>, Error> = known.cut(source.link, CutMode::Keep).await;
+            let round_us: u64 = 10 * (source.host.now_us() - began_us);
+            end_us.set(began_us + round_us.clamp(ROUND_US_MIN, ROUND_US_MAX));
+            (*latest, *latest_us) = (cut?.ok_or_else(no_cut)?, began_us);
+            receive(source, complete, latest).await
+        };
+        let (copied, kept_up) = join(copy, keep_up).await;
+        worse(copied, kept_up)
+    }
+
+    /// Takes a consistent cut, and receives the records up to it. Returns false if the observer has to copy keys first.
+    ///
+    /// # Errors
+    /// If a request to the source has failed, or some partition has not taken part in the cut.
+    pub async fn advance(&mut self) -> Result<bool, Error> {
+        let Observer { source, feeds, known, .. } = self;
+        let source: &Source<'_, L, H> = source;
+        let received_max: u64 = source.received_bytes() + HELD_BYTES_MAX;
+        run_all(FEEDS_AT_A_TIME, feeds.iter_mut().map(|feed| feed.fetch_transactions(source, received_max)))
+            .await?;
+        if feeds.iter().any(Feed::is_copying) {
+            return Ok(false);
+        }
+        let asked_us: u64 = source.host.now_us();
+        (self.latest, self.latest_us) =
+            (known.cut(source.link, CutMode::Freeze).await?.ok_or_else(no_cut)?, asked_us);
+        receive(source, feeds.iter_mut().collect(), &self.latest).await?;
+        if feeds.iter().any(Feed::is_copying) {
+            return Ok(false);
+        }
+        if feeds.iter().any(|feed| feed.position != self.latest.position(feed.partition.index())) {
+            return Err(no_cut());
+        }
+        // The participants of a decided transaction may not have applied it yet.
+        let of = |id: PartitionId| feeds.get(id.index())?.transactions.as_ref();
+        let decided =
+            |feed: &Feed| of(feed.partition).map(|own| own.decided(feed.partition, of)).unwrap_or_default();
+        let decided: Vec<Vec<u8>> = feeds.iter().map(decided).collect();
+        if !source.host.mutation().is(Mutant::IgnoreDecisions) {
+            feeds.iter_mut().zip(decided).for_each(|(feed, records)| feed.add(Piece::of(records)));
+        }
+        Ok(true)
+    }
+
+    /// Writes the received records to the sink.
+    ///
+    /// # Errors
+    /// If the sink has failed.
+    pub async fn deliver(&mut self, sink: &impl Sink) -> Result<(), Error> {
+        run_all(FEEDS_AT_A_TIME, self.feeds.iter_mut().map(|feed| feed.flush(sink))).await
+    }
+}
+
+/// Receives the records of these partitions up to a cut.
+async fn receive(
+    source: &Source<'_, impl Link, impl Host>,
+    feeds: Vec<&mut Feed>,
+    cut: &Cut,
+) -> Result<(), Error> {
+    let receive = async |feed: &mut Feed| {
+        feed.receive(source, cut.position(feed.partition.index()).ok_or(Error::Lost)?).await
+    };
+    run_all(FEEDS_AT_A_TIME, feeds.into_iter().map(receive)).await
+}

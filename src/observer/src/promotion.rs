@@ -1,0 +1,128 @@
+//! Opens a standby for the writes of clients.
+
+use crate::host::{Error, Event, Host, Link, insist, run_all};
+use crate::standby::PARTITIONS_AT_A_TIME;
+use ringdove_core::ids::{Incarnation, PartitionId, Version};
+use ringdove_core::observer::{Change, HOME, Moment, Phase, Progress, Request, Status, Wish};
+use ringdove_core::role::{ClusterRole, ImportId, RoleChange};
+use serde::de::DeserializeOwned;
+
+/// How often the progress is read.
+const POLL_US: u64 = 20_000;
+/// An import that has not reported for this long cannot carry out a switch.
+const SILENCE_MS: u64 = 20_000;
+/// The fencing tokens of an opened standby also exceed those of this many further generations of the source.
+const GENERATIONS: u64 = 4_096;
+
+/// What a cluster held when it was opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Opened {
+    /// The role before.
+    pub role: ClusterRole,
+    /// The last cut of the source that the cluster had reached, and how long ago that cut was taken.
+    pub moment: Option<(Moment, u64)>,
+    /// Whether the cluster held exactly that cut.
+    pub is_at_cut: bool,
+    /// Whether the cluster itself may have lost writes since then.
+    pub has_lost: bool,
+}
+
+/// The incarnation that the fencing tokens of a cluster's successor must exceed.
+pub(crate) fn beyond(tokens: Incarnation) -> Incarnation {
+    Incarnation(tokens.0.saturating_add(GENERATIONS << 16))
+}
+
+async fn call<T: DeserializeOwned>(
+    link: &impl Link,
+    host: &impl Host,
+    to: PartitionId,
+    request: &Request,
+) -> Result<T, Error> {
+    insist((link, "the cluster"), host, to, request).await
+}
+
+/// Opens a cluster without asking its source. An import that is running first completes the cut that it is applying.
+///
+/// # Errors
+/// If another operator changes the cluster's role meanwhile.
+pub async fn promote(link: &impl Link, host: &impl Host) -> Result<Opened, Error> {
+    open(link, host, None, false).await
+}
+
+/// Like [`promote`]. An import that opens its own standby is fenced if another import has taken over. `is_switch` says that the source has retired.
+pub(crate) async fn open(
+    link: &impl Link,
+    host: &impl Host,
+    by: Option<ImportId>,
+    is_switch: bool,
+) -> Result<Opened, Error> {
+    let status: Status = loop {
+        let status: Status = call(link, host, HOME, &Request::Wish(Wish::Close(by))).await?;
+        if status.progress.as_ref().is_none_or(|progress| progress.is_closed) {
+            break status;
+        }
+        host.report(Event::Waiting("the import, which is applying writes"));
+        host.sleep(POLL_US).await;
+    };
+    let (progress, lag_ms): (Option<&Progress>, Option<u64>) = (status.progress.as_ref(), status.lag_ms());
+    let elapsed = |progress: &Progress| status.now_ms.saturating_sub(progress.recorded_ms) << 16;
+    let clock: Version =
+        progress.map_or(Version(0), |progress| Version(progress.clock.0.saturating_add(elapsed(progress))));
+    let finish = Request::Finish(clock);
+    let was_standby: bool = matches!(status.role, ClusterRole::Standby { .. });
+    let partitions = || (0..status.partitions).filter(|_| was_standby).map(PartitionId);
+    run_all(PARTITIONS_AT_A_TIME, partitions().map(|to| call(link, host, to, &finish))).await?;
+    let tokens_above: Incarnation = match status.role {
+        ClusterRole::Retired { .. } => beyond(beyond(status.tokens)),
+        _ => progress.map_or(Incarnation(0), |progress| beyond(progress.tokens)),
+    };
+    let change =
+        RoleChange { expected: status.role.clone(), new: ClusterRole::Open, tokens_above, is_switch };
+    call::<()>(link, host, HOME, &Request::Change(Change::Role(change))).await?;
+    // This removes the progress, and whatever an import has staged until it was fenced.
+    run_all(PARTITIONS_AT_A_TIME, partitions().map(|to| call(link, host, to, &finish))).await?;
+    Ok(Opened {
+        moment: progress.and_then(|progress| progress.moment).zip(lag_ms),
+        is_at_cut: progress.is_some_and(|progress| progress.phase == Phase::AtCut),
+        has_lost: progress.is_some_and(|progress| progress.history != status.history),
+        role: status.role,
+    })
+}
+
+/// Asks the import of a standby for a planned switch, and waits until the cluster is open. Dropping the future withdraws the
+/// request after a second.
+///
+/// # Errors
+/// If the cluster is no standby, no import is running, or the switch has failed. [`Error::Fenced`] if the cluster was opened
+/// without a switch meanwhile.
+pub async fn request_switch(link: &impl Link, host: &impl Host) -> Result<(), Error> {
+    let mut standby: Option<ImportId> = None;
+    loop {
+        let is_new: bool = standby.is_none();
+        let status: Status = call(link, host, HOME, &Request::Wish(Wish::Switch { is_new })).await?;
+        let failed = |why: &str| Err(Error::Failed(why.to_owned()));
+        match (&status.role, &status.progress) {
+            (ClusterRole::Open, _) if !is_new => {
+                return (status.switched_as == standby).then_some(()).ok_or(Error::Fenced);
+            }
+            (ClusterRole::Standby { .. }, None) => return failed("no import is running"),
+            (ClusterRole::Standby { since, .. }, Some(progress)) => {
+                standby.get_or_insert(*since);
+                match (&progress.switch_failure, &progress.problem) {
+                    (Some(why), _) => return failed(why),
+                    (_, problem) if status.now_ms >= progress.recorded_ms + SILENCE_MS => {
+                        return failed(problem.as_deref().unwrap_or("no import is running"));
+                    }
+                    (_, Some(problem)) => host.report(Event::Waiting(problem)),
+                    _ if matches!(progress.phase, Phase::Copying { .. }) => {
+                        host.report(Event::Waiting("the import, which is copying keys"))
+                    }
+                    _ => host.report(Event::Waiting("the import, which is catching up")),
+                }
+            }
+            _ => return failed("the cluster is not a standby"),
+        }
+
+        host.sleep(5 * POLL_US).await;
+    }
+}

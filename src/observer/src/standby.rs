@@ -1,0 +1,261 @@
+//! Writes the records of a source to a standby that may have another number of partitions.
+//!
+//! Partitions are ranges of slots, so each partition of the source maps to consecutive partitions of the standby, or to a part
+//! of one.
+
+use crate::copy::{Piece, Sink};
+use crate::host::{Error, Host, Link, ask, insist, run_all};
+use futures_util::future::try_join_all;
+use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
+use ringdove_core::observer::{
+    Applied, Apply, Blob, Elements, HOME, Listing, Request, Status, Wish, staged_key, staged_slot,
+};
+use ringdove_core::role::ImportId;
+use ringdove_store::Shard;
+use ringdove_store::differences::home_slot;
+use ringdove_store::record::{self, Effect};
+use serde::de::DeserializeOwned;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A request ends after the piece that brings it to this size.
+const BATCH_BYTES: usize = 128 << 10;
+/// The most bytes of one piece that are applied at once.
+const BATCH_BYTES_MAX: usize = 32 << 20;
+/// How many entries the partitions list at a time for one partition of the source.
+const LISTED: u32 = 16 << 10;
+/// The shortest time between two reports that the standby refuses writes.
+const PROBLEM_US: u64 = 100_000;
+/// How many partitions of the standby are asked at a time.
+pub(crate) const PARTITIONS_AT_A_TIME: usize = 64;
+
+/// A record in the log of a partition of the source.
+type Reached = (Incarnation, Sequence);
+/// The records for each partition of the standby, with the sequence of the last one.
+type Batches = BTreeMap<PartitionId, (Vec<u8>, Option<Reached>)>;
+
+/// A standby cluster as the sink of an import.
+pub(crate) struct Standby<'a, L, H> {
+    link: &'a L,
+    host: &'a H,
+    import: ImportId,
+    serial: Cell<u64>,
+    next_problem_us: Cell<u64>,
+    partitions: u16,
+    source_partitions: u16,
+    batch_bytes_max: usize,
+    /// The records that earlier imports have applied, by the partitions of the source and of the standby.
+    reached: BTreeMap<(PartitionId, PartitionId), Reached>,
+    /// The partitions of the source of which the standby has no keys.
+    empty: RefCell<BTreeSet<PartitionId>>,
+}
+
+impl<'a, L: Link, H: Host> Standby<'a, L, H> {
+    /// Announces an import to each partition of the standby, and learns what the partitions have applied.
+    pub async fn begin(
+        (link, host): (&'a L, &'a H),
+        (import, status): (ImportId, &Status),
+        source_partitions: u16,
+    ) -> Result<Standby<'a, L, H>, Error> {
+        let (serial, next_problem_us, reached, empty) = Default::default();
+        let (partitions, batch_bytes_max) =
+            (status.partitions, BATCH_BYTES_MAX.min(status.value_bytes_max as usize + (512 << 10)));
+        let mut standby = Standby {
+            link,
+            host,
+            import,
+            serial,
+            next_problem_us,
+            partitions,
+            source_partitions,
+            batch_bytes_max,
+            reached,
+            empty,
+        };
+        let reached: RefCell<BTreeMap<_, _>> = RefCell::default();
+        let announce = async |to: PartitionId| {
+            let from: PartitionId = to.slots(partitions).0.partition(source_partitions);
+            let all: Vec<Applied> = standby.apply(from, to, Vec::new(), None).await?;
+            reached
+                .borrow_mut()
+                .extend(all.iter().filter_map(|applied| Some(((applied.from, to), applied.reached?))));
+            Ok(())
+        };
+        run_all(PARTITIONS_AT_A_TIME, (0..partitions).map(|to| announce(PartitionId(to)))).await?;
+        standby.reached = reached.take();
+        Ok(standby)
+    }
+
+    /// Notes that the standby has no keys, which saves listing them.
+    pub fn set_empty(&self) {
+        self.empty.replace((0..self.source_partitions).map(PartitionId).collect());
+    }
+
+    /// The number of the import's next request.
+    pub fn next_serial(&self) -> u64 {
+        self.serial.replace(self.serial.get() + 1) + 1
+    }
+
+    /// Repeats a request until it is answered.
+    pub async fn insist<T: DeserializeOwned>(&self, to: PartitionId, request: &Request) -> Result<T, Error> {
+        insist((self.link, "the target"), self.host, to, request).await
+    }
+
+    /// The partitions that hold the keys of a partition of the source.
+    fn partitions_of(&self, from: PartitionId) -> impl ExactSizeIterator<Item = PartitionId> + use<L, H> {
+        let (first, last) = from.slots(self.source_partitions);
+        (first.partition(self.partitions).0..last.partition(self.partitions).0 + 1).map(PartitionId)
+    }
+
+    fn partition_of(&self, map: MapId, key: &[u8]) -> PartitionId {
+        let slot: Slot =
+            staged_slot(map, key).filter(|slot| slot.0 < SLOT_COUNT).unwrap_or_else(|| home_slot(map, key));
+        slot.partition(self.partitions)
+    }
+
+    async fn apply(
+        &self,
+        from: PartitionId,
+        to: PartitionId,
+        records: Vec<u8>,
+        reached: Option<Reached>,
+    ) -> Result<Vec<Applied>, Error> {
+        let (import, serial, slots) = (self.import, self.next_serial(), from.slots(self.source_partitions));
+        let request = Request::Apply(Apply { import, serial, from, slots, reached, records: Blob(records) });
+        let why: String = match ask(self.link, to, &request).await {
+            Err(Error::Unavailable(why)) => why,
+            result => return result,
+        };
+        // The import reports nothing else until the request has succeeded.
+        if self.host.now_us() >= self.next_problem_us.get() {
+            self.next_problem_us.set(self.host.now_us() + PROBLEM_US);
+            let problem = Request::Wish(Wish::Problem(import, format!("the target: {why}")));
+            let _may_fail: Result<Vec<u8>, Error> = self.link.call(HOME, &problem).await;
+        }
+        self.insist(to, &request).await
+    }
+
+    async fn flush(&self, from: PartitionId, batches: &mut Batches) -> Result<(), Error> {
+        let batches = std::mem::take(batches).into_iter().filter(|(_, (records, _))| !records.is_empty());
+        run_all(
+            PARTITIONS_AT_A_TIME,
+            batches.map(async |(to, (records, last))| self.apply(from, to, records, last).await.map(drop)),
+        )
+        .await
+    }
+
+    async fn read(&self, map: MapId, key: &[u8], from: &[u8]) -> Result<Elements, Error> {
+        self.insist(self.partition_of(map, key), &Request::Read { map, key: key.into(), from: from.into() })
+            .await
+    }
+
+    /// Applies a record that copies a value from one partition of the standby to another. No later record of `from` may be
+    /// applied before it.
+    async fn share(
+        &self,
+        from: PartitionId,
+        share: &Effect<'_>,
+        sequence: Option<Reached>,
+    ) -> Result<(), Error> {
+        let &Effect::Share { map, key, source_map, source, expire_at_ms, version } = share else {
+            return Ok(());
+        };
+        let (to, staged) = (self.partition_of(map, key), &staged_key(from, home_slot(map, key)));
+        // The key of the copy's own staged value must stay untouched.
+        let staged: &[u8] = &[staged[0], staged[1], staged[2] | 0x80, staged[3], staged[4]];
+        let delete = Effect::Delete { map: MapId::TRANSACTIONS, key: staged, version: Version(0) };
+        let (mut records, mut next): (Vec<u8>, Option<Blob>) = (Vec::new(), Some(Blob::default()));
+        record::encode(&delete, &mut records);
+        while let Some(at) = next {
+            let part: Elements = self.read(source_map, source, &at).await?;
+            record::effects(&part.record)
+                .for_each(|it| record::encode(&it.with_key(MapId::TRANSACTIONS, staged), &mut records));
+            self.apply(from, to, std::mem::take(&mut records), None).await?;
+            next = part.next;
+        }
+        let rename = Effect::Share {
+            map,
+            key,
+            source_map: MapId::TRANSACTIONS,
+            source: staged,
+            expire_at_ms,
+            version,
+        };
+        [rename, delete].iter().for_each(|effect| record::encode(effect, &mut records));
+        self.apply(from, to, records, sequence).await.map(drop)
+    }
+
+    /// Whether an earlier import has applied a record.
+    fn has_applied(&self, from: PartitionId, to: PartitionId, sequence: Option<Reached>) -> bool {
+        self.reached
+            .get(&(from, to))
+            .zip(sequence)
+            .is_some_and(|(reached, record)| record.0 == reached.0 && record.1 <= reached.1)
+    }
+}
+
+impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
+    async fn list(&self, from: PartitionId, cursor: u64) -> Result<Listing, Error> {
+        let mut all = Listing { entries: Vec::new(), until: Shard::CURSOR_END };
+        if self.empty.borrow().contains(&from) {
+            return Ok(all);
+        }
+        let count: u32 = LISTED / self.partitions_of(from).len() as u32;
+        let request = Request::List { slots: from.slots(self.source_partitions), from: cursor, count };
+        for Listing { entries, until } in
+            try_join_all(self.partitions_of(from).map(|to| self.insist(to, &request))).await?
+        {
+            all.entries.extend(entries);
+            all.until = all.until.min(until);
+        }
+        all.entries.retain(|held| held.hash >> 32 < all.until);
+        Ok(all)
+    }
+
+    async fn read_staged(&self, key: &[u8], from: &[u8]) -> Result<Elements, Error> {
+        self.read(MapId::TRANSACTIONS, key, from).await
+    }
+
+    async fn write(&self, from: PartitionId, pieces: Vec<Piece>) -> Result<(), Error> {
+        self.empty.borrow_mut().remove(&from);
+        let mut batches = Batches::new();
+        for piece in pieces {
+            let (mut rest, mut sequences) =
+                (&piece.records[..], piece.sequences.iter().map(|&sequence| (piece.incarnation, sequence)));
+            while !rest.is_empty() {
+                let before: &[u8] = rest;
+                let effect: Effect<'_> = record::decode(&mut rest).map_err(|_| Error::malformed())?;
+                let (encoded, sequence) = (&before[..before.len() - rest.len()], sequences.next());
+                let one: Option<PartitionId> = effect.key().map(|key| self.partition_of(effect.map(), key));
+                for to in one.into_iter().chain(self.partitions_of(from).take(if one.is_some() {
+                    0
+                } else {
+                    usize::MAX
+                })) {
+                    if self.has_applied(from, to, sequence) {
+                        continue;
+                    }
+                    let is_across = matches!(effect, Effect::Share { source_map, source, .. } if self.partition_of(source_map, source) != to);
+                    if is_across
+                        || batches
+                            .get(&to)
+                            .is_some_and(|(records, _)| records.len() + encoded.len() > self.batch_bytes_max)
+                    {
+                        self.flush(from, &mut batches).await?;
+                    }
+                    if is_across {
+                        self.share(from, &effect, sequence).await?;
+                        continue;
+                    }
+                    let (records, last) = batches.entry(to).or_default();
+                    records.extend_from_slice(encoded);
+                    *last = sequence.or(*last);
+                }
+            }
+            if batches.values().any(|(records, _)| records.len() >= BATCH_BYTES) {
+                self.flush(from, &mut batches).await?;
+            }
+        }
+        self.flush(from, &mut batches).await
+    }
+}

@@ -1,0 +1,52 @@
+//! Passes the requests of observers to their partitions, or to the catalog. Only QUIC clients and embedding programs can send
+//! such requests, so an observer needs the cluster's secret or a certificate.
+
+use super::super::backend::Backend;
+use super::super::catalog::{CatalogCommand, CatalogUpdate};
+use super::super::host::OpId;
+use ringdove_commands::command::{CommandError, CommandSpec};
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::catalog::{CatalogChange, CatalogRequest, UserChange};
+use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::number::parse_integer;
+use ringdove_core::observer::{Change, Request, decode};
+use ringdove_core::resp::Proto;
+
+/// Submits `NAME partition payload`.
+///
+/// # Errors
+/// If the request is malformed.
+pub(super) fn submit(
+    op_id: OpId,
+    spec: &'static CommandSpec,
+    args: &[&[u8]],
+    backend: &mut impl Backend,
+    out: &mut Vec<u8>,
+) -> Result<Submitted, CommandError> {
+    if spec.is_named(b"rd.role") {
+        let payload: Option<&[u8]> =
+            Some(args[2]).filter(|payload| payload.len() <= CatalogRequest::BYTES_MAX);
+        let Some(Request::Change(change)) = payload.and_then(decode) else {
+            return Err(CommandError::Syntax);
+        };
+        let update: CatalogUpdate = match change {
+            Change::Role(change) => CatalogUpdate::of(CatalogChange::Role(change)),
+            Change::Schema(import, schema) => CatalogUpdate::of(CatalogChange::Schema(import, schema)),
+            Change::Libraries(import, sources) => {
+                CatalogUpdate::follow(import, sources.into_iter().map(|code| code.0).collect())
+            }
+            Change::Users(import, users) => {
+                CatalogUpdate::of(CatalogChange::SourceUsers(import, UserChange::Load(users)))
+            }
+        };
+        if update.change().bytes() > CatalogRequest::BYTES_MAX {
+            return Err(CommandError::Syntax);
+        }
+        return Ok(backend.use_catalog(op_id, CatalogCommand::Update(update), out));
+    }
+    let number = parse_integer(args[1]).and_then(|number| u16::try_from(number).ok());
+    let partition = number.filter(|&number| number < backend.partition_count()).map(PartitionId);
+    let partition: PartitionId = partition.ok_or_else(|| CommandError::err("no such partition"))?;
+    // This map lets the request pass the operations that wait for locks or for a switch.
+    Ok(backend.submit(op_id, Op::new(spec, partition, MapId::TRANSACTIONS, Proto::Resp3, args), out))
+}
