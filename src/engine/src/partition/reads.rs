@@ -214,7 +214,8 @@ impl Partition {
             return false;
         };
         // A distributed transaction replies before its participants have applied it.
-        if replica.shard.len_of(MapId::TRANSACTIONS) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared) {
+        if replica.transaction_entries(&lane.memory.arena) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared)
+        {
             return false;
         }
 

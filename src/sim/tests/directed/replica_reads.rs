@@ -464,3 +464,11 @@ fn writes_do_not_wait_for_a_follower_that_has_announced_its_stop() {
     assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
     assert!(stage.cluster.now().mono_us - began_us < 100_000);
 }
+
+/// Regression: the marks that a flush leaves behind counted as a prepared transaction.
+#[test]
+fn a_follower_answers_after_a_flush() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.write("FLUSHALL");
+    assert!(stage.local("GET {k}").is_some());
+}
