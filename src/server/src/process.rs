@@ -77,7 +77,12 @@ fn control_group_limits(groups: &str) -> Vec<String> {
 
 /// The memory of the machine in bytes, from `/proc/meminfo`.
 fn machine_memory(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    meminfo_bytes(meminfo, "MemTotal:")
+}
+
+/// The size in the line of `/proc/meminfo` that begins with `label`, in bytes.
+fn meminfo_bytes(meminfo: &str, label: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kib << 10)
 }
@@ -86,9 +91,7 @@ fn machine_memory(meminfo: &str) -> Option<u64> {
 /// system reports neither.
 pub fn memory_available() -> Option<u64> {
     let info: String = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line: Option<&str> = info.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
-    let kib: Option<u64> = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    kib.map(|kib| kib << 10).into_iter().chain(memory_max()).min()
+    meminfo_bytes(&info, "MemAvailable:").into_iter().chain(memory_max()).min()
 }
 
 /// The name, the release and the architecture of the operating system.

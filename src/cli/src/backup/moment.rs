@@ -14,6 +14,7 @@ use ringdove_core::time::Now;
 use ringdove_engine::persistence::export::ShardWriter;
 use ringdove_observer::{Error, Host, Observer};
 use ringdove_server::config::ByteSize;
+use ringdove_server::journal::disk;
 use ringdove_store::{Arena, Shard};
 use std::io::Write;
 use std::path::Path;
@@ -69,8 +70,7 @@ fn check_room(
 /// Fails unless the directory of the spool has room for this many further bytes.
 fn check_space(place: &SpoolPlace<'_>, bytes: u64) -> Result<(), Error> {
     let directory = visible_path(place.directory);
-    let free: Option<u64> =
-        rustix::fs::statvfs(place.directory).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    let free: Option<u64> = disk::space(place.directory).map(|space| space.free_bytes);
     match free.filter(|&free| free < bytes) {
         Some(free) => Err(Error::Failed(format!(
             "{directory} has only {} free; name another directory with --temp-dir",
