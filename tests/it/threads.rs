@@ -9,7 +9,7 @@ use ringdove_server::admin_http::Standing;
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::http;
 use ringdove_testkit::load::Load;
-use ringdove_testkit::permits::permit;
+use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::wait::eventually;
@@ -349,4 +349,40 @@ fn a_long_command_delays_a_stop_only_until_the_drain_timeout() {
     union.cluster.nodes[0].signal(Signal::TERM);
     union.cluster.nodes[0].wait(HEAL_DEADLINE / 2);
     assert_eq!(union.size(1, "set"), union.members);
+}
+
+#[test]
+fn long_commands_without_a_gap_leave_time_for_background_work() {
+    keep_lane_busy(&["SORT", "list", "STORE", "sorted"]);
+}
+
+#[test]
+fn long_scripts_without_a_gap_leave_time_for_background_work() {
+    keep_lane_busy(&["EVAL", "return redis.call('SORT', 'list', 'STORE', 'sorted')", "0"]);
+}
+
+fn keep_lane_busy(sort: &[&str]) {
+    let (_permits, directory) = (busy_permits(), tempfile::tempdir().unwrap());
+    let node = process::start(&["--data", directory.path().to_str().unwrap(), "--standalone"]);
+    node.serve();
+    let (mut client, mut watcher) = (node.connect(), node.connect());
+    let push = format!("RPUSH list{}", format!(" {:0100}", 1).repeat(1_000));
+    client.pipeline(&commands(std::iter::repeat_n(push, 50))).unwrap();
+    let resident = info(&mut watcher, "used_memory_rss:");
+    // Each result takes 5 MB, and one command always waits for the lane.
+    let sort = encode(sort);
+    client.send(&[sort.clone(), encode(&["SET", "brief", "v", "PX", "100"]), sort.clone()].concat()).unwrap();
+    assert_eq!(hear(&mut client), ":50000");
+    assert_eq!(hear(&mut client), "+OK");
+    let mut sort_again = || {
+        client.send(&sort).unwrap();
+        assert_eq!(hear(&mut client), ":50000");
+    };
+    (0..70).for_each(|_| sort_again());
+    until("the key has expired, and the replaced results are gone", || {
+        sort_again();
+        info(&mut watcher, "expired_keys:") == 1
+            && info(&mut watcher, "used_memory_rss:") < resident + (250 << 20)
+            && info(&mut watcher, "aof_current_size:") < 250 << 20
+    });
 }

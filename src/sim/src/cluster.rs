@@ -823,6 +823,7 @@ impl Cluster {
             Event::LaneTurn(node, lane) => self.serve_lane(node, lane),
             Event::Flush(node) => self.input(node, |_, _| {}),
             Event::JobDone(node, number) => self.finish_job(node, number),
+            Event::RestTurn(node) => self.continue_rests(node),
             Event::Synced(node, end) => self.synced(node, end),
             Event::Wake(token) => return Step::Wake(token),
         }

@@ -17,6 +17,7 @@ mod outbox;
 mod partition_set;
 mod queues;
 mod refusal;
+mod rest;
 mod scripts;
 mod snapshot_pace;
 mod state;

@@ -58,7 +58,8 @@ pub struct LaneState {
     /// True while the lane is lent to a job, in which long work may run.
     pub(crate) is_in_job: bool,
     /// The lane starts no job for an operation before this time.
-    pub(crate) rests_until_us: u64,
+    pub(crate) no_job_until_us: u64,
+    pub(crate) rest: super::rest::Rest,
     /// How long this lane's replies have waited for jobs in total, here or at followers. This time does not count towards
     /// their timeouts.
     pub(crate) delayed_us: u64,

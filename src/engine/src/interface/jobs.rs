@@ -38,8 +38,8 @@ use std::sync::Arc;
 
 /// After a job that has delayed the records of other primaries, its lane starts no job for this long plus two round
 /// trips, so that those records can arrive.
-const REST_US: u64 = 2_000;
-/// The longest round trip that a rest allows for. A measured round trip can include a pause of either process, and is
+const RESEND_US: u64 = 2_000;
+/// The longest round trip that this delay allows for. A measured round trip can include a pause of either process, and is
 /// only corrected when this node sends further records to that peer.
 const ROUND_TRIP_US_MAX: u64 = 100_000;
 /// The engine runs the operations of other nodes and parked operations for at most this long per input.
@@ -99,7 +99,7 @@ impl Engine {
     #[cold]
     pub(super) fn start_operation(&mut self, op: &Op<'_>, reply_to: ReplyTo, deadline_us: u64) -> Executed {
         let now_us = self.node.view.now.mono_us;
-        if !self.may_start_job(op.partition) {
+        if !self.may_start_job(op.partition) || self.lanes.lane_of(op.partition).state.rest.is_resting {
             return Executed::NotNow(WaitReason::Job);
         }
         if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
@@ -129,7 +129,7 @@ impl Engine {
     }
 
     fn may_start_job(&mut self, partition: PartitionId) -> bool {
-        let from_us: u64 = self.lanes.lane_of(partition).state.rests_until_us.max(self.jobs.none_until_us);
+        let from_us: u64 = self.lanes.lane_of(partition).state.no_job_until_us.max(self.jobs.none_until_us);
         self.node.view.now.mono_us >= from_us && self.jobs.postponed.is_none()
     }
 
@@ -266,7 +266,7 @@ impl Engine {
 
     // ---- Returning ----
 
-    /// Takes a lane back after [`Job::run`].
+    /// Takes a lane back after [`Job::run`]. The driver must then call [`Engine::continue_rests`].
     pub fn finish_job(&mut self, now: Now, job: Job) {
         self.node.view.set_now(now);
         self.finish_installing();
@@ -275,9 +275,13 @@ impl Engine {
         lane.state.delayed_us += duration_us;
         lane.state.scripts.kill_switch.set(false);
         let Some(absence) = self.lanes.take_back(id, lane) else { return };
+        if let Some((partition, state)) = self.lanes.enter(absence.job.partition) {
+            state.rest.earned_us += duration_us;
+            state.rest.is_resting |= partition.paused_script().is_none();
+        }
         self.catch_up(id);
         // No other job may start until the short operations that have waited are done.
-        self.set_rest(id, u64::MAX);
+        self.postpone_jobs(id, u64::MAX);
         if let Work::Operation { mut parked, executed, reply } = work {
             match executed {
                 Executed::NotNow(_) | Executed::Full | Executed::Long => {
@@ -292,26 +296,26 @@ impl Engine {
         }
         absence.inputs.into_iter().for_each(|input| self.tell_lane(id, input));
         self.tick_seals();
-        let mut rest_us = 0;
+        let mut resend_us = 0;
         for &(primary, partition) in &absence.refused {
             let peers = &mut self.node.peers;
             if peers.level(primary) >= Level::JOBS {
                 peers.send_control(primary, &Message::Resume { partition });
             }
             let round_trip_us: u64 = peers.get(primary).map_or(0, |peer| peer.rtt_us);
-            rest_us = rest_us.max(REST_US + 2 * round_trip_us.min(ROUND_TRIP_US_MAX));
+            resend_us = resend_us.max(RESEND_US + 2 * round_trip_us.min(ROUND_TRIP_US_MAX));
         }
         self.lane(id).into_iter().for_each(|lane| lane.tick());
-        self.tick_observers();
         // Reads that a deposed primary has given back are older than the parked operations.
         self.collect_all();
         self.settle();
         self.run_parked_of(id);
-        tracing::trace!(lane = id.0, duration_us, rest_us, "job finished");
-        self.set_rest(id, now.mono_us + rest_us);
+        tracing::trace!(lane = id.0, duration_us, resend_us, "job finished");
         if let Some(table) = self.jobs.postponed.take_if(|_| !self.lanes.has_busy()) {
             self.table_committed(now, table);
         }
+        self.make_up_tick(now, absence.job.since_us);
+        self.postpone_jobs(id, now.mono_us + resend_us);
         self.run_parked_of(id);
     }
 
@@ -330,7 +334,7 @@ impl Engine {
         self.journal_state.apply_sync(&mut self.lanes);
     }
 
-    fn set_rest(&mut self, id: LaneId, until_us: u64) {
-        self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.state.rests_until_us = until_us);
+    pub(super) fn postpone_jobs(&mut self, id: LaneId, until_us: u64) {
+        self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.state.no_job_until_us = until_us);
     }
 }

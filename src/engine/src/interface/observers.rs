@@ -26,8 +26,7 @@ impl ObserverLimits {
 }
 
 impl Engine {
-    /// Applies the rate limit to what the lanes have sent, and trims the backlogs. A lane may be busy in every tick, so this is
-    /// also called when a lane returns from a job.
+    /// Applies the rate limit to what the lanes have sent, and trims the backlogs.
     pub(super) fn tick_observers(&mut self) {
         let (mut sent, mut appended, mut is_due): (u64, usize, bool) = (0, 0, false);
         let (now_us, config) = (self.node.view.now.mono_us, &self.node.view.config);

@@ -70,6 +70,22 @@ impl Engine {
         if let Some(planned_us) = self.schedule.planned_us.filter(|&planned_us| planned_us <= now.mono_us) {
             self.node.contact.strain.record_tick(planned_us, now.mono_us);
         }
+        let is_slow: bool = now.mono_us >= self.schedule.last_slow_us + SLOW_TICK_US;
+        if is_slow {
+            self.schedule.last_slow_us = now.mono_us;
+        }
+        self.run_timers(now, is_slow);
+        self.schedule.planned_us = Some(self.next_wake_us());
+    }
+
+    /// Repeats the last tick if a lane has missed it, because the lane was busy from `since_us` until now.
+    pub(super) fn make_up_tick(&mut self, now: Now, since_us: u64) {
+        if self.schedule.last_tick_us > since_us {
+            self.run_timers(now, self.schedule.last_slow_us > since_us);
+        }
+    }
+
+    fn run_timers(&mut self, now: Now, is_slow: bool) {
         self.routine_input(now, |engine| {
             let node = &mut engine.node;
             // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
@@ -98,8 +114,7 @@ impl Engine {
                 }
                 node.controller.tick(now);
             }
-            if now.mono_us >= engine.schedule.last_slow_us + SLOW_TICK_US {
-                engine.schedule.last_slow_us = now.mono_us;
+            if is_slow {
                 engine.tick_slow(now);
             }
             engine.update_lanes();
@@ -113,7 +128,6 @@ impl Engine {
             engine.node.send_heartbeats();
             engine.node.tick_topics();
         });
-        self.schedule.planned_us = Some(self.next_wake_us());
     }
 
     fn tick_slow(&mut self, now: Now) {

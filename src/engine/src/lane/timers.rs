@@ -168,6 +168,23 @@ impl Lane {
         left
     }
 
+    /// Deletes a few expired entries, or frees a few cleared ones, ahead of their partition's turn. Returns false if there were none.
+    pub(crate) fn sweep_overdue(&mut self) -> bool {
+        const BUDGET: usize = 256;
+        let Lane { partitions, state, .. } = self;
+        let now_s: u64 = state.view.now.wall_ms / 1_000;
+        partitions.iter_mut().any(|partition| match &mut partition.replica {
+            Some(replica) if replica.shard.has_trash() => {
+                replica.shard.free_some(&mut state.memory.arena, BUDGET);
+                true
+            }
+            Some(replica) => {
+                u64::from(replica.shard.next_due_s()) <= now_s && partition.sweep(state, BUDGET) > 0
+            }
+            None => false,
+        })
+    }
+
     /// Whether an entry may expire within the current or the next second.
     fn expires_soon(&self) -> bool {
         u64::from(self.next_due_s) <= self.state.view.now.wall_ms / 1_000 + 1

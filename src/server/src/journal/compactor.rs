@@ -292,6 +292,11 @@ impl Journal {
         }
     }
 
+    /// Takes a step in writing the replicas that were received from other nodes. Returns true if it took a step.
+    pub fn save_received(&mut self, engine: &mut Engine, now: Now) -> bool {
+        engine.view().has_unsaved() && !self.is_full() && self.compact_step(engine, now)
+    }
+
     /// Writes any items that were waiting for space, and takes a compaction step if the disk is nearly full. Returns
     /// true if it took a step.
     pub fn catch_up(&mut self, engine: &mut Engine, now: Now) -> bool {

@@ -5,12 +5,14 @@
 
 use super::NodeCore;
 use super::threads::STACK_BYTES;
+use crate::turn::Turn;
 use parking_lot::{Condvar, Mutex};
 use ringdove_engine::lane::Job;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// How often a stopping node checks whether its jobs have ended.
@@ -22,6 +24,8 @@ pub(super) struct Jobs {
     state: Mutex<State>,
     /// Notified when a job has ended.
     ended: Condvar,
+    /// Notified when a lane may have begun to rest.
+    resting: Notify,
 }
 
 #[derive(Default)]
@@ -79,6 +83,7 @@ fn run(core: &NodeCore, mut job: Job, stall: Duration) {
     let work = AssertUnwindSafe(|| {
         job.run();
         core.with(|engine, now| engine.finish_job(now, job));
+        core.0.jobs.resting.notify_one();
     });
     if catch_unwind(work).is_err() {
         core.end(
@@ -89,6 +94,22 @@ fn run(core: &NodeCore, mut job: Job, stall: Duration) {
 }
 
 impl NodeCore {
+    /// Does the background work that jobs have held up, and then lets the resting lanes start further jobs.
+    pub(super) async fn run_rests(self) {
+        let mut turn: Turn = Turn::default();
+        let step = || {
+            let has_compacted: bool = self.compact_if_due();
+            self.with(|engine, now| {
+                let has_work: bool = has_compacted | engine.free_some() | engine.send_chunk(now);
+                engine.continue_rests(now, has_work)
+            })
+        };
+        loop {
+            self.0.jobs.resting.notified().await;
+            while turn.step(step).await {}
+        }
+    }
+
     /// Makes the next job sleep before it begins, for `DEBUG STALL-JOB`.
     pub(super) fn stall_next_job(&self, stall: Duration) {
         self.0.jobs.state.lock().stall = stall;

@@ -249,6 +249,15 @@ impl NodeCore {
         }
     }
 
+    /// Takes a step of any background compaction that is due. Returns whether it took one.
+    pub(super) fn compact_if_due(&self) -> bool {
+        self.with_journal_and_engine(|journal, engine, now| {
+            journal.save_received(engine, now)
+                || journal.catch_up(engine, now)
+                || journal.shorten(engine, now)
+        })
+    }
+
     /// Takes up to [`STEPS_PER_PERIOD`] steps of compaction. Returns whether `step` may have more to do.
     async fn step_while(&self, step: fn(&mut Journal, &mut Engine, Now) -> bool) -> bool {
         for _ in 0..STEPS_PER_PERIOD {
@@ -263,9 +272,7 @@ impl NodeCore {
 
     /// Writes the replicas received from other nodes to the journal. Their senders wait until all the data is on disk.
     async fn save_received_replicas(&self) {
-        while self.with_journal_and_engine(|journal, engine, now| {
-            engine.view().has_unsaved() && !journal.is_full() && journal.compact_step(engine, now)
-        }) {
+        while self.with_journal_and_engine(Journal::save_received) {
             // Let client requests run between steps.
             tokio::task::yield_now().await;
         }

@@ -230,6 +230,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         tokio::task::spawn_local(core.clone().run_flusher(mesh.clone())),
         tokio::task::spawn_local(core.clone().run_ticker(mesh.clone())),
         tokio::task::spawn_local(core.clone().run_chunks()),
+        tokio::task::spawn_local(core.clone().run_rests()),
         tokio::task::spawn_local(core.clone().run_scripts()),
         tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),

@@ -26,6 +26,8 @@ pub(crate) enum Event {
     Flush(NodeId),
     /// The job with this number has ended.
     JobDone(NodeId, u64),
+    /// The driver takes a step of background work for the resting lanes.
+    RestTurn(NodeId),
     Commit(Incarnation, u64, TableEntry),
     Applied(NodeId, Arc<Table>),
     Lead(Incarnation, NodeId, u64, Option<NodeId>),
@@ -47,7 +49,7 @@ impl Event {
             Event::Tick(node, _) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
             Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
-            Event::LaneTurn(node, _) | Event::Flush(node) => Some(*node),
+            Event::LaneTurn(node, _) | Event::Flush(node) | Event::RestTurn(node) => Some(*node),
             Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
         }
     }
@@ -70,6 +72,7 @@ impl Event {
             Event::JobDone(node, number) => (15, node.0, *number, 0),
             Event::LaneTurn(node, lane) => (17, node.0, u64::from(lane.0), 0),
             Event::Flush(node) => (18, node.0, 0, 0),
+            Event::RestTurn(node) => (19, node.0, 0, 0),
             Event::Pulse => (9, 0, 0, 0),
             Event::Wake(token) => (10, *token, 0, 0),
             Event::Synced(node, end) => (11, node.0, *end as u64, 0),

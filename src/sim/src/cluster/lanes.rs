@@ -182,5 +182,21 @@ impl Cluster {
         };
         job.run();
         self.input(node, |engine, now| engine.finish_job(now, job));
+        self.schedule_rests(node);
+    }
+
+    fn schedule_rests(&mut self, node: NodeId) {
+        let rest_us: u64 = self.draw_turn_us();
+        self.after(rest_us, Event::RestTurn(node));
+    }
+
+    pub(super) fn continue_rests(&mut self, node: NodeId) {
+        let is_resting: bool = self.input(node, |engine, now| {
+            let has_work: bool = engine.free_some();
+            engine.continue_rests(now, has_work)
+        });
+        if is_resting {
+            self.schedule_rests(node);
+        }
     }
 }

@@ -388,3 +388,26 @@ fn a_segment_begins_with_one_table_while_lanes_have_different_tables() {
     }
     assert_eq!((at, tables), (frames.len(), 1));
 }
+
+#[test]
+fn a_lane_that_clients_keep_busy_expires_keys_and_builds_replicas() {
+    let mut stage = Stage::with_sets(1, 1, Mutation::default());
+    let (node, id) = (stage.primary("t"), partition_of("t"));
+    for number in 0..20_000 {
+        assert_eq!(stage.call(node, &["SET", &format!("{{t}}{number}"), "v", "PX", "1000"]), "+OK");
+    }
+    let read: [&[u8]; 3] = [b"SUNION", b"{t}a", b"{t}b"];
+    stage.cluster.job_us = Some(70_000);
+    assert_eq!(submit(&mut stage.cluster, node, 100_000, &read), None);
+    let mut joined = None;
+    for number in 100_000..100_150 {
+        assert_eq!(submit(&mut stage.cluster, node, number + 1, &read), None);
+        assert!(stage.wait(number, 5 * SECOND_US).starts_with(&format!("*{MEMBERS}")));
+        if number == 100_040 {
+            let replica = stage.cluster.nodes[&node].partition(id).unwrap().replica.as_ref().unwrap();
+            assert_eq!(replica.shard.len(), 2);
+            joined = Some(stage.cluster.start_on(node_spec(1)));
+        }
+    }
+    assert!(stage.cluster.agreed().unwrap().partitions[id.index()].isr.contains(&joined.unwrap()));
+}

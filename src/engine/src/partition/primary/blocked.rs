@@ -196,9 +196,7 @@ impl Primary {
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
         let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
-        let is_refused: Option<WaitReason> =
-            (cx.lane.view.is_read_only && op.spec.is_write()).then_some(WaitReason::Switch);
-        match is_refused.or_else(|| self.obstacle_to(cx, &op)).or_else(|| self.lock_in_the_way(cx, &op)) {
+        match self.obstacle_to_continuing(cx, &op).or_else(|| self.lock_in_the_way(cx, &op)) {
             None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
                 Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),

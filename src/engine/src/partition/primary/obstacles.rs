@@ -59,6 +59,13 @@ impl Primary {
         self.obstacle_to_logging(lane, false)
     }
 
+    /// Like [`Primary::obstacle_to`], for a blocked command or a paused script. The cluster may have become read-only since the
+    /// operation began.
+    pub(super) fn obstacle_to_continuing(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
+        let is_refused: bool = cx.lane.view.is_read_only && op.spec.is_write();
+        is_refused.then_some(WaitReason::Switch).or_else(|| self.obstacle_to(cx, op))
+    }
+
     /// The reason why no record may be logged now. `tolerates_few_replicas` waives the minimum number of replicas.
     #[inline]
     pub(super) fn obstacle_to_logging(

@@ -249,6 +249,9 @@ impl Primary {
         if view.now.mono_us < self.snapshot_share.break_until_us {
             return Executed::NotNow(WaitReason::Snapshot);
         }
+        if cx.lane.rest.is_resting {
+            return Executed::NotNow(WaitReason::Job);
+        }
         if !cx.lane.scripts.may_start() && !cx.lane.is_in_job {
             cx.lane.scripts.request_turn(cx.id);
             return WAIT;
@@ -305,10 +308,8 @@ impl Primary {
     ) -> Sliced {
         let executed = if script.is_killed || cx.lane.view.now.mono_us >= script.ends_at_us() {
             refuse_ended(cx, op, script.is_killed, out)
-        } else if let Some(reason) = self.obstacle_to(cx, op) {
+        } else if let Some(reason) = self.obstacle_to_continuing(cx, op) {
             Executed::NotNow(reason)
-        } else if cx.lane.view.is_read_only && op.spec.is_write() {
-            Executed::NotNow(WaitReason::Switch)
         } else if script.table.places != cx.lane.view.table.places {
             // SWAPDB may have moved the operation's database.
             Executed::NotNow(WaitReason::Rerouting)

@@ -1,0 +1,41 @@
+//! The time that a lane keeps free of jobs for its background work; see `interface/rests.rs`.
+
+/// The longest rest. The operations that wait for a rest must not time out.
+const REST_US_MAX: u64 = 250_000;
+
+/// Whether a lane rests, and for how long it may.
+#[derive(Debug, Default)]
+pub(crate) struct Rest {
+    /// The duration of the jobs since the last rest.
+    pub earned_us: u64,
+    /// While this is true, no operation starts a job or a script.
+    pub is_resting: bool,
+    /// When the driver took the first step of background work in this rest.
+    began_us: Option<u64>,
+}
+
+impl Rest {
+    /// Counts a step of background work. Ends the rest, and returns true, if no work or no time is left.
+    pub fn end_if_over(&mut self, now_us: u64, has_work: bool) -> bool {
+        let until_us: u64 = *self.began_us.get_or_insert(now_us) + self.earned_us.min(REST_US_MAX);
+        let is_over: bool = !has_work || now_us >= until_us;
+        if is_over {
+            *self = Rest::default();
+        }
+        is_over
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endless_work_gets_as_much_time_as_the_jobs_had_up_to_a_limit() {
+        for (earned_us, rest_us) in [(30_000, 30_000), (20_000_000, 250_000)] {
+            let mut rest = Rest { earned_us, is_resting: true, began_us: None };
+            let ends = [0, rest_us - 1, rest_us].map(|us| rest.end_if_over(7_000_000 + us, true));
+            assert_eq!((ends, rest.is_resting), ([false, false, true], false));
+        }
+    }
+}
