@@ -23,16 +23,28 @@ pub fn run(connection: &Connection, args: &PromoteArgs) -> Outcome {
         let result: String = match args.force {
             true => describe(&promote(&link, &terminal).await?),
             false => {
-                request_switch(&link, &terminal).await.map_err(|why| Failure(match why {
- Error::Fenced => "the cluster has been opened without a switch, so it may lack writes, and its source may still accept some".to_owned(),
- why => format!("cannot switch: {}. To open the cluster without its source, add --force", visible(&why.to_string())),
- }))?;
+                request_switch(&link, &terminal).await.map_err(explain)?;
                 "the cluster is open, and has every write of its source. The source refuses writes from now on".to_owned()
             }
         };
         terminal.progress.borrow().clear();
         println!("{result}");
         Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Says why a planned switch has failed.
+fn explain(error: Error) -> Failure {
+    Failure(match error {
+        Error::Fenced => {
+            "the cluster has been opened without a switch, so it may lack writes, and its source may \
+                          still accept some"
+                .to_owned()
+        }
+        why => format!(
+            "cannot switch: {}. To open the cluster without its source, add --force",
+            visible(&why.to_string())
+        ),
     })
 }
 

@@ -82,8 +82,9 @@ pub enum Request {
     Record(Record),
     /// Changes a part of the progress: [`Status`].
     Wish(Wish),
-    /// Prepares a partition of a standby for the writes of clients, by raising its clock: `()`.
-    Finish(Version),
+    /// Prepares a partition of a standby for the writes of clients, by raising its clock: `()`. The request is refused if
+    /// another import than this one has the standby. Once the cluster is open, the request removes the import's entries.
+    Finish(ImportId, Version),
     /// Changes the catalog. The reply is `OK`.
     Change(Change),
 }
@@ -104,7 +105,7 @@ pub enum Change {
 impl Request {
     /// Whether the request logs records.
     pub fn is_write(&self) -> bool {
-        matches!(self, Request::Apply(_) | Request::Record(_) | Request::Wish(_) | Request::Finish(_))
+        matches!(self, Request::Apply(_) | Request::Record(_) | Request::Wish(_) | Request::Finish(..))
     }
 
     /// The name of the command that carries the request.

@@ -4,7 +4,8 @@
 //! all records up to a cut before it applies any, so the loss of the source never interrupts it between two cuts.
 //!
 //! **Invariant:** a switch opens the standby only after the source has retired, and the source retires only after both have had
-//! the same digest during its pause. An import that finds the source retired, or the standby closed, completes the opening.
+//! the same digest during its pause. The source's role is the only record of that decision: the standby stores nothing about a
+//! switch until it opens. After an interruption, the next import opens the standby if the source is retired, and else follows.
 
 use crate::feed::Bookmark;
 use crate::host::{Error, Event, Host, Link, RETRY_US, ask, insist};
@@ -56,6 +57,20 @@ pub enum Ending {
     Completed,
 }
 
+/// Why a switch ends before the source has retired.
+enum Aborted {
+    /// The switch fails for this reason, and the import continues.
+    Switch(String),
+    /// The import itself has failed.
+    Import(Error),
+}
+
+impl From<Error> for Aborted {
+    fn from(error: Error) -> Aborted {
+        Aborted::Import(error)
+    }
+}
+
 /// What an import stores in the standby for its successor: the standby's history, and the positions in the source.
 type Resume = (u64, Vec<Bookmark>);
 
@@ -77,12 +92,12 @@ pub struct Follower<'a, L, H> {
     stored: (Option<Resume>, Option<Schema>, Option<Definitions>),
 }
 
-/// Asks all partitions of a cluster for their figures.
-async fn look(link: &impl Link, host: &impl Host) -> Result<Cut, Error> {
+/// Asks all partitions of a cluster for their figures. The definitions can be large, so they only come `with_definitions`.
+async fn look(link: &impl Link, host: &impl Host, with_definitions: bool) -> Result<Cut, Error> {
     let request = CutRequest {
         mode: CutMode::Look,
         schema_of: Default::default(),
-        definitions_of: Some(Default::default()),
+        definitions_of: with_definitions.then(Default::default),
     };
     loop {
         match insist((link, "the target"), host, HOME, &Request::Cut(request)).await? {
@@ -123,7 +138,7 @@ async fn check_target(
     host: &impl Host,
     (schema, definitions): (&Schema, &Definitions),
 ) -> Result<(), Error> {
-    let cut: Cut = look(target, host).await?;
+    let cut: Cut = look(target, host, true).await?;
     let mut libraries = cut.definitions.iter().flat_map(|own| &own.libraries);
     if cut.totals.keys > 0 || !libraries.all(|code| definitions.libraries.contains(code)) {
         return Err(Error::Failed(
@@ -183,7 +198,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let resume: Option<Resume> = status.resume.as_ref().and_then(|resume| observer::decode(resume));
         match &resume {
             Some((_, bookmarks)) => observer.resume(bookmarks)?,
-            None if look(target, host).await?.totals.digest == Some(0) => standby.set_empty(),
+            None if look(target, host, false).await?.totals.digest == Some(0) => standby.set_empty(),
             None => {}
         }
         let history: u64 = resume.as_ref().map_or(status.history, |(history, _)| *history);
@@ -211,7 +226,10 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     /// Never [`Error::Unavailable`], because the import waits for both clusters.
     pub async fn run(&mut self) -> Result<Ending, Error> {
         if self.status.progress.as_ref().is_some_and(|progress| progress.is_closed) {
-            return self.open().await.map(|()| Ending::Completed);
+            promotion::finish_partitions(self.target, self.host, &self.status).await?;
+            return promotion::open(self.target, self.host, &self.status, false)
+                .await
+                .map(|()| Ending::Completed);
         }
         let mut failures: u32 = 0;
         loop {
@@ -260,12 +278,12 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             .as_ref()
             .is_some_and(|progress| self.status.now_ms < progress.switch_until_ms);
         match cut.role.clone() {
-            _ if !self.options.follows => return self.open().await.map(|()| Some(Ending::Copied(keys))),
+            _ if !self.options.follows => return Ok(self.open(false).await?.then_some(Ending::Copied(keys))),
             ClusterRole::Retired { to } if to != self.since => {
                 return Err(Error::Failed(REPLACED.to_owned()));
             }
             ClusterRole::Retired { .. } if matches!(self.compare().await?, Some(Ok(_))) => {
-                return self.open().await.map(|()| Some(Ending::Completed));
+                return Ok(self.open(true).await?.then_some(Ending::Completed));
             }
             ClusterRole::Standby { .. } if is_wanted => {
                 return self.fail_switch("the source is itself a standby").await;
@@ -352,10 +370,25 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         PAUSE_US.max(6 * self.observer.source.round_trip_us())
     }
 
-    /// Opens the standby, as the successor of a source that was retired at the latest cut.
-    async fn open(&self) -> Result<(), Error> {
-        let is_switch: bool = self.observer.latest().0.role == ClusterRole::Retired { to: self.since };
-        promotion::open(self.target, self.host, Some(self.import), is_switch).await.map(drop)
+    /// Opens the standby, which holds the latest cut. `is_switch` says that the source has retired. Returns false if the import has
+    /// to continue instead.
+    async fn open(&mut self, is_switch: bool) -> Result<bool, Error> {
+        promotion::finish_partitions(self.target, self.host, &self.status).await?;
+        // The standby may have been away for long. It may have lost data, or an operator may have opened the source again.
+        let request: Request = Request::Status { with_resume: false };
+        self.status.history = self.standby.insist::<Status>(HOME, &request).await?.history;
+        if self.status.history != self.history {
+            return Ok(false);
+        }
+        if is_switch
+            && self.observer.latest().1 > self.pause_us()
+            && ask::<Status>(self.observer.source.link, HOME, &request)
+                .await
+                .is_ok_and(|source| source.role != ClusterRole::Retired { to: self.since })
+        {
+            return self.fail_switch("the source has been opened again").await.map(|_| false);
+        }
+        promotion::open(self.target, self.host, &self.status, is_switch).await.map(|()| true)
     }
 
     /// Pauses the source, retires it once the standby has everything, and opens the standby. Returns `None` if the switch has failed.
@@ -367,17 +400,21 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let set_role = |expected: &ClusterRole, new: &ClusterRole| {
             Request::Change(Change::Role(RoleChange::new(expected.clone(), new.clone())))
         };
-        let compared: Result<Result<u64, String>, Error> =
+        let compared: Result<u64, Aborted> =
             match ask(source, HOME, &set_role(&ClusterRole::Open, &paused)).await {
                 Ok(()) => self.catch_up(began_us + self.pause_us(), &paused).await,
-                Err(Error::Fenced) => Ok(Err("the role of the source has changed".to_owned())),
-                Err(error) => Ok(Err(format!("the source: {error}"))),
+                Err(Error::Fenced) => Err(Aborted::Switch("the role of the source has changed".to_owned())),
+                Err(error) => Err(Aborted::Switch(format!("the source: {error}"))),
             };
-        let Ok(Ok(keys)) = compared else {
+        if compared.is_err() {
             // This only ends the pause early.
             let _may_fail: Result<(), Error> =
                 ask(source, HOME, &set_role(&paused, &ClusterRole::Open)).await;
-            return self.fail_switch(&compared?.err().unwrap_or_default()).await;
+        }
+        let keys: u64 = match compared {
+            Ok(keys) => keys,
+            Err(Aborted::Switch(why)) => return self.fail_switch(&why).await,
+            Err(Aborted::Import(error)) => return Err(error),
         };
         match insist::<()>(
             (source, "the source"),
@@ -390,27 +427,11 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             Err(Error::Fenced) => return self.fail_switch(TOO_SLOW).await,
             result => result?,
         }
-        // An operator may have opened the source again while the standby was away.
-        let status = Request::Status { with_resume: false };
-        self.standby.insist::<Status>(HOME, &status).await?;
-        if host.now_us() - began_us > 2 * self.pause_us()
-            && ask::<Status>(source, HOME, &status)
-                .await
-                .is_ok_and(|it| it.role != ClusterRole::Retired { to })
-        {
-            return self.fail_switch("the source has been opened again").await;
-        }
-        promotion::open(self.target, host, Some(self.import), true).await?;
-        Ok(Some(Ending::Switched { keys, paused_us: host.now_us() - began_us }))
+        Ok(self.open(true).await?.then(|| Ending::Switched { keys, paused_us: host.now_us() - began_us }))
     }
 
-    /// Brings the standby to the last cut of a source that has the role `paused`. Returns the number of keys, or the reason why the
-    /// switch fails.
-    async fn catch_up(
-        &mut self,
-        deadline_us: u64,
-        paused: &ClusterRole,
-    ) -> Result<Result<u64, String>, Error> {
+    /// Brings the standby to the last cut of a source that has the role `paused`. Returns the number of keys.
+    async fn catch_up(&mut self, deadline_us: u64, paused: &ClusterRole) -> Result<u64, Aborted> {
         while self.host.now_us() < deadline_us {
             match self.observer.advance().await {
                 Err(Error::Unavailable(_)) => continue,
@@ -421,10 +442,10 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
                 }
             }
             if let Some(result) = self.compare().await? {
-                return Ok(result);
+                return result.map_err(Aborted::Switch);
             }
         }
-        Ok(Err(TOO_SLOW.to_owned()))
+        Err(Aborted::Switch(TOO_SLOW.to_owned()))
     }
 
     /// Compares the standby with the latest cut of a read-only source. Returns the number of keys, or the difference; `None` if the
@@ -434,7 +455,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         if !source.is_read_only || source.digest.is_none() {
             return Ok(None);
         }
-        let own: Totals = look(self.target, self.host).await?.totals;
+        let own: Totals = look(self.target, self.host, false).await?.totals;
         if (own.keys, own.digest) == (source.keys, source.digest) {
             return Ok(Some(Ok(own.keys)));
         }

@@ -46,18 +46,8 @@ async fn call<T: DeserializeOwned>(
 /// # Errors
 /// If another operator changes the cluster's role meanwhile.
 pub async fn promote(link: &impl Link, host: &impl Host) -> Result<Opened, Error> {
-    open(link, host, None, false).await
-}
-
-/// Like [`promote`]. An import that opens its own standby is fenced if another import has taken over. `is_switch` says that the source has retired.
-pub(crate) async fn open(
-    link: &impl Link,
-    host: &impl Host,
-    by: Option<ImportId>,
-    is_switch: bool,
-) -> Result<Opened, Error> {
     let status: Status = loop {
-        let status: Status = call(link, host, HOME, &Request::Wish(Wish::Close(by))).await?;
+        let status: Status = call(link, host, HOME, &Request::Wish(Wish::Close)).await?;
         if status.progress.as_ref().is_none_or(|progress| progress.is_closed) {
             break status;
         }
@@ -65,28 +55,51 @@ pub(crate) async fn open(
         host.sleep(POLL_US).await;
     };
     let (progress, lag_ms): (Option<&Progress>, Option<u64>) = (status.progress.as_ref(), status.lag_ms());
-    let elapsed = |progress: &Progress| status.now_ms.saturating_sub(progress.recorded_ms) << 16;
-    let clock: Version =
-        progress.map_or(Version(0), |progress| Version(progress.clock.0.saturating_add(elapsed(progress))));
-    let finish = Request::Finish(clock);
-    let was_standby: bool = matches!(status.role, ClusterRole::Standby { .. });
-    let partitions = || (0..status.partitions).filter(|_| was_standby).map(PartitionId);
-    run_all(PARTITIONS_AT_A_TIME, partitions().map(|to| call(link, host, to, &finish))).await?;
-    let tokens_above: Incarnation = match status.role {
-        ClusterRole::Retired { .. } => beyond(beyond(status.tokens)),
-        _ => progress.map_or(Incarnation(0), |progress| beyond(progress.tokens)),
-    };
-    let change =
-        RoleChange { expected: status.role.clone(), new: ClusterRole::Open, tokens_above, is_switch };
-    call::<()>(link, host, HOME, &Request::Change(Change::Role(change))).await?;
-    // This removes the progress, and whatever an import has staged until it was fenced.
-    run_all(PARTITIONS_AT_A_TIME, partitions().map(|to| call(link, host, to, &finish))).await?;
+    finish_partitions(link, host, &status).await?;
+    open(link, host, &status, false).await?;
     Ok(Opened {
         moment: progress.and_then(|progress| progress.moment).zip(lag_ms),
         is_at_cut: progress.is_some_and(|progress| progress.phase == Phase::AtCut),
         has_lost: progress.is_some_and(|progress| progress.history != status.history),
         role: status.role,
     })
+}
+
+/// Sends [`Request::Finish`] to each partition of a standby with this status.
+pub(crate) async fn finish_partitions(
+    link: &impl Link,
+    host: &impl Host,
+    status: &Status,
+) -> Result<(), Error> {
+    let ClusterRole::Standby { import, .. } = status.role else { return Ok(()) };
+    let elapsed = |progress: &Progress| status.now_ms.saturating_sub(progress.recorded_ms) << 16;
+    let clock: u64 =
+        status.progress.as_ref().map_or(0, |progress| progress.clock.0.saturating_add(elapsed(progress)));
+    let finish: Request = Request::Finish(import, Version(clock));
+    run_all(PARTITIONS_AT_A_TIME, (0..status.partitions).map(|to| call(link, host, PartitionId(to), &finish)))
+        .await
+}
+
+/// Opens a cluster after [`finish_partitions`], unless its role has changed since `status`. `is_switch` says that the source has retired.
+pub(crate) async fn open(
+    link: &impl Link,
+    host: &impl Host,
+    status: &Status,
+    is_switch: bool,
+) -> Result<(), Error> {
+    let tokens_above: Incarnation = match status.role {
+        ClusterRole::Retired { .. } => beyond(beyond(status.tokens)),
+        _ => status.progress.as_ref().map_or(Incarnation(0), |progress| beyond(progress.tokens)),
+    };
+    let change =
+        RoleChange { expected: status.role.clone(), new: ClusterRole::Open, tokens_above, is_switch };
+    call::<()>(link, host, HOME, &Request::Change(Change::Role(change))).await?;
+    // This removes the progress, and whatever an import has staged until it was fenced.
+    match finish_partitions(link, host, status).await {
+        // The cluster is a standby again already.
+        Err(Error::Fenced) => Ok(()),
+        result => result,
+    }
 }
 
 /// Asks the import of a standby for a planned switch, and waits until the cluster is open. Dropping the future withdraws the

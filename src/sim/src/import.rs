@@ -75,6 +75,8 @@ pub struct Import {
     pub is_cut_off: bool,
     /// The chance that the import is killed and started again after it has sent a request to the standby.
     pub kills_per_million: u32,
+    /// The import is killed when it is about to send the standby a request for which this holds.
+    pub dies_before: fn(&Request) -> bool,
     /// Whether the two clients write.
     pub has_witnesses: bool,
     /// Whether the source may have lost acknowledged writes without noting it, so that the clients' history proves nothing.
@@ -150,6 +152,7 @@ impl Import {
             delay_us: 200,
             is_cut_off: false,
             kills_per_million: 0,
+            dies_before: |_| false,
             has_witnesses: false,
             may_lose: false,
             cuts: 0,
@@ -297,6 +300,7 @@ impl Import {
             let mut calls: Vec<(u64, Vec<Vec<u8>>, Option<PartitionId>)> = Vec::new();
             for (id, wish) in wishes {
                 match wish {
+                    Wish::Target(_, request) if (self.dies_before)(&request) => self.kill(),
                     Wish::Target(partition, request) => {
                         calls.push((id, request.to_args(partition).into(), Some(partition)))
                     }

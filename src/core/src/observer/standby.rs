@@ -120,7 +120,7 @@ pub struct Progress {
     pub clock: Version,
     /// The incarnation in the source's fencing tokens.
     pub tokens: Incarnation,
-    /// The [`Status::history`] for which the other fields hold.
+    /// The [`Status::history`] in which the standby has reached `moment`.
     pub history: u64,
     /// When the import last reported, in the standby's time.
     pub recorded_ms: u64,
@@ -130,7 +130,7 @@ pub struct Progress {
     pub switch_until_ms: u64,
     /// Why the last switch has failed.
     pub switch_failure: Option<String>,
-    /// True once the standby is being opened, so that no import may continue.
+    /// True once an operator has begun to open the standby, so that no import may continue.
     pub is_closed: bool,
 }
 
@@ -167,8 +167,8 @@ pub enum Wish {
         /// False for a renewal, which has no effect once the switch has failed.
         is_new: bool,
     },
-    /// The end of the import, once it is not in the middle of applying writes. An import that ends itself states its id.
-    Close(Option<ImportId>),
+    /// The end of the import, once it is not in the middle of applying writes. Only an operator asks for that.
+    Close,
     /// Sets [`Progress::problem`], for an import whose writes the standby refuses.
     Problem(ImportId, String),
 }

@@ -459,6 +459,67 @@ fn an_interrupted_switch_leaves_one_cluster_open() {
 }
 
 #[test]
+fn only_the_role_of_the_source_decides_whether_an_interrupted_opening_is_completed() {
+    for reopens_source in [false, true] {
+        let mut stage = Stage::following(8, EngineConfig::default(), (4, 4));
+        stage.import.dies_before = |request| matches!(request, Request::Change(Change::Role(_)));
+        stage.import.request_switch();
+        stage.until("the source retires", |_, source| matches!(role(source), ClusterRole::Retired { .. }));
+        stage.pass(1_000);
+        stage.import.withdraw_switch();
+        if reopens_source {
+            stage.ask(Request::Change(Change::Role(RoleChange::new(role(&stage.source), ClusterRole::Open))));
+            assert_eq!(stage.at_source("SET key later"), "+OK");
+        }
+        let rounds = stage.import.copy_rounds();
+        stage.import.dies_before = |_| false;
+        stage.import.start();
+        stage.pass(3_000);
+        assert_eq!(stage.import.ending(), (!reopens_source).then_some(&Ok(Ending::Completed)));
+        assert_eq!(stage.at_target("GET key") == "$5 later", reopens_source);
+        assert_eq!(stage.at_target("SET key target").starts_with("-READONLY"), reopens_source);
+        assert_eq!(stage.import.copy_rounds(), rounds);
+    }
+}
+
+#[test]
+fn a_late_request_cannot_finish_the_standby_of_another_import() {
+    let mut stage = Stage::following(8, EngineConfig::default(), (1, 1));
+    let [name, partition, payload] = &Request::Finish(ImportId(1), Version(0)).to_args(HOME);
+    let (target, number) = (&mut stage.import.target, u64::MAX / 8);
+    let reply = submit(target, target.live()[0], number, MapId(0), &[name, partition, payload]);
+    assert!(reply.or_else(|| arrived(target, number)).unwrap().starts_with(b"-FENCED"));
+}
+
+#[test]
+fn a_standby_admits_its_own_loss_until_it_has_reached_another_cut() {
+    for is_repaired in [false, true] {
+        let mut stage = Stage::new(15, EngineConfig::default(), (4, 4));
+        stage.import.target = cluster(1_015, EngineConfig::default(), 16, 5);
+        stage.import.target.run(10 * SECOND_US);
+        (0..100).for_each(|key| _ = stage.at_source(&format!("SET key{key} v")));
+        stage.import.start();
+        stage.catch_up();
+        let target = &mut stage.import.target;
+        let table = target.agreed().unwrap().clone();
+        let home = &table.partitions[HOME.index()].isr;
+        let lost = table.partitions.iter().find(|it| home.iter().any(|node| !it.isr.contains(node))).unwrap();
+        lost.isr.iter().for_each(|&node| target.crash(node));
+        target.run(15 * SECOND_US);
+        target
+            .input(target.live()[0], |engine, now| engine.admin(now).accept_loss(Loss::Partitions).ok())
+            .unwrap();
+        target.run(5 * SECOND_US);
+        let rounds = stage.import.copy_rounds();
+        stage.until("the import compares keys", |import, _| import.copy_rounds() > rounds);
+        stage.import.is_cut_off = !is_repaired;
+        stage.pass(2_000);
+        assert_eq!(stage.promote().has_lost, !is_repaired);
+        assert_eq!((0..100).all(|key| stage.at_target(&format!("EXISTS key{key}")) == ":1"), is_repaired);
+    }
+}
+
+#[test]
 fn a_late_request_can_neither_pause_the_source_again_nor_retire_it() {
     let mut stage = Stage::following(9, EngineConfig::default(), (4, 4));
     stage.import.delay_us = 10_000;
@@ -479,7 +540,7 @@ fn a_late_request_can_neither_pause_the_source_again_nor_retire_it() {
 #[test]
 fn the_next_import_completes_an_interrupted_promotion() {
     let mut stage = Stage::following(18, EngineConfig::default(), (4, 4));
-    let [name, partition, payload] = &Request::Wish(Wish::Close(None)).to_args(HOME);
+    let [name, partition, payload] = &Request::Wish(Wish::Close).to_args(HOME);
     let target = &mut stage.import.target;
     submit(target, target.live()[0], u64::MAX / 8, MapId(0), &[name, partition, payload]);
     stage.until("the import is fenced", |import, _| import.ending().is_some());
@@ -739,7 +800,7 @@ fn damaged_requests_stop_no_node() {
         pull(Wanted::Value(ValueRange { map, key: key.clone(), kind: Some(2), from: from.clone(), digests })),
         Request::List { slots, from: 1 << 31, count: 100 },
         Request::Read { map, key, from },
-        Request::Finish(Version(1 << 40)),
+        Request::Finish(import, Version(1 << 40)),
     ];
     for name in ["hash", "list", "scores", "stream", "text"] {
         let (engine, mut records) =

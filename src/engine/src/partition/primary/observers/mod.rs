@@ -118,7 +118,7 @@ impl Primary {
             Request::Apply(apply) => self.apply(cx, asked, &apply),
             Request::Record(record) => self.record_progress(cx, asked, record),
             Request::Wish(wish) => self.note_wish(cx, asked, wish),
-            Request::Finish(clock) => self.finish_standby(cx, asked, clock),
+            Request::Finish(import, clock) => self.finish_standby(cx, asked, import, clock),
             Request::Change(_) => {
                 append_error(asked.out, "ERR this request is not for a partition");
                 Executed::Done

@@ -68,6 +68,11 @@ fn put<T: Serialize>(keys: &mut Keyspace<'_>, key: &[u8], value: &Stamped<T>) {
     keys.apply_stored(Effect::Put { map, key, value, kind, expire_at_ms: 0, version: Version(0) });
 }
 
+/// Deletes the values whose copies an import has left unfinished.
+fn delete_staged(keys: &mut Keyspace<'_>) {
+    keys.delete_where(MapId::TRANSACTIONS, |key| staged_slot(MapId::TRANSACTIONS, key).is_some());
+}
+
 /// The role of the cluster, and the progress that this partition stores.
 pub(super) fn status(cx: &Context<'_>, with_resume: bool) -> Status {
     let (view, table) = (&cx.lane.view, &cx.lane.view.table);
@@ -224,7 +229,7 @@ impl Primary {
             record::effects(&apply.records).map(|effect| cx.clears_a_part(&effect, apply)).collect();
         let (logged, ()) = self.with_keyspace(cx, |keys| {
             if has_leftovers {
-                keys.delete_where(MapId::TRANSACTIONS, |key| staged_slot(MapId::TRANSACTIONS, key).is_some());
+                delete_staged(keys);
             }
             for (effect, is_part) in record::effects(&apply.records).zip(is_part) {
                 let (map, slots) = (effect.map(), apply.slots.0..=apply.slots.1);
@@ -288,7 +293,7 @@ impl Primary {
             moment: moment.or_else(|| before.as_ref()?.moment),
             clock: before.as_ref().map_or(clock, |before| before.clock.max(clock)),
             tokens: before.as_ref().map_or(tokens, |before| before.tokens.max(tokens)),
-            history,
+            history: before.as_ref().filter(|_| cut.is_none()).map_or(history, |before| before.history),
             recorded_ms: now_ms,
             problem,
             switch_until_ms: before
@@ -302,8 +307,7 @@ impl Primary {
     }
 
     pub(super) fn note_wish(&mut self, cx: &mut Context<'_>, asked: Asked<'_, '_>, wish: Wish) -> Executed {
-        if matches!(wish, Wish::Close(Some(by)) | Wish::Problem(by, _) if cx.standby().is_none_or(|(_, import)| import != by))
-        {
+        if matches!(wish, Wish::Problem(by, _) if cx.standby().is_none_or(|(_, import)| import != by)) {
             return refuse(asked, FENCED);
         }
         let Some(mut stored) = cx.stored::<(u64, Progress)>(PROGRESS_KEY) else {
@@ -317,7 +321,7 @@ impl Primary {
             }
             Wish::Switch { .. } => {}
             Wish::Problem(_, problem) => progress.problem = Some(problem),
-            Wish::Close(_) => {
+            Wish::Close => {
                 progress.is_closed |=
                     progress.phase != Phase::Applying || now_ms >= progress.recorded_ms + SILENCE_MS;
             }
@@ -325,13 +329,18 @@ impl Primary {
         self.store_progress(cx, asked, &stored, None)
     }
 
-    /// Raises the clock, and removes the entries of the import. The progress stays until the cluster is open.
+    /// Raises the clock, and removes the staged values. The other entries of the import stay until the cluster is open, because
+    /// the opening may be interrupted, and the next import then continues.
     pub(super) fn finish_standby(
         &mut self,
         cx: &mut Context<'_>,
         asked: Asked<'_, '_>,
+        by: ImportId,
         clock: Version,
     ) -> Executed {
+        if cx.standby().is_some_and(|(_, import)| import != by) {
+            return refuse(asked, FENCED);
+        }
         let has_staged: bool = cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
         let is_open: bool = !cx.lane.view.is_read_only;
         // The standby has missed the reads of the source while no import was following.
@@ -339,9 +348,11 @@ impl Primary {
         let (logged, ()) = self.with_keyspace(cx, |keys| {
             keys.raise_clock(clock.min(Version(Version::MAX.0 / 2)));
             if has_staged {
-                keys.delete_where(MapId::TRANSACTIONS, |key| staged_slot(MapId::TRANSACTIONS, key).is_some());
+                delete_staged(keys);
             }
-            for key in [APPLIED_KEY, RESUME_KEY].into_iter().chain(is_open.then_some(PROGRESS_KEY)) {
+            // The other replicas need a record that carries the clock, even if it deletes nothing.
+            let deleted: &[&[u8]] = if is_open { &[APPLIED_KEY, RESUME_KEY, PROGRESS_KEY] } else { &[b"-"] };
+            for &key in deleted {
                 keys.apply_stored(Effect::Delete { map: MapId::TRANSACTIONS, key, version: Version(0) });
             }
         });
