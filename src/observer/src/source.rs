@@ -12,6 +12,21 @@ use std::cell::Cell;
 const PART_BYTES: (u32, u32) = (64 << 10, 4 << 20);
 /// A link with a longer round trip is long.
 const SHORT_US_MAX: u64 = 5_000;
+/// How much longer a reply may take while the observer is behind the log.
+const CATCH_UP_US: u64 = 10_000;
+
+/// The next size of a part, if a reply of `bytes` to a request for `asked_bytes` gives a reason to change the size.
+fn resized(asked_bytes: u32, bytes: usize, elapsed_us: u64, round_trip_us: u64) -> Option<u32> {
+    // The records in a reply may take several times the size of a part.
+    let is_behind: bool = bytes >= 2 * asked_bytes as usize;
+    let goal_us: u64 = 2 * round_trip_us + if is_behind { CATCH_UP_US } else { 0 };
+    if elapsed_us > 2 * goal_us {
+        Some((asked_bytes / 2).max(PART_BYTES.0))
+    } else {
+        (bytes >= asked_bytes as usize / 2 && elapsed_us < goal_us)
+            .then(|| (asked_bytes * 2).min(PART_BYTES.1))
+    }
+}
 
 /// The source cluster.
 pub(crate) struct Source<'a, L, H> {
@@ -26,8 +41,11 @@ pub(crate) struct Source<'a, L, H> {
 impl<'a, L: Link, H: Host> Source<'a, L, H> {
     /// Contacts the source.
     pub async fn connect(link: &'a L, host: &'a H) -> Result<(Source<'a, L, H>, Status), Error> {
+        let request: Request = Request::Status { with_resume: false };
+        // The first request may have to open a connection, so only the second shows the round trip.
+        link.call(HOME, &request).await?;
         let began_us: u64 = host.now_us();
-        let status: Status = ask(link, HOME, &Request::Status { with_resume: false }).await?;
+        let status: Status = ask(link, HOME, &request).await?;
         let (round_trip_us, part_bytes) = (Cell::new(host.now_us() - began_us), Cell::new(PART_BYTES.0));
         Ok((Source { link, host, round_trip_us, part_bytes, received_bytes: Cell::new(0) }, status))
     }
@@ -55,12 +73,10 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
         let (asked_bytes, began_us) = (pull.bytes_max, self.host.now_us());
         let result: Result<Vec<u8>, Error> = self.link.call(partition, &Request::Pull(pull)).await;
         let (elapsed_us, bytes) = (self.host.now_us() - began_us, result.as_ref().map_or(0, Vec::len));
-        let round_trip_us: u64 = self.round_trip_us().min(if result.is_ok() { elapsed_us } else { u64::MAX });
-        self.round_trip_us.set(round_trip_us);
-        if result.is_err() || elapsed_us > 4 * round_trip_us + 20_000 {
-            self.part_bytes.set((asked_bytes / 2).max(PART_BYTES.0));
-        } else if bytes >= asked_bytes as usize / 2 && elapsed_us < 2 * round_trip_us {
-            self.part_bytes.set((asked_bytes * 2).min(PART_BYTES.1));
+        let elapsed_us: u64 = if result.is_ok() { elapsed_us } else { u64::MAX };
+        self.round_trip_us.set(self.round_trip_us().min(elapsed_us));
+        if let Some(part_bytes) = resized(asked_bytes, bytes, elapsed_us, self.round_trip_us()) {
+            self.part_bytes.set(part_bytes);
         }
         self.received_bytes.set(self.received_bytes() + bytes as u64);
         let pulled: Pulled = observer::decode(&result?).ok_or_else(Error::malformed)?;
@@ -68,5 +84,26 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
             self.host.sleep(wait_us.min(1_000_000)).await;
         }
         Ok(pulled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size in KiB at which parts settle on a link of 100 MB/s, if each reply has `factor` times the size of a part.
+    fn settled_kib(first: u32, factor: usize, round_trip_us: u64) -> u32 {
+        let next = |asked: u32, _| {
+            let bytes = factor * asked as usize;
+            resized(asked, bytes, round_trip_us + bytes as u64 / 100, round_trip_us).unwrap_or(asked)
+        };
+        (0..20).fold(first, next) >> 10
+    }
+
+    #[test]
+    fn parts_are_only_large_on_a_long_link_or_behind_the_log() {
+        assert_eq!(settled_kib(PART_BYTES.1, 1, 200), 64);
+        assert_eq!(settled_kib(PART_BYTES.0, 4, 200), 256);
+        assert_eq!(settled_kib(PART_BYTES.0, 1, 100_000), 4_096);
     }
 }
