@@ -135,6 +135,9 @@ impl Moment {
                 terminal.progress.borrow_mut().state(|| format!("copying: {bytes}, {percent} %"));
             } else if with_patience(terminal, async || observer.advance().await).await? {
                 break;
+            } else {
+                // Some keys must be copied again, and the wait for the cut says nothing about the progress of that copy.
+                advanced = Instant::now();
             }
         }
         observer.deliver(&spool).await?;
