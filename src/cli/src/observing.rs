@@ -10,6 +10,7 @@ use ringdove_observer::{Error, Event, Host, Link};
 use ringdove_server::config::ByteSize;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
+use time::UtcDateTime;
 
 /// A cluster that is reached through the Rust client.
 pub struct ClientLink(pub Client);
@@ -99,26 +100,10 @@ impl Host for Terminal {
 
 /// A time in milliseconds since 1970, as in `2026-12-31 08:15:00.250 UTC`.
 pub fn utc(ms: u64) -> String {
-    let is_leap =
-        |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    let (mut days, seconds, mut year, mut month): (u64, u64, u64, u64) =
-        (ms / 86_400_000 % 3_000_000, ms / 1_000 % 86_400, 1970, 1);
-    loop {
-        let length: u64 = match month {
-            2 => 28 + u64::from(is_leap(year)),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        let Some(rest) = days.checked_sub(length) else { break };
-        (days, year, month) = (rest, year + month / 12, month % 12 + 1);
-    }
-    let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
-    format!(
-        "{year}-{month:02}-{:02} {hours:02}:{minutes:02}:{:02}.{:03} UTC",
-        days + 1,
-        seconds % 60,
-        ms % 1_000
-    )
+    let time: UtcDateTime =
+        UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
+    let (hour, minute, second, ms): (u8, u8, u8, u16) = time.as_hms_milli();
+    format!("{} {hour:02}:{minute:02}:{second:02}.{ms:03} UTC", time.date())
 }
 
 #[cfg(test)]

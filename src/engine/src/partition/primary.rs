@@ -35,6 +35,7 @@ pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_trans
 
 use super::handover::Handover;
 use super::persistence::note_shared;
+use super::reads::read_string;
 use super::{Partition, Replica, Role};
 use crate::context::{LaneState, NodeView, Queue, Release, ReleaseCondition};
 use crate::waiting::{ReplyTo, WaitReason};
@@ -45,7 +46,6 @@ use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::key::KeyRef;
-use ringdove_core::key_spec::KeySpec;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::ReplyWriter;
@@ -378,21 +378,14 @@ impl Primary {
     fn read_at_once(&mut self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
         let Context { lane, replica, .. } = cx;
         let &[_, key] = op.args else { return false };
-        if op.map != MapId(0) || op.no_touch || !self.pending.is_empty() || !self.leased(lane) {
+        if !self.pending.is_empty()
+            || !self.leased(lane)
+            || !read_string(replica, lane, op, &first_key(op, key), out)
+        {
             return false;
         }
-        let (key, now, entropy) = (first_key(op, key), lane.view.now, lane.random());
-        let Some(value) = replica.shard.plain_string(&mut lane.memory.arena, &key, now, entropy) else {
-            return false;
-        };
         self.operations += 1;
         lane.stats.operations += 1;
-        lane.stats.hits += 1;
-        let mut reply = ReplyWriter::new(out, op.proto);
-        if op.spec.keys != KeySpec::FIRST {
-            reply.array(1);
-        }
-        reply.bulk(value);
         true
     }
 

@@ -279,7 +279,7 @@ fn is_worth_reporting(view: &NodeView, map: MapId, usage: Usage) -> bool {
 
 /// The fast path of a [`Flags::PLAIN_READ`]. Returns false if the read has to take the normal path.
 #[inline(always)]
-fn read_string(
+pub(super) fn read_string(
     replica: &Replica,
     lane: &mut LaneState,
     op: &Op<'_>,

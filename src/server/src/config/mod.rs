@@ -61,6 +61,7 @@ use crate::process;
 use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_core::text;
+use ringdove_engine::config::EngineConfig;
 use ringdove_store::ARENA_BYTES_MAX;
 use sources::Sources;
 use std::ffi::OsString;
@@ -286,7 +287,7 @@ impl Default for NodeConfig {
             lane_timeout: Duration::from_secs(50),
             drain_timeout: Duration::from_secs(60),
             copy_bytes_per_s: 0,
-            observer_bytes_per_s: 100 << 20,
+            observer_bytes_per_s: EngineConfig::OBSERVER_BYTES_PER_S,
             observer_buffer_bytes: None,
             log_filter: "info".to_owned(),
             log_format: LogFormat::Text,

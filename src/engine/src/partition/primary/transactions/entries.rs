@@ -124,7 +124,7 @@ impl Replica {
         if count == 0 || self.shard.is_paused() {
             count
         } else {
-            count - SINGLE_KEYS.iter().filter(is_stored).count()
+            count - SINGLE_KEYS.iter().filter(is_stored).take(count).count()
         }
     }
 }
