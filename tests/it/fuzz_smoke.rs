@@ -14,7 +14,9 @@ use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag};
 use ringdove_core::ids::{
     ClientId, Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
 };
+use ringdove_core::observer;
 use ringdove_core::resp::Proto;
+use ringdove_core::role::ImportId;
 use ringdove_core::table::{
     ClusterSettings, MapDefaults, MapDefinition, MemberStatus, Survival, Table, TableChange,
 };
@@ -445,6 +447,13 @@ fn payloads_of_requests_and_messages() {
     };
     let mut seeds = vec![hello.encode()[2..].to_vec(), operation()];
     seeds.extend(exactly_once());
+    let requests = [
+        observer::Request::Read { map: MapId(0), key: b"key"[..].into(), from: b"from"[..].into() },
+        observer::Request::Change(observer::Change::Schema(ImportId(1), decoders::small_table().schema())),
+    ];
+    seeds.extend(requests.iter().map(observer::encode));
+    // Zeros are the shortest form of each reply to an observer.
+    seeds.push(vec![0; 48]);
     // Requests of Raft voters: version, kind, group, then a vote (term 1, node 1) and the rest.
     for kind in 1..=5 {
         let committed = u8::from(!matches!(kind, 2 | 3));

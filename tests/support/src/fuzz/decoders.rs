@@ -10,6 +10,7 @@ use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate};
 use ringdove_core::frame::{Class, FrameDecoder};
 use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::observer;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::resp::{
@@ -221,6 +222,15 @@ pub fn control(input: &[u8]) {
         table.record(&update);
         assert!(table.bytes() <= limits.bytes_max);
     }
+    if let Some(request) = observer::decode::<observer::Request>(input) {
+        let again: observer::Request = observer::decode(&observer::encode(&request)).expect("just encoded");
+        assert_eq!(observer::encode(&again), observer::encode(&request));
+    }
+    std::hint::black_box((
+        observer::decode::<observer::Pulled>(input),
+        observer::decode::<observer::Cut>(input).and_then(|cut| cut.schema).map(|schema| schema.is_valid()),
+        observer::decode::<observer::Status>(input).map(|status| status.lag_ms()),
+    ));
     // The vote in a Raft request must match the sender, so try more than one sender.
     for from in [NodeId(1), NodeId(2)] {
         if let Ok(Some(encoded)) = raft::recode(from, input) {
