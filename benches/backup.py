@@ -47,6 +47,10 @@ def free_port(kind: int = socket.SOCK_STREAM) -> int:
         return probe.getsockname()[1]
 
 
+def read(key: int) -> list[bytes]:
+    return [b"GET", b"key:%d" % key]
+
+
 def write(key: int) -> list[bytes]:
     return [b"SET", b"key:%d" % key, random.randbytes(VALUE_BYTES)]
 
@@ -78,12 +82,14 @@ def measure(client: Client, work: Callable[[], object]) -> tuple[float, float, f
     with ThreadPoolExecutor() as pool:
         began, running = time.perf_counter(), pool.submit(work)
         while not running.done():
-            # A command counts from the time when it was due, so a stall counts for every command that it delays.
-            due: float = began + len(latencies) / COMMANDS_PER_SECOND
-            time.sleep(max(0, due - time.perf_counter()))
-            key: int = random.randrange(KEYS)
-            client.call(write(key) if len(latencies) % 2 else [b"GET", b"key:%d" % key])
-            latencies.append(1e3 * (time.perf_counter() - due))
+            # The commands stand for independent clients, so all that are due are sent together. A command counts from the time
+            # when it was due, so a stall counts for every command that it delays.
+            time.sleep(max(0, began + len(latencies) / COMMANDS_PER_SECOND - time.perf_counter()))
+            last: int = max(len(latencies), int((time.perf_counter() - began) * COMMANDS_PER_SECOND))
+            numbers = range(len(latencies), last + 1)
+            client.call(*((write if number % 2 else read)(random.randrange(KEYS)) for number in numbers))
+            elapsed: float = time.perf_counter() - began
+            latencies += (1e3 * (elapsed - number / COMMANDS_PER_SECOND) for number in numbers)
         running.result()
     return time.perf_counter() - began, statistics.quantiles(latencies, n=100)[-1], max(latencies)
 
