@@ -119,7 +119,12 @@ fn title(spec: &CommandSpec) -> String {
 
 fn write_command(text: &mut String, spec: &CommandSpec, description: &Description) -> std::fmt::Result {
     let Description { syntax, difference } = description;
-    writeln!(text, "\n### {}\n\n`{syntax}`\n\n{}.", title(spec), spec.summary.replace('<', "\\<"))?;
+    writeln!(
+        text,
+        "\n### {}\n\n`{syntax}`\n\n{}.",
+        title(spec),
+        spec.summary.trim_end_matches('.').replace('<', "\\<")
+    )?;
     let notes = [("Several slots", across_slots(spec)), ("Differences", *difference)];
     for (label, note) in notes.into_iter().filter_map(|(label, note)| Some((label, note?))) {
         writeln!(text, "\n**{label}:** {note}")?;
