@@ -15,16 +15,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 16] = [
+const KNOWN_SEEDS: [(Mutant, u64); 15] = [
     (Mutant::CommitWhileFrozen, 500),
-    (Mutant::RepeatOvertaken, 110),
-    (Mutant::IgnoreLease, 62),
+    (Mutant::RepeatOvertaken, 15),
     (Mutant::DeliverUncommitted, 26),
     (Mutant::ReplicaReadsUncommitted, 19),
     (Mutant::ForgetDecisionEarly, 11),
-    (Mutant::CountStaleAcks, 206),
+    (Mutant::CountStaleAcks, 267),
     (Mutant::RaiseUnasked, 153),
-    (Mutant::PromoteLowest, 74),
+    (Mutant::PromoteLowest, 15),
     (Mutant::CountMembersForVoters, 9),
     (Mutant::RelyOnLeavers, 8),
     (Mutant::ScriptOnOldTable, 11),

@@ -20,7 +20,7 @@
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
-use crate::context::ScriptInProgress;
+use crate::context::{LaneState, ScriptInProgress};
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
 use crate::partition::Partition;
@@ -99,7 +99,7 @@ impl Engine {
     #[cold]
     pub(super) fn start_operation(&mut self, op: &Op<'_>, reply_to: ReplyTo, deadline_us: u64) -> Executed {
         let now_us = self.node.view.now.mono_us;
-        if !self.may_start_job(op.partition) || self.lanes.lane_of(op.partition).state.rest.is_resting {
+        if !self.may_start_job(op.partition) {
             return Executed::NotNow(WaitReason::Job);
         }
         if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
@@ -129,8 +129,9 @@ impl Engine {
     }
 
     fn may_start_job(&mut self, partition: PartitionId) -> bool {
-        let from_us: u64 = self.lanes.lane_of(partition).state.no_job_until_us.max(self.jobs.none_until_us);
-        self.node.view.now.mono_us >= from_us && self.jobs.postponed.is_none()
+        let lane: &LaneState = &self.lanes.lane_of(partition).state;
+        let from_us: u64 = lane.no_job_until_us.max(self.jobs.none_until_us);
+        self.node.view.now.mono_us >= from_us && !lane.rest.is_resting && self.jobs.postponed.is_none()
     }
 
     /// Applies records from a primary, unless their lane is busy or they are long work.

@@ -3,10 +3,10 @@
 //! **Invariant:** no series of long operations starves background work. Timers and the driver's tasks skip a busy lane, and
 //! clients can keep a lane busy without a gap. A lane that returns from a job therefore makes up the tick that it has missed.
 //! Once the job's operation has ended, the lane also *rests*: no operation starts a job or a script until expired keys are
-//! deleted, and the driver has freed memory, sent snapshot chunks and compacted the journal.
+//! deleted, and the driver has freed memory, sent snapshot chunks and compacted the journal. The lane's scripts then get a turn.
 //!
-//! A rest ends when no such work is left, and lasts at most as long as the jobs before it. It delays neither a script that has
-//! begun, which has a time limit, nor the records of other primaries, which rest themselves.
+//! A rest ends when no such work is left, and lasts at most as long as the jobs before it. The records of other primaries do
+//! not wait for a rest, because those primaries rest themselves.
 
 use super::Engine;
 use crate::lane::LaneId;
@@ -33,6 +33,7 @@ impl Engine {
         let no_job_until_us: u64 = std::mem::replace(&mut lane.state.no_job_until_us, u64::MAX);
         self.run_parked_of(id);
         self.postpone_jobs(id, no_job_until_us);
+        self.run_scripts_of(id);
         self.run_parked_of(id);
         false
     }

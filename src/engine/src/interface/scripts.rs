@@ -28,14 +28,13 @@ impl Engine {
     /// Gives one partition of each lane a turn. The partition resumes its paused script for one time slice, or else
     /// runs the operations that have waited.
     pub fn run_scripts(&mut self, now: Now) {
-        self.input(now, |engine| {
-            for lane in engine.lanes.active() {
-                if let Some(id) = engine.lanes.lane_mut(lane).and_then(|lane| lane.state.scripts.next_turn())
-                {
-                    engine.run_turn(id);
-                }
-            }
-        });
+        self.input(now, |engine| engine.lanes.active().for_each(|lane| engine.run_scripts_of(lane)));
+    }
+
+    pub(super) fn run_scripts_of(&mut self, lane: LaneId) {
+        if let Some(id) = self.lanes.lane_mut(lane).and_then(|lane| lane.state.scripts.next_turn()) {
+            self.run_turn(id);
+        }
     }
 
     fn run_turn(&mut self, id: PartitionId) {

@@ -411,3 +411,33 @@ fn a_lane_that_clients_keep_busy_expires_keys_and_builds_replicas() {
     }
     assert!(stage.cluster.agreed().unwrap().partitions[id.index()].isr.contains(&joined.unwrap()));
 }
+
+#[test]
+fn the_slices_of_a_script_do_not_prolong_a_rest() {
+    let mut stage = Stage::with_sets(1, 1, Mutation::default());
+    let node = stage.primary("t");
+    let other = keys().into_iter().find(|key| is_in_busy_lane(key) && partition_of(key) != partition_of("t"));
+    stage.cluster.job_us = Some(100_000);
+    let endless = ["EVAL", "while true do end", "1", other.as_ref().unwrap()];
+    assert_eq!(submit_call(&mut stage.cluster, node, RequestId { sink: 1, number: 9_000 }, &endless), None);
+    for _ in 0..6 {
+        let number = stage.start_union(node, 100_000);
+        assert_eq!(stage.wait(number, SECOND_US / 3), format!(":{MEMBERS}"));
+    }
+}
+
+#[test]
+fn a_script_gets_its_turns_in_a_lane_that_clients_keep_busy() {
+    let mut stage = Stage::with_sets(1, 1, Mutation::default());
+    let node = stage.primary("t");
+    let other = keys().into_iter().find(|key| is_in_busy_lane(key) && partition_of(key) != partition_of("t"));
+    let endless = ["EVAL", "while true do end", "1", other.as_ref().unwrap()];
+    assert_eq!(submit_call(&mut stage.cluster, node, RequestId { sink: 1, number: 9_000 }, &endless), None);
+    stage.cluster.job_us = Some(10_000);
+    stage.cluster.run(SECOND_US);
+    let before = stage.cluster.engine(node).stats().jobs;
+    (1_000..1_050).for_each(|number| assert_eq!(submit(&mut stage.cluster, node, number, &UNION), None));
+    assert_eq!(stage.wait(1_049, 3 * SECOND_US), format!(":{MEMBERS}"));
+    let slices = stage.cluster.engine(node).stats().jobs - before - 50;
+    assert!(slices >= 49, "{slices}");
+}
