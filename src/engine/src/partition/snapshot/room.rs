@@ -115,7 +115,12 @@ impl Partition {
         let (partition, promised) = (self.id, self.promised);
         let answer = |has_room: bool| Message::Reserved { partition, attempt, has_room };
         let Some(staging) = &mut self.staging else {
-            self.skip_chunk(lane, from, attempt, &answer(true));
+            // No chunk would be stored. If this learner has lost the attempt, its unanswered chunks make the primary begin
+            // again, whereas the primary would repeat an unanswered request for ever.
+            match self.follows(from) {
+                true => lane.outbox.send(from, &answer(true)),
+                false => lane.stats.refused.unasked += 1,
+            }
             return false;
         };
         if !staging.is_sent_by(lane, from, attempt, promised) {

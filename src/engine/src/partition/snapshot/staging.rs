@@ -650,6 +650,18 @@ mod tests {
         }
     }
 
+    /// Regression: the primary waited for the answer without a time limit, so the partition never got its replica.
+    #[test]
+    fn a_learner_that_has_lost_its_attempt_answers_the_request_for_room() {
+        let (mut lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
+        partition.drop_staging(&mut lane);
+        for (from, is_answered) in [(NodeId(3), false), (NodeId(1), true)] {
+            lane.outbox = Default::default();
+            assert!(!partition.reserve(&mut lane, from, 7, 1_000, true));
+            assert_eq!(lane.outbox.has_messages(), is_answered);
+        }
+    }
+
     /// Regression: a recovery had moved the reused entries back to the old replica when the deposed primary ended the
     /// snapshot. The learner found its replica different, and gave up its records.
     #[test]
