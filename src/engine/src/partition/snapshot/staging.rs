@@ -658,7 +658,7 @@ mod tests {
         for (from, is_answered) in [(NodeId(3), false), (NodeId(1), true)] {
             lane.outbox = Default::default();
             assert!(!partition.reserve(&mut lane, from, 7, 1_000, true));
-            assert_eq!(lane.outbox.has_messages(), is_answered);
+            assert_eq!(lane.outbox.has_output(), is_answered);
         }
     }
 
