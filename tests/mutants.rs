@@ -17,7 +17,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
 const KNOWN_SEEDS: [(Mutant, u64); 15] = [
     (Mutant::CommitWhileFrozen, 500),
-    (Mutant::RepeatOvertaken, 15),
+    (Mutant::RepeatOvertaken, 132),
     (Mutant::DeliverUncommitted, 14),
     (Mutant::ReplicaReadsUncommitted, 19),
     (Mutant::ForgetDecisionEarly, 11),
