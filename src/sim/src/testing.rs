@@ -12,9 +12,29 @@ use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::{Engine, EngineSink};
 use ringdove_session::{Call, Calls};
+use std::ops::Range;
 
 /// One second of virtual time.
 pub const SECOND_US: u64 = 1_000_000;
+
+/// How many seeds a test runs at most: the number in `RINGDOVE_SIM_SEEDS`, or else `default`.
+///
+/// # Panics
+/// Panics if the variable is not a number.
+pub fn seed_count(default: u64) -> u64 {
+    std::env::var("RINGDOVE_SIM_SEEDS")
+        .map_or(default, |count| count.parse().expect("RINGDOVE_SIM_SEEDS is a number of seeds"))
+}
+
+/// The seeds of `all` that a directed test runs: the first two, or as many as `RINGDOVE_SIM_SEEDS` says.
+pub fn seeds(all: Range<u64>) -> Range<u64> {
+    seeds_at_least(2, all)
+}
+
+/// As [`seeds`], for a test that needs `count` seeds, for example because each seed chooses one of its variants.
+pub fn seeds_at_least(count: u64, all: Range<u64>) -> Range<u64> {
+    all.start..all.end.min(all.start.saturating_add(seed_count(count).max(count)))
+}
 
 /// Starts a cluster of `nodes` nodes, and waits until it is formed and [`whole`].
 ///

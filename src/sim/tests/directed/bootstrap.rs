@@ -8,7 +8,7 @@ use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed, seeds, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -31,7 +31,7 @@ fn settle(cluster: &mut Cluster, one: impl Fn(&Cluster) -> bool) {
 
 #[test]
 fn a_restarted_first_node_rejoins_the_surviving_cluster() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         let (mut cluster, nodes) = formed(seed, SETTINGS, 3);
         let all_vote = |cluster: &Cluster| cluster.latest_log().is_some_and(|log| log.voters.len() == 3);
         assert!(cluster.run_until(10 * SECOND_US, all_vote));
@@ -56,7 +56,7 @@ fn a_restarted_first_node_rejoins_the_surviving_cluster() {
 
 #[test]
 fn clusters_that_form_at_once_merge_into_one() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let nodes: Vec<NodeId> = (0..4).map(|machine| start_alone(&mut cluster, machine)).collect();
         cluster.network.heal();
@@ -87,7 +87,7 @@ fn a_node_that_has_long_been_alone_gives_nothing_up() {
 /// needed the dead old voter.
 #[test]
 fn the_first_node_dies_while_one_voter_becomes_three() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         let (mut cluster, nodes) = formed(seed, SETTINGS, 2);
         assert_eq!(call(&mut cluster, nodes[1], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
         cluster.proves_deaths = true;

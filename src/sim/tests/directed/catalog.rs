@@ -10,7 +10,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, formed_with, reply, submit_call, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed, formed_with, reply, seeds, submit_call, whole};
 
 const SCRIPT: &str = "return 7";
 
@@ -104,7 +104,7 @@ fn a_load_succeeds_although_a_member_has_just_died() {
 
 #[test]
 fn one_of_several_conflicting_loads_wins_although_messages_are_lost_and_repeated() {
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let (mut cluster, nodes) = three(seed);
         cluster.network.config.loss_per_million = 100_000;
         cluster.network.config.duplicate_per_million = 300_000;
@@ -262,7 +262,7 @@ fn a_full_disk_refuses_only_large_catalogs() {
 fn a_node_that_wakes_from_a_pause_runs_no_replaced_function() {
     let settings = ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
     let config = EngineConfig { lanes: 2, lane_lag_us_max: 400_000, ..EngineConfig::default() };
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let (mut cluster, nodes) = formed_with(seed, config, settings, 3);
         cluster.run(5 * SECOND_US);
         let table = cluster.agreed().unwrap().clone();

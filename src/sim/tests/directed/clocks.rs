@@ -6,7 +6,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -133,7 +133,7 @@ fn a_node_that_keeps_its_own_time_is_noticed() {
 
 #[test]
 fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
-    for seed in 0..8 {
+    for seed in seeds(0..8) {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let alone = |cluster: &mut Cluster, machine, ahead_ms| {
             let node = cluster.start_unlinked(node_spec(machine, ahead_ms), true);

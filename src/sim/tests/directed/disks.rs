@@ -10,7 +10,7 @@ use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::disk::Disk;
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
 use std::collections::BTreeMap;
 
 pub(super) const KEYS: u64 = 60;
@@ -77,7 +77,7 @@ pub(super) fn missing(cluster: &mut Cluster, node: NodeId, round: u64) -> usize 
 
 #[test]
 fn a_cluster_returns_with_everything_after_all_its_nodes_were_killed() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         for count in [1, 2, 3, 5] {
             let (mut cluster, mut nodes) = cluster(seed, count);
             for round in 1..4 {
@@ -143,7 +143,7 @@ fn a_node_that_returns_fetches_only_the_difference() {
 /// Regression: if an entry changed after an interrupted resynchronization, the second attempt sent all entries.
 #[test]
 fn a_node_that_is_interrupted_fetches_only_the_difference() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let sent = sent_to_one_that_returns(seed, true);
         assert!(sent < 15_000, "seed {seed}: {sent} bytes were sent again");
     }
@@ -194,7 +194,7 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
 /// down, and the rebuild must start after a short delay.
 #[test]
 fn the_replicas_of_a_node_that_may_return_are_not_rebuilt_at_once() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let (mut cluster, nodes) = cluster(seed, 3);
         let before = sent_bytes(&cluster);
         sever(&mut cluster, &nodes[..1], &nodes[2..]);
@@ -207,7 +207,7 @@ fn the_replicas_of_a_node_that_may_return_are_not_rebuilt_at_once() {
 
 #[test]
 fn a_power_cut_takes_only_the_last_moments() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(2 * SECOND_US);
         let lost_us = cluster.random.below(SECOND_US);
@@ -240,7 +240,7 @@ fn writes_behind_a_hole(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn a_power_cut_leaves_no_write_without_those_before_it() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         assert_eq!(writes_behind_a_hole(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
@@ -248,7 +248,7 @@ fn a_power_cut_leaves_no_write_without_those_before_it() {
 /// Both nodes with the only replicas of some partitions are killed, and one returns before the others notice.
 #[test]
 fn a_node_that_returns_at_once_keeps_its_replicas() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster(seed, 5);
         cluster.crash(nodes[0]);
         cluster.crash(nodes[1]);
@@ -277,7 +277,7 @@ fn the_first_to_die_returns_first(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn a_node_that_returns_first_does_not_continue_with_old_data() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         assert_eq!(the_first_to_die_returns_first(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
@@ -305,7 +305,7 @@ fn another_is_lost_meanwhile(seed: u64, count: u16, mutation: Mutation) -> usize
 
 #[test]
 fn a_node_that_returns_makes_up_for_one_that_is_lost() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         for count in [5, 3] {
             let missing = another_is_lost_meanwhile(seed, count, Mutation::default());
             assert_eq!(missing, 0, "seed {seed}, {count} nodes");
@@ -327,7 +327,7 @@ fn a_directory_is_lost(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn a_directory_that_is_lost_costs_nothing_that_others_have() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         assert_eq!(a_directory_is_lost(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
@@ -336,7 +336,7 @@ fn a_directory_that_is_lost_costs_nothing_that_others_have() {
 /// lost, in some runs after further writes.
 #[test]
 fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
-    for seed in 0..30 {
+    for seed in seeds(0..30) {
         let (mut cluster, nodes) = cluster(seed, 5);
         let fields: Vec<String> = (0..20).map(|field| format!("f{field}")).collect();
         for i in 0..KEYS {
@@ -424,8 +424,8 @@ fn the_disks_of_an_earlier_build_are_read() {
 /// Two of four nodes die. The other two die soon after the cluster has begun to replace the lost replicas.
 #[test]
 fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
-    let mut without_primary = 0;
-    for seed in 0..30 {
+    let (seeds, mut without_primary) = (seeds(0..30), 0);
+    for seed in seeds.clone() {
         let (mut cluster, nodes) = cluster(seed, 4);
         [0, 2].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
         cluster.run(SECOND_US + seed * 150_000);
@@ -443,7 +443,7 @@ fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, nodes[0], 0);
     }
-    assert!(without_primary >= 15, "{without_primary}");
+    assert!(without_primary >= seeds.count() / 2, "{without_primary}");
 }
 
 /// With one replica per partition, all nodes are killed as soon as a third node has received its share of the
@@ -468,7 +468,7 @@ fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn a_replica_counts_once_it_is_on_the_disk() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         assert_eq!(killed_right_after_copying(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
@@ -476,7 +476,7 @@ fn a_replica_counts_once_it_is_on_the_disk() {
 /// With one replica per partition, two nodes return at each other's addresses, one of them late.
 #[test]
 fn directories_return_at_the_addresses_of_others() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster_with(seed, 5, 1, Mutation::default());
         nodes[3..].iter().for_each(|&node| cluster.crash(node));
         let late = cluster.disks.remove(&3).expect("a disk");
@@ -495,7 +495,7 @@ fn directories_return_at_the_addresses_of_others() {
 /// another address.
 #[test]
 fn a_new_node_at_the_address_of_another_proves_no_loss() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
         cluster.crash(nodes[2]);
         let disk = cluster.disks.remove(&2).expect("a disk");
@@ -530,7 +530,7 @@ fn an_old_directory_returns(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn an_old_copy_of_a_directory_never_replaces_later_data() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         assert_eq!(an_old_directory_returns(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
@@ -539,7 +539,7 @@ fn an_old_copy_of_a_directory_never_replaces_later_data() {
 /// that it had reported as synced.
 #[test]
 fn a_broken_disk_costs_nothing_that_others_have() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(2 * SECOND_US);
         let lies = seed % 2 == 0;
@@ -559,7 +559,7 @@ fn a_broken_disk_costs_nothing_that_others_have() {
 /// A new node starts with a copy of a running node's data directory.
 #[test]
 fn a_clone_ends_and_changes_nothing() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster(seed, 3);
         let clone = cluster.disks[&0].clone();
         cluster.disks.insert(3, clone);
@@ -574,7 +574,7 @@ fn a_clone_ends_and_changes_nothing() {
 /// The disk of one node is full for a while. Later all nodes are killed.
 #[test]
 fn a_full_disk_refuses_writes_and_loses_none() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.input(nodes[0], |engine, _| engine.journal().set_disk_full(true));
         cluster.run(SECOND_US);
@@ -600,7 +600,7 @@ fn a_full_disk_refuses_writes_and_loses_none() {
 
 #[test]
 fn a_failed_sync_ends_the_node_and_loses_nothing() {
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(2 * SECOND_US);
         cluster.always_syncs = seed % 2 == 0;
@@ -645,7 +645,7 @@ fn outage_us(seed: u64, fault: fn(&mut Cluster, NodeId), count: u16) -> u64 {
 
 #[test]
 fn a_cluster_serves_within_15_s_after_a_restart_of_all_nodes() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let took_us = [outage_us(seed, Cluster::crash, 3), outage_us(seed, Cluster::cut_power, 3)];
         assert!(took_us.iter().all(|&us| us <= 15 * SECOND_US), "seed {seed}: {took_us:?} µs");
     }
@@ -654,7 +654,7 @@ fn a_cluster_serves_within_15_s_after_a_restart_of_all_nodes() {
 /// The missing directory may have later writes, so the cluster waits a while for it before serving.
 #[test]
 fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_directory_missing() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let took_us = outage_us(seed, Cluster::cut_power, 2);
         assert!((30 * SECOND_US..=45 * SECOND_US).contains(&took_us), "seed {seed}: {took_us} µs");
     }
@@ -662,7 +662,7 @@ fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_directory_missing() {
 
 #[test]
 fn only_the_partitions_that_a_dead_node_led_are_copied_at_once() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(3 * SECOND_US);
         let before = cluster.agreed().expect("a table").clone();
@@ -683,7 +683,7 @@ fn only_the_partitions_that_a_dead_node_led_are_copied_at_once() {
 
 #[test]
 fn the_data_of_a_stopped_node_is_copied_only_after_rebuild_after() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(3 * SECOND_US);
         cluster.stop(nodes[2]);

@@ -9,7 +9,7 @@ use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::{self, OperationCounts};
-use ringdove_sim::testing::{SECOND_US, call, formed, whole};
+use ringdove_sim::testing::{self, SECOND_US, call, formed, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -60,7 +60,7 @@ fn expect_one(cluster: &mut Cluster, within_s: u64, what: &str) {
 
 #[test]
 fn nodes_started_together_form_one_cluster() {
-    for seed in 0..60 {
+    for seed in testing::seeds_at_least(6, 0..60) {
         let count = 2 + (seed % 6) as u16;
         let mut cluster = empty(seed);
         for machine in 0..count {
@@ -74,7 +74,7 @@ fn nodes_started_together_form_one_cluster() {
 
 #[test]
 fn names_that_resolve_late_or_to_the_node_itself_make_no_second_cluster() {
-    for seed in 0..60 {
+    for seed in testing::seeds_at_least(3, 0..60) {
         let mut cluster = empty(seed);
         let nodes: Vec<NodeId> = (0..3u16)
             .map(|machine| {
@@ -101,7 +101,7 @@ fn names_that_resolve_late_or_to_the_node_itself_make_no_second_cluster() {
 /// between nodes.
 #[test]
 fn lists_of_seeds_may_differ_and_have_mistakes() {
-    for seed in 0..200 {
+    for seed in testing::seeds_at_least(5, 0..200) {
         let mut cluster = empty(seed);
         for machine in 0..3u16 {
             let list = match seed % 5 {
@@ -121,7 +121,7 @@ fn lists_of_seeds_may_differ_and_have_mistakes() {
 
 #[test]
 fn a_restarted_node_that_reaches_no_other_forms_no_cluster() {
-    for seed in 0..20 {
+    for seed in testing::seeds_at_least(5, 0..20) {
         let mut cluster = empty(seed);
         let nodes: Vec<NodeId> =
             (0..3).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
@@ -147,7 +147,7 @@ fn a_restarted_node_that_reaches_no_other_forms_no_cluster() {
 /// before it.
 #[test]
 fn a_cluster_exists_again_after_all_nodes_were_restarted_in_a_row() {
-    for seed in 0..100 {
+    for seed in testing::seeds_at_least(3, 0..100) {
         let count = 3 + (seed % 3) as u16;
         let mut cluster = empty(seed);
         let mut nodes: Vec<NodeId> =
@@ -170,7 +170,7 @@ fn a_cluster_exists_again_after_all_nodes_were_restarted_in_a_row() {
 /// node's cluster, which had the keys.
 #[test]
 fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_restarted_seed() {
-    for seed in 0..40 {
+    for seed in testing::seeds(0..40) {
         let mut cluster = empty(seed);
         let first = cluster.start_unlinked(node_spec(0), true);
         let second = cluster.start_seeded(node_spec(1), seeds([0]));
@@ -193,14 +193,15 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
 #[test]
 fn a_cluster_exists_again_whatever_supervisors_do() {
     let mut counts = OperationCounts::default();
-    for seed in 0..80 {
+    let seeds = testing::seeds_at_least(8, 0..80);
+    for seed in seeds.clone() {
         match operations::run(seed, Mutation::default()) {
             Ok(one) => counts += one,
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
     }
     println!("{counts}");
-    assert!(counts.accepted < 20 && counts.kept > counts.lost, "{counts}");
+    assert!(counts.accepted * 4 < seeds.end && counts.kept > counts.lost, "{counts}");
 }
 
 /// Regression: the removed member kept asking to be admitted under its old id, which could never succeed.

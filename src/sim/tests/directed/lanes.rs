@@ -10,7 +10,9 @@ use ringdove_engine::journal::frame::FRAME_HEAD_BYTES;
 use ringdove_engine::journal::{Frame, Item, Position, StoreId};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, op_of, reply, submit, submit_call, submit_in_lane, whole};
+use ringdove_sim::testing::{
+    SECOND_US, call, op_of, reply, seeds, submit, submit_call, submit_in_lane, whole,
+};
 use ringdove_store::EvictionPolicy;
 
 const PARTITIONS: u16 = 16;
@@ -108,7 +110,7 @@ impl Stage {
 
 #[test]
 fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_backup() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let mut stage = Stage::with_sets(seed, 3, Mutation::default());
         let (primary, backup) = (stage.primary("t"), stage.backup("t"));
         let sender = stage.cluster.live()[seed as usize];
@@ -125,7 +127,7 @@ fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_backup() {
 
 #[test]
 fn other_lanes_serve_and_fail_over_while_a_command_runs() {
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let mut stage = Stage::with_sets(seed, 3, Mutation::default());
         let busy = stage.primary("t");
         let mut others: Vec<NodeId> = stage.cluster.live().into_iter().filter(|&node| node != busy).collect();
@@ -201,7 +203,7 @@ fn a_lane_hangs_only_if_another_member_could_take_over() {
 
 #[test]
 fn the_busy_node_of_a_pair_takes_over_when_its_job_ends() {
-    for seed in 0..4 {
+    for seed in seeds(0..4) {
         let mut stage = Stage::with_sets(seed, 2, Mutation::default());
         let busy = stage.primary("t");
         keys().iter().for_each(|key| assert_eq!(stage.call(busy, &["SET", key, "1"]), "+OK"));

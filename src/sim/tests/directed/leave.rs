@@ -5,7 +5,7 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::operations::lone_leaver;
-use ringdove_sim::testing::{SECOND_US, call, formed};
+use ringdove_sim::testing::{SECOND_US, call, formed, seeds};
 
 const KEYS: u64 = 40;
 
@@ -65,7 +65,7 @@ fn the_last_of_those_that_leave_wait_for_a_replacement_but_not_long() {
 #[test]
 fn a_key_written_just_before_all_leave_is_handed_over() {
     let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         let (mut cluster, nodes) = formed(200 + seed, settings, 3);
         cluster.run(SECOND_US);
         let key = format!("k{seed}");
@@ -83,7 +83,7 @@ fn a_key_written_just_before_all_leave_is_handed_over() {
 /// Regression: each leaving node relied on the replicas of the others, which left as well.
 #[test]
 fn nodes_that_are_all_replaced_at_once_hand_their_keys_over() {
-    for seed in 0..40 {
+    for seed in seeds(0..40) {
         let (mut cluster, nodes) = cluster(100 + seed, 3);
         let mut successors = Vec::new();
         // The new nodes start between one second before and eight seconds after the old nodes are asked to leave.
@@ -112,7 +112,7 @@ fn nodes_that_are_all_replaced_at_once_hand_their_keys_over() {
 #[test]
 fn a_node_without_keys_tells_the_others_before_it_leaves() {
     let settings = ClusterSettings { partitions: 256, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    for seed in 0..12 {
+    for seed in seeds(0..12) {
         let (mut cluster, nodes) = formed(300 + seed, settings, 1);
         assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"k", b"v"]), b"+OK\r\n");
         let second = cluster.start();
@@ -135,7 +135,7 @@ fn a_node_without_keys_tells_the_others_before_it_leaves() {
 #[test]
 fn a_leaving_node_does_not_wait_for_one_that_has_left_at_the_same_time() {
     let settings = ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Auto };
-    for seed in 0..12 {
+    for seed in seeds(0..12) {
         let (mut cluster, nodes) = formed(400 + seed, settings, 2);
         cluster.run(2 * SECOND_US);
         // Some of these keys are on the leader, and some on the other node.
@@ -195,7 +195,7 @@ fn the_successor_of_a_leaving_primary_learns_all_partitions_at_once() {
 
 #[test]
 fn random_departures_beside_a_dead_peer_lose_nothing() {
-    for seed in 0..12 {
+    for seed in seeds(0..12) {
         assert_eq!(lone_leaver::run(seed, Mutation::default()).err(), None, "seed {seed}");
     }
 }

@@ -8,7 +8,7 @@ use ringdove_engine::node::LevelObstacle;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -59,7 +59,7 @@ fn replace_all(cluster: &mut Cluster, level: Level) {
 
 #[test]
 fn nodes_are_replaced_by_later_and_earlier_ones_until_the_level_rises() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let (mut cluster, _) = three_earlier(seed);
         cluster.holds_level = true;
         replace_all(&mut cluster, Level::NEWEST);
@@ -157,7 +157,7 @@ fn no_earlier_node_joins_while_the_level_rises() {
 /// old members find it. Regression: the node rejected those members, because its new cluster had a higher level.
 #[test]
 fn a_first_node_that_is_upgraded_finds_the_cluster_that_it_was_in() {
-    for seed in 70..75 {
+    for seed in seeds(70..75) {
         let (mut cluster, earlier) = three_earlier(seed);
         cluster.leave(earlier[0]);
         assert!(cluster.run_until(30 * SECOND_US, |cluster| cluster.nodes[&earlier[0]].left));

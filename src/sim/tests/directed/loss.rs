@@ -4,7 +4,7 @@ use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::table::{ClusterSettings, Survival, TableChange};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed, seeds, whole};
 use std::sync::Arc;
 
 const KEYS: u64 = 200;
@@ -134,7 +134,7 @@ fn a_majority_that_was_given_up_by_mistake_keeps_apart_and_loses_nothing() {
 /// Most members are alive, but only a minority of the voters: the Raft log can commit nothing.
 #[test]
 fn the_loss_of_most_voters_can_be_accepted_where_most_members_are_left() {
-    for seed in 20..30 {
+    for seed in seeds(20..30) {
         let (mut cluster, nodes) = cluster(seed, 7);
         let all_vote = |cluster: &Cluster| cluster.latest_log().is_some_and(|log| log.voters.len() == 5);
         assert!(cluster.run_until(20 * SECOND_US, all_vote));

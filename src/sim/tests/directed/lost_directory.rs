@@ -11,7 +11,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::Monitor;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
 
 const SEEDS: u64 = 2;
 
@@ -256,7 +256,7 @@ scenarios! {
 /// Both copies of the latest writes are away when an operator accepts their loss.
 #[test]
 fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 5]);
         stage.cluster.monitor = None;
         stage.kill([0, 1]);
@@ -280,7 +280,7 @@ fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
 /// The only complete replica has writes that were in doubt, so it takes an operator to continue from that replica.
 #[test]
 fn an_accepted_loss_uses_the_records_of_learners() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 3]);
         let followed_by = |machine: &usize| {
             let table = stage.cluster.agreed().expect("a table");
@@ -313,7 +313,7 @@ fn an_accepted_loss_uses_the_records_of_learners() {
 /// Reads below `min_copies`, before and after a restart of the remaining data node.
 #[test]
 fn only_uncommitted_writes_of_clients_keep_keys_from_being_read() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100, 100, 0]);
         stage.expect(0, "SET soon# 1 PX 1000", "+OK");
         stage.expect(0, "SET later# 1 PX 10000", "+OK");
@@ -349,7 +349,7 @@ fn only_uncommitted_writes_of_clients_keep_keys_from_being_read() {
 /// A primary without followers is cut off, and its partitions continue on two other nodes.
 #[test]
 fn a_primary_without_followers_serves_no_stale_read() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100, 100, 0]);
         stage.cluster.stop(stage.nodes[1]);
         stage.cluster.run(15 * SECOND_US);
@@ -387,7 +387,7 @@ fn a_broken_link_between_two_data_nodes_stops_no_read_and_loses_no_copy() {
 /// Only the primary's machine loses power, while a stand-in has the second copy of its last writes.
 #[test]
 fn a_shortened_log_is_extended_with_the_records_of_a_stand_in() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 3]);
         stage.cluster.stop(stage.nodes[0]);
         stage.cluster.run(12 * SECOND_US);
@@ -435,7 +435,7 @@ fn a_slow_delta_is_completed() {
 /// A returning node has received a new replica, but its disk is slow. The primary dies, and then the returning node.
 #[test]
 fn a_replica_that_is_not_on_disk_does_not_become_the_primary() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 5]);
         stage.cluster.stop(stage.nodes[0]);
         stage.cluster.run(12 * SECOND_US);

@@ -7,7 +7,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, reply, submit, whole};
+use ringdove_sim::testing::{SECOND_US, reply, seeds_at_least, submit, whole};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SETTINGS: ClusterSettings =
@@ -99,7 +99,7 @@ impl Keys {
 
 #[test]
 fn all_nodes_hear_of_a_key_once_after_a_death_as_well() {
-    for seed in 0..20 {
+    for seed in seeds_at_least(4, 0..20) {
         let mut keys = Keys::new(seed, NetworkConfig::default());
         (0..100).for_each(|number| keys.write(number));
         keys.cluster.crash(keys.nodes[seed as usize % 4]);

@@ -7,7 +7,7 @@ use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::partial::{answers, keys};
-use ringdove_sim::testing::{SECOND_US, call, formed};
+use ringdove_sim::testing::{SECOND_US, call, formed, seeds};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -125,7 +125,7 @@ fn a_primary_whose_backup_is_not_replaced_begins_nothing() {
 /// while many nodes joined at once.
 #[test]
 fn nothing_is_refused_while_many_join_at_once() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let (mut cluster, nodes) = formed(300 + seed, SETTINGS, 3);
         let keys = keys(&cluster);
         for (number, key) in (0..).zip(&keys) {

@@ -6,7 +6,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::Position;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::testing::{SECOND_US, seeds, whole};
 use ringdove_sim::workload::Connections;
 use std::collections::BTreeMap;
 
@@ -228,7 +228,7 @@ impl Run {
 
 #[test]
 fn strings_survive_the_nodes_that_had_them() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let config =
             EngineConfig { chunk_bytes: 1_000, snapshot_window_bytes: 8_000, ..EngineConfig::default() };
         let stage = Stage::new(seed, config, Level::NEWEST);

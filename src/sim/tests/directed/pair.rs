@@ -6,7 +6,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::testing::{SECOND_US, seeds, whole};
 
 /// The index of the Raft leader.
 fn leader(cluster: &Cluster, nodes: &[NodeId]) -> usize {
@@ -21,7 +21,7 @@ fn recovers(cluster: &mut Cluster, seed: u64) {
 /// data.
 #[test]
 fn the_only_replicas_return_with_the_leader_of_two() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let (mut cluster, nodes) = cluster_with(seed, 2, 1, Mutation::default());
         let lost = leader(&cluster, &nodes);
         cluster.crash(nodes[lost]);
@@ -34,7 +34,7 @@ fn the_only_replicas_return_with_the_leader_of_two() {
 
 #[test]
 fn the_only_replicas_return_with_two_nodes_of_three() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         cluster.run(seed * 5 * SECOND_US);
@@ -61,7 +61,7 @@ fn first_restarts_while_second_syncs(cluster: &mut Cluster, seed: u64) -> NodeId
 /// Regression: the second node could not take over, and there was no leader to admit the restarted first node.
 #[test]
 fn a_node_without_complete_replicas_lets_the_other_of_two_in_again() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         let second = first_restarts_while_second_syncs(&mut cluster, seed);
         audit(&mut cluster, second, 0);
@@ -70,7 +70,7 @@ fn a_node_without_complete_replicas_lets_the_other_of_two_in_again() {
 
 #[test]
 fn a_pair_without_data_directories_needs_no_operator_either() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         cluster.sync_us = None;
         let second = first_restarts_while_second_syncs(&mut cluster, seed);
@@ -83,7 +83,7 @@ fn a_pair_without_data_directories_needs_no_operator_either() {
 /// listed the other node as down.
 #[test]
 fn a_directory_copied_while_the_peer_was_down_replaces_nothing() {
-    for seed in 0..8 {
+    for seed in seeds(0..8) {
         let (mut cluster, nodes) = cluster(seed, 2);
         cluster.crash(nodes[1]);
         cluster.run(15 * SECOND_US);
@@ -113,7 +113,7 @@ fn a_directory_copied_while_the_peer_was_down_replaces_nothing() {
 /// the other nodes, which then adopted its stale data.
 #[test]
 fn a_directory_copied_while_the_node_was_alone_replaces_nothing() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let (mut cluster, mut nodes) = cluster(seed, 1);
         let old = cluster.disks[&0].clone();
         nodes.extend([1, 2].map(|machine| cluster.start_on(node_spec(machine))));

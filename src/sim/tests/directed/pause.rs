@@ -5,7 +5,7 @@ use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, seeds, submit, whole};
 use std::collections::BTreeMap;
 
 /// Sends one write per millisecond through the nodes, and records the latencies.
@@ -141,7 +141,7 @@ fn a_busy_partition_gets_a_replica_on_a_distant_node() {
 #[test]
 fn a_paused_primary_does_not_remove_its_follower() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let network = NetworkConfig { delay_us_max: 60_000, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, EngineConfig::default(), settings);
         let nodes = [cluster.start(), cluster.start()];

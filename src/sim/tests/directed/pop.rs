@@ -5,7 +5,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, op_of, reply, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed, op_of, reply, seeds_at_least, submit, whole};
 use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =
@@ -227,7 +227,7 @@ fn a_pop_that_is_cancelled_during_a_handover_ends() {
 #[test]
 fn pops_keep_their_order_and_their_elements_when_the_primary_goes() {
     const WAITING: u64 = 12;
-    for seed in 10..22 {
+    for seed in seeds_at_least(4, 10..22) {
         let (mut run, mut random) = (Run::new(seed, 4), Random::new(seed));
         let others = run.others.clone();
         let mut node = || others[random.below(3) as usize];

@@ -9,7 +9,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, formed, reply, whole};
+use ringdove_sim::testing::{SECOND_US, formed, reply, seeds_at_least, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
@@ -107,7 +107,7 @@ fn count(reply: &[u8]) -> u64 {
 
 #[test]
 fn live_nodes_lose_no_publications_when_a_node_dies() {
-    for seed in 0..20 {
+    for seed in seeds_at_least(5, 0..20) {
         let (cluster, nodes) = formed(seed, SETTINGS, 5);
         let mut channel = Channel::open(cluster, &nodes);
         channel.works();

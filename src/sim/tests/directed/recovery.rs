@@ -9,7 +9,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed, submit, whole};
+use ringdove_sim::testing::{self, SECOND_US, call, formed, submit, whole};
 use std::collections::BTreeMap;
 
 const KEYS: u64 = 800;
@@ -269,7 +269,7 @@ fn an_accepted_loss_recovers_the_best_remaining_replica() {
 #[test]
 fn a_crash_loop_at_changing_addresses_loses_no_data() {
     let settings = ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    for seed in 0..10 {
+    for seed in testing::seeds(0..10) {
         let (mut cluster, nodes) = formed(seed, settings, 3);
         cluster.run(5 * SECOND_US);
         let mut weak = nodes[2];

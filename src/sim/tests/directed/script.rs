@@ -14,7 +14,7 @@ use ringdove_engine::waiting::WaitReason;
 use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, reply, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, reply, seeds, whole};
 
 /// Sets `{t}a`, reads it `ARGV[2]` times, and sets `{t}b` to the same value.
 const PAIR: &str = "redis.call('SET', '{t}a', ARGV[1]) redis.call('PUBLISH', 'news', ARGV[1])
@@ -148,7 +148,7 @@ fn any_node_kills_a_script_that_has_written() {
 
 #[test]
 fn a_script_starts_again_after_a_handover_and_is_not_overtaken() {
-    for seed in 0..4 {
+    for seed in seeds(0..4) {
         let mut stage = Stage::new(seed, 3, Mutation::default());
         let (primary, other) = (stage.primary(), stage.other());
         let script = stage.pause(other, "1000");
@@ -194,7 +194,7 @@ fn replies_across_a_failover(seed: u64, commands: &[&[&str]]) -> Vec<String> {
 fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
     let increment: &[&str] = &["EVAL", "return redis.call('INCR', KEYS[1])", "1", "{t}n"];
     let read: &[&str] = &["EVAL", "return tonumber(redis.call('GET', KEYS[1]) or 0)", "1", "{t}n"];
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         assert_eq!(replies_across_a_failover(seed, &[increment; 5]), [":1", ":2", ":3", ":4", ":5"]);
         for read in [read, &["GET", "{t}n"]] {
             let replies = replies_across_a_failover(seed, &[increment, read, increment, increment]);

@@ -4,7 +4,7 @@ use crate::script::Stage;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, reply};
+use ringdove_sim::testing::{SECOND_US, reply, seeds};
 use ringdove_sim::workload::Connections;
 
 const TIMED_OUT: &str = "-ERR The script ran for more than 7000 ms";
@@ -135,7 +135,7 @@ fn a_script_that_runs_out_of_time_is_never_told_to_retry() {
 /// Regression: a lane that was in a job dropped the orders to seal, and a long script is nearly always in a job.
 #[test]
 fn a_long_script_delays_no_failover_in_its_lane() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let mut stage = stage(seed, 3);
         let (survivor, dead) = (stage.primary(), stage.other());
         let script = stage.send(survivor, &["EVAL", ENDLESS, "1", "{t}"]);

@@ -5,7 +5,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, seeds, submit, whole};
 
 const FIELDS: usize = 200;
 
@@ -31,7 +31,7 @@ fn a_rename_while_the_backup_is_away_survives_the_primary() {
         ..EngineConfig::default()
     };
     let mut recovered = 0;
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let (mut cluster, nodes) = formed_with(seed, config, settings, 3);
         cluster.run(5 * SECOND_US);
         let fields: Vec<String> = (0..FIELDS).map(|field| format!("{field:060}")).collect();

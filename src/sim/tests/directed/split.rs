@@ -5,7 +5,7 @@ use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::controller::Order;
 use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed, reply, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed, reply, seeds, submit, whole};
 
 /// Longer than it takes to notice a lost link and to fail over, and longer than the operation timeout on the minority
 /// side.
@@ -164,7 +164,7 @@ fn a_backup_cut_off_from_its_primary_is_replaced_but_not_marked_down() {
 /// Regression: primaries that reached the leader only through another node never reported an unreachable backup.
 #[test]
 fn a_primary_that_the_leader_cannot_see_gets_another_backup_over_a_bridge() {
-    for seed in 11..17 {
+    for seed in seeds(11..17) {
         let (mut cluster, mut nodes) = cluster(seed);
         let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
         nodes.retain(|&node| node != leader);

@@ -14,7 +14,7 @@ use ringdove_engine::journal::Position;
 use ringdove_engine::partition::Partition;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
 use std::sync::Arc;
 
 const SEEDS: u64 = 3;
@@ -153,7 +153,7 @@ fn hand_over(partition: PartitionId, held: &Assignment) -> TableChange {
 
 #[test]
 fn a_stand_in_keeps_its_records_when_databases_are_swapped() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         absence.survives(Absence::swap_databases);
         absence.lose_the_second_node(1);
@@ -162,7 +162,7 @@ fn a_stand_in_keeps_its_records_when_databases_are_swapped() {
 
 #[test]
 fn a_stand_in_keeps_its_records_when_a_handover_is_cancelled() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         absence.survives(|absence| absence.change_epochs(cancel_handover));
         absence.lose_the_second_node(1);
@@ -171,7 +171,7 @@ fn a_stand_in_keeps_its_records_when_a_handover_is_cancelled() {
 
 #[test]
 fn a_stand_in_keeps_its_records_over_a_new_link() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         absence.survives(|absence| absence.relink(absence.nodes[1], absence.nodes[2]));
         absence.lose_the_second_node(1);
@@ -180,14 +180,14 @@ fn a_stand_in_keeps_its_records_over_a_new_link() {
 
 #[test]
 fn a_stand_in_keeps_its_records_when_another_primary_takes_over() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         Absence::new(seed, 4, 3).survives(|absence| absence.change_epochs(hand_over));
     }
 }
 
 #[test]
 fn a_stand_in_keeps_its_records_after_a_failover() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 5, 3);
         let (id, held) = absence.short().remove(0);
         let after =
@@ -209,7 +209,7 @@ fn a_stand_in_keeps_its_records_after_a_failover() {
 /// wait for both.
 #[test]
 fn nothing_is_committed_without_a_stand_in_that_is_attached_again() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 4, 2);
         let (id, held) = absence.short().remove(0);
         let (primary, first) = (held.primary, held.learners[0]);
@@ -235,7 +235,7 @@ fn nothing_is_committed_without_a_stand_in_that_is_attached_again() {
 /// A stand-in attaches several times. Its journal must hold the records from all of those attachments as one sequence.
 #[test]
 fn the_records_of_several_attempts_survive_an_outage() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         absence.swap_databases();
         for number in 0..KEYS {
@@ -258,7 +258,7 @@ fn the_records_of_several_attempts_survive_an_outage() {
 /// The learner is attached again after it has completed its replica, and before the partition table says so.
 #[test]
 fn a_stand_in_keeps_a_complete_replica() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         let (primary, learner) = (absence.nodes[1], absence.nodes[2]);
         let (id, _) = absence.short().into_iter().find(|(_, held)| held.primary == primary).expect("one");
@@ -286,7 +286,7 @@ fn a_stand_in_keeps_a_complete_replica() {
 /// The primary dies when only the stand-in has received its last writes.
 #[test]
 fn a_stand_in_that_is_ahead_of_the_next_primary_is_rebuilt_at_once() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 5, 3);
         let (id, held) = absence.short().remove(0);
         let backup = *held.isr.iter().find(|&&node| node != held.primary).expect("a backup");
@@ -310,7 +310,7 @@ fn a_stand_in_that_is_ahead_of_the_next_primary_is_rebuilt_at_once() {
 
 #[test]
 fn a_stand_in_that_restarts_is_rebuilt_at_once() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         for count in [3, 5] {
             let mut absence = Absence::new(seed, count, 2);
             let (id, held) = absence.short().remove(0);
@@ -331,7 +331,7 @@ fn a_stand_in_that_restarts_is_rebuilt_at_once() {
 
 #[test]
 fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         let (learner, before) = (absence.nodes[2], absence.short().len());
         absence.cluster.input(learner, |engine, _| {
@@ -351,7 +351,7 @@ fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
 /// A learner of an earlier build drops its records whenever it is attached.
 #[test]
 fn below_level_4_a_stand_in_that_is_attached_again_is_rebuilt_at_once() {
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         cluster.level_max = Level(3);
         let mut absence = Absence::of(cluster, 3);
@@ -366,7 +366,7 @@ fn below_level_4_a_stand_in_that_is_attached_again_is_rebuilt_at_once() {
 #[test]
 fn the_delay_of_a_rebuild_is_measured_from_the_loss_of_the_member() {
     let delay_us = EngineConfig::default().rebuild_after_us;
-    for seed in 0..SEEDS {
+    for seed in seeds(0..SEEDS) {
         for (count, replicas, change) in [(3, 2, cancel_handover as fn(_, &_) -> _), (4, 3, hand_over)] {
             let mut absence = Absence::new(seed, count, replicas);
             let before = absence.sent_bytes();

@@ -19,7 +19,7 @@ use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::import::Import;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, seeds, whole};
 use ringdove_store::elements::packed;
 use ringdove_store::record::{self, Effect};
 
@@ -583,7 +583,7 @@ fn tokens_and_versions_grow_after_the_loss_of_the_source() {
     };
     // The source has the higher incarnation in some of the runs.
     let mut higher = 0;
-    for seed in 10..14 {
+    for seed in seeds(10..14) {
         let mut stage = Stage::new(seed, EngineConfig::default(), (4, 2));
         higher += u32::from(
             stage.source.agreed().unwrap().incarnation > stage.import.target.agreed().unwrap().incarnation,

@@ -14,7 +14,7 @@ use ringdove_session::{Call, Calls};
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, formed_with, submit_call, whole};
+use ringdove_sim::testing::{SECOND_US, formed_with, seeds, submit_call, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 1, survival: Survival::Auto };
@@ -187,7 +187,7 @@ fn a_restarted_node_learns_the_subscribers_and_loses_its_own() {
 
 #[test]
 fn lost_repeated_and_reordered_frames_hide_no_subscriber() {
-    for seed in 0..4 {
+    for seed in seeds(0..4) {
         let (mut cluster, nodes) = formed(seed, Mutation::default(), 3);
         let network = &mut cluster.network.config;
         (network.loss_per_million, network.duplicate_per_million, network.reorder) = (50_000, 200_000, true);

@@ -12,7 +12,7 @@ use ringdove_engine::node::Remedy;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::forks;
-use ringdove_sim::testing::{SECOND_US, call, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, whole};
 
 fn start(cluster: &mut Cluster, machines: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
     machines.into_iter().map(|machine| cluster.start_on(node_spec(machine))).collect()
@@ -92,7 +92,7 @@ fn resumes_alone(seed: u64, count: u16, survival: Survival, mutation: Mutation) 
 #[test]
 fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
     for (count, survival) in [(2, Survival::Auto), (3, Survival::Takeover), (5, Survival::Takeover)] {
-        for seed in 0..3 {
+        for seed in seeds(0..3) {
             let (mut cluster, paused) = resumes_alone(seed, count, survival, Mutation::default());
             assert_eq!(
                 cluster.engine(paused).remedy(),
@@ -155,7 +155,7 @@ fn voters_that_have_lost_their_raft_logs_name_a_command_that_keeps_all_data() {
 /// Regression: the running node could not take over, and no rule let it continue with the voter that had returned.
 #[test]
 fn a_pair_whose_voter_returns_without_its_raft_log_needs_no_operator() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let (mut cluster, nodes) = formed(seed, 2, Survival::Majority, Level::NEWEST, Mutation::default());
         let voter = u16::from(cluster.engine(nodes[1]).is_leading());
         cluster.crash(nodes[usize::from(voter)]);
@@ -302,7 +302,7 @@ fn a_fork_is_found_at_level_4_and_not_by_counting_runs() {
 /// Among these runs, the segment that a start begins becomes the oldest one, and must have the ancestry.
 #[test]
 fn random_forks_end_in_one_history() {
-    for seed in 36..44 {
+    for seed in seeds(36..44) {
         assert_eq!(forks::run(seed, Mutation::default()).err(), None, "seed {seed}");
     }
 }

@@ -8,7 +8,7 @@ use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, whole};
 use std::ops::Range;
 
 /// A cluster of three nodes with data directories and some keys, all of which were killed.
@@ -24,7 +24,7 @@ fn start(cluster: &mut Cluster, machines: Range<u16>) -> Vec<NodeId> {
 
 #[test]
 fn a_cluster_returns_without_one_of_its_nodes() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let mut cluster = after_outage(seed);
         let nodes = start(&mut cluster, 0..2);
         cluster.run(45 * SECOND_US);
@@ -35,7 +35,7 @@ fn a_cluster_returns_without_one_of_its_nodes() {
 /// Two of three nodes restart. Messages from the node that should continue the cluster don't reach the other node.
 #[test]
 fn a_node_that_is_not_heard_does_not_continue() {
-    for seed in 0..8 {
+    for seed in seeds(0..8) {
         let mut cluster = after_outage(seed);
         let returned = start(&mut cluster, 0..2);
         cluster.run(6 * SECOND_US);
@@ -56,7 +56,7 @@ fn a_node_that_is_not_heard_does_not_continue() {
 /// restarted nodes then continue without the first.
 #[test]
 fn a_return_that_is_interrupted_loses_nothing() {
-    for seed in 0..8 {
+    for seed in seeds(0..8) {
         let (mut cluster, nodes) = cluster(seed, 3);
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         let mut returned = start(&mut cluster, 0..2);
@@ -95,7 +95,7 @@ fn founder(cluster: &mut Cluster, returned: &[NodeId]) -> NodeId {
 /// a new node.
 #[test]
 fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let mut cluster = after_outage(seed);
         let returned = start(&mut cluster, 0..3);
         let founder = founder(&mut cluster, &returned);
@@ -125,7 +125,7 @@ fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
 /// takes its place.
 #[test]
 fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
-    for seed in 0..6 {
+    for seed in seeds_at_least(3, 0..6) {
         let mut cluster = after_outage(seed);
         let returned = start(&mut cluster, 0..2);
         let founder = founder(&mut cluster, &returned);
@@ -142,7 +142,7 @@ fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
 /// the cluster with the third node.
 #[test]
 fn a_node_that_returns_out_of_reach_does_not_continue() {
-    for seed in 0..5 {
+    for seed in seeds(0..5) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.pause(nodes[2], 100 * SECOND_US);
         // Wait until the other two nodes have replicas of all partitions.
@@ -162,7 +162,7 @@ fn a_node_that_returns_out_of_reach_does_not_continue() {
 /// Two of three nodes die at once and return, while the third keeps running.
 #[test]
 fn a_node_that_kept_running_continues_with_those_that_return() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         let (mut cluster, nodes) = cluster(seed, 3);
         nodes[1..].iter().for_each(|&node| cluster.crash(node));
         let away_us = cluster.random.below(20 * SECOND_US);
@@ -213,7 +213,7 @@ fn one_side_continues(seed: u64) -> usize {
 
 #[test]
 fn a_node_that_returns_continues_with_one_of_two_sides() {
-    for seed in 0..10 {
+    for seed in seeds(0..10) {
         assert_eq!(one_side_continues(seed), 0, "seed {seed}");
     }
 }
@@ -222,7 +222,7 @@ fn a_node_that_returns_continues_with_one_of_two_sides() {
 /// nodes are killed while the third keeps running.
 #[test]
 fn a_replaced_directory_is_no_missing_member() {
-    for seed in 0..9 {
+    for seed in seeds_at_least(3, 0..9) {
         let (mut cluster, mut nodes) = cluster(seed, 3);
         cluster.crash(nodes[0]);
         cluster.disks.remove(&0);
@@ -245,7 +245,7 @@ fn a_replaced_directory_is_no_missing_member() {
 /// stays away.
 #[test]
 fn a_node_that_was_replaced_is_no_missing_member() {
-    for seed in 0..18 {
+    for seed in seeds_at_least(3, 0..18) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.crash(nodes[1]);
         cluster.run(SECOND_US);
@@ -267,7 +267,7 @@ fn a_node_that_was_replaced_is_no_missing_member() {
 /// One of three nodes restarts, an operator accepts the loss of the other two, and new nodes replace them at once.
 #[test]
 fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
-    for seed in 0..6 {
+    for seed in seeds(0..6) {
         let mut cluster = after_outage(seed);
         let returned = cluster.start_on(node_spec(0));
         cluster.run(8 * SECOND_US);
@@ -288,7 +288,7 @@ fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
 #[test]
 fn a_witness_and_one_node_may_have_continued() {
     let mut continued = 0;
-    for seed in 0..12 {
+    for seed in seeds_at_least(3, 0..12) {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         let weight = |machine| if machine == 4 { 0 } else { 100 };
         let place = |machine| NodeSpec { weight: weight(machine), ..node_spec(machine) };

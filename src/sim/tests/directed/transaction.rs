@@ -9,7 +9,7 @@ use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::{EngineConfig, PeerConfig};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, seeds, submit, whole};
 
 /// Creates three nodes with one partition. Records are replicated in the smallest possible groups, often one group per
 /// frame, so a dying primary has usually sent only some of its records.
@@ -55,7 +55,7 @@ fn primary(cluster: &Cluster) -> NodeId {
 /// Regression: after a failover, the value was at both keys.
 #[test]
 fn rename_is_atomic_across_a_failover() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         let mut cluster = stage(seed, Mutation::default());
         let dies = primary(&cluster);
         assert_eq!(call(&mut cluster, dies, 1, &[b"SET", b"{t}a", b"v"]), b"+OK\r\n");
@@ -147,7 +147,7 @@ fn are_seen_apart(seed: u64, mutation: Mutation) -> bool {
 
 #[test]
 fn a_transaction_is_never_seen_in_part() {
-    for seed in 0..20 {
+    for seed in seeds(0..20) {
         assert!(!are_seen_apart(seed, Mutation::default()), "seed {seed}");
     }
 }

@@ -6,7 +6,7 @@ use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutation;
 use ringdove_session::UsersState;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed, whole};
+use ringdove_sim::testing::{SECOND_US, formed, seeds, whole};
 use ringdove_sim::workload::Connections;
 
 const FILE: &str = "user default off\nuser admin on >root ~* &* +@all\nuser app on >pw ~a* +@all";
@@ -58,7 +58,7 @@ fn run_closed(cluster: &mut Cluster) {
 
 #[test]
 fn concurrent_changes_add_up_although_the_leader_dies() {
-    for seed in 0..3 {
+    for seed in seeds(0..3) {
         let (mut cluster, mut nodes) = cluster(seed, 3);
         cluster.run(3 * SECOND_US);
         nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
