@@ -234,7 +234,7 @@ fn command_tables() {
         COMMAND LIST foo => -ERR syntax error
         COMMAND DOCS foo => *0
         COMMAND FOO => -ERR unknown subcommand 'FOO'. Try COMMAND HELP.
-        COMMAND DOCS get => *2 $3 get *8 $7 summary $22 Get the value of a key $5 since $5 1.0.0 $5 group $6 string $10 complexity $4 O(1)
+        COMMAND DOCS get => *2 $3 get *8 $7 summary $45 Read a string; returns null for a missing key $5 since $5 1.0.0 $5 group $6 string $10 complexity $4 O(1)
         COMMAND INFO get => *1 *10 $3 get :2 *2 +readonly +fast :1 :1 :1 *3 +@read +@string +@fast *0 *1 *6 $5 flags *2 +RO +access $12 begin_search *4 $4 type $5 index $4 spec *2 $5 index :1 $9 find_keys *4 $4 type $5 range $4 spec *6 $7 lastkey :0 $7 keystep :1 $5 limit :0 *0
         ",
     );

@@ -32,7 +32,7 @@ pub struct Hash<F: ?Sized, V, C> {
 handle!(Hash<F: ?Sized, V>);
 
 impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
-    /// Returns the value of a field, or `None` if the field doesn't exist.
+    /// Reads one field. Returns `None` if the hash has no such field.
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value, or [`Error::Decode`] if the stored value
@@ -127,7 +127,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::flag(self.collection.call("HSETEX", &args).await?).map(|_| ())
     }
 
-    /// Returns the value of a field, and makes the field expire after `ttl`.
+    /// Reads one field, and makes it expire after `ttl`.
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
@@ -173,7 +173,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         Ok(reply::integer(reply)? > 0)
     }
 
-    /// Returns the remaining time to live of a field.
+    /// Returns how long a field has left until it expires.
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).

@@ -444,7 +444,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::flag(self.call(&[b"PEXPIREAT", &key, options::unix_millis(at).as_bytes()]).await?)
     }
 
-    /// Returns the remaining time to live of a key.
+    /// Returns how long a key has left until it expires.
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
@@ -468,7 +468,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::flag(self.call(&[b"PERSIST", &key]).await?)
     }
 
-    /// Returns the number of keys in the map.
+    /// Counts the map's keys.
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.

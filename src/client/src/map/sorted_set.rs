@@ -53,7 +53,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::number(score)?.ok_or_else(|| Error::UnexpectedReply("expected a score, got null".to_owned()))
     }
 
-    /// Returns the score of a member, or `None` if the member doesn't exist.
+    /// Reads a member's score. Returns `None` if the set has no such member.
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).

@@ -24,7 +24,7 @@ use std::collections::HashSet;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots")
+    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Read a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots")
         .with_flags(Flags::LENDS)
         .with_work(estimates::UP_TO_BYTES),
 ];

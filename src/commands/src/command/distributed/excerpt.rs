@@ -35,7 +35,7 @@ const PRESENCE: Excerpt<'static> = Excerpt { ends: 1, member: None };
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::RINGDOVE, "rd.excerpt", -3, Flags::READONLY.and(Flags::RETURNS_VALUES), excerpt, "0.2.0", "Get a number of elements from each end of a value, and optionally one member, as records. For internal use")
+    CommandSpec::key(Group::RINGDOVE, "rd.excerpt", -3, Flags::READONLY.and(Flags::RETURNS_VALUES), excerpt, "0.2.0", "Read a number of elements from each end of a value, and optionally one member, as records. For internal use")
         .with_flags(Flags::LENDS)
         .with_work(Work::Custom(|e| e.first().part(2 * pop_count(e.args[2]).unwrap_or(0).min(usize::MAX / 2) as u64, READ_STEPS)))
         .with_misses(Misses::Never),

@@ -20,12 +20,12 @@ const READ: Flags = Flags::READONLY;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "geoadd", -5, Flags::WRITE.and(Flags::DENYOOM), geoadd, "3.2.0", "Add one or more geospatial items in the geospatial index represented using a sorted set")
+    CommandSpec::key(G, "geoadd", -5, Flags::WRITE.and(Flags::DENYOOM), geoadd, "3.2.0", "Store named positions in a sorted set, with geohashes as scores; returns how many members are new")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("zadd")),
-    CommandSpec::key(G, "geopos", -2, READ, geopos, "3.2.0", "Returns longitude and latitude of members of a geospatial index"),
-    CommandSpec::key(G, "geodist", -4, READ, geodist, "3.2.0", "Returns the distance between two members of a geospatial index"),
-    CommandSpec::key(G, "geohash", -2, READ, geohash, "3.2.0", "Returns members of a geospatial index as standard geohash strings"),
+    CommandSpec::key(G, "geopos", -2, READ, geopos, "3.2.0", "Look up where members are; returns a longitude and a latitude for each, or null"),
+    CommandSpec::key(G, "geodist", -4, READ, geodist, "3.2.0", "Measure how far apart two members are, in meters by default; returns null if either is missing"),
+    CommandSpec::key(G, "geohash", -2, READ, geohash, "3.2.0", "Encode each member's position as a geohash of 11 characters"),
 ];
 
 /// Parses a longitude and a latitude.

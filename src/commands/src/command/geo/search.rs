@@ -25,26 +25,26 @@ const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::RETURNS_VALUES)
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.")
+    CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "List the members that lie in a circle or a box around a position or a member")
         .with_work(Work::Custom(|e| steps(e, Form::Search))),
-    CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
+    CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), |e| search(e, Form::SearchStore), "6.2.0", "Search as GEOSEARCH does, and write the matches to the destination; returns their number")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(Work::Custom(|e| steps(e, Form::SearchStore)))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_events(Events::Stored("geosearchstore")),
-    radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point")
+    radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "List or store the members that lie in a circle around a position")
         .with_key_use(KeyUse::OVERWRITE)
         .with_work(Work::Custom(|e| steps(e, Form::Radius { stores: true })))
         .with_events(Events::Stored("georadiusstore")),
-    radius("georadiusbymember", -5, |e| search(e, Form::RadiusByMember { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member")
+    radius("georadiusbymember", -5, |e| search(e, Form::RadiusByMember { stores: true }), "3.2.0", "List or store the members that lie in a circle around another member")
         .with_key_use(KeyUse::OVERWRITE)
         .with_work(Work::Custom(|e| steps(e, Form::RadiusByMember { stores: true })))
         .with_events(Events::Stored("georadiusstore")),
-    CommandSpec::key(G, "georadius_ro", -6, READ, |e| search(e, Form::Radius { stores: false }), "3.2.10", "A read-only variant for GEORADIUS")
+    CommandSpec::key(G, "georadius_ro", -6, READ, |e| search(e, Form::Radius { stores: false }), "3.2.10", "As GEORADIUS, but without the options that write")
         .with_work(Work::Custom(|e| steps(e, Form::Radius { stores: false }))),
-    CommandSpec::key(G, "georadiusbymember_ro", -5, READ, |e| search(e, Form::RadiusByMember { stores: false }), "3.2.10", "A read-only variant for GEORADIUSBYMEMBER")
+    CommandSpec::key(G, "georadiusbymember_ro", -5, READ, |e| search(e, Form::RadiusByMember { stores: false }), "3.2.10", "As GEORADIUSBYMEMBER, but without the options that write")
         .with_work(Work::Custom(|e| steps(e, Form::RadiusByMember { stores: false }))),
 ];
 

@@ -25,41 +25,41 @@ const H: Group = Group::HASH;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field")
+    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Write fields of a hash; returns how many of them are new")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("hset")),
-    CommandSpec::key(H, "hmset", -4, WRITE, hmset, "2.0.0", "Set multiple hash fields to multiple values")
+    CommandSpec::key(H, "hmset", -4, WRITE, hmset, "2.0.0", "As HSET, but returns OK")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("hset")),
-    CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist")
+    CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Add a field that the hash does not have yet; returns 1 if it was added, or else 0")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("hset")),
-    CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
+    CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Read one field of a hash; returns null if the field is missing")
         .with_read(&CollectionRead { kind: Hash, reply: hget }),
-    CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
-    CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Get all the fields and values in a hash")
+    CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Read several fields of a hash; returns null for each missing field"),
+    CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Read a whole hash, as pairs of field and value")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(H, "hkeys", 2, READ.and(Flags::AT_PRIMARY), hkeys, "2.0.0", "Get all the fields in a hash")
+    CommandSpec::key(H, "hkeys", 2, READ.and(Flags::AT_PRIMARY), hkeys, "2.0.0", "List a hash's field names")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(H, "hvals", 2, READ.and(Flags::AT_PRIMARY), hvals, "2.0.0", "Get all the values in a hash")
+    CommandSpec::key(H, "hvals", 2, READ.and(Flags::AT_PRIMARY), hvals, "2.0.0", "List a hash's values, without their field names")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash")
+    CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Count a hash's fields; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Determine if a hash field exists")
+    CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Test for a field; returns 1 if the hash has it, or else 0")
         .with_key_use(KeyUse::LOOK)
         .with_read(&CollectionRead { kind: Hash, reply: contains }),
-    CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field")
+    CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Measure a field's value in bytes; returns 0 for a missing field")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields")
+    CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Remove fields from a hash; returns how many of them existed")
         .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Changed("hdel")),
-    CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number")
+    CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Add an integer to a field, which counts as 0 if it is missing; returns the sum")
         .with_events(Events::Changed("hincrby")),
-    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::RETURNS_VALUES), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount")
+    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::RETURNS_VALUES), hincrbyfloat, "2.6.0", "Add a decimal number to a field, which counts as 0 if it is missing; returns the sum")
         .with_events(Events::Changed("hincrbyfloat")),
-    CommandSpec::key(H, "hscan", -3, READ.and(Flags::METERED), hscan, "2.8.0", "Incrementally iterate hash fields and associated values")
+    CommandSpec::key(H, "hscan", -3, READ.and(Flags::METERED), hscan, "2.8.0", "Read a hash in batches; returns the next cursor, which is 0 at the end, and a batch")
         .with_work(estimates::SCAN_ELEMENTS),
-    CommandSpec::key(H, "hrandfield", -2, READ.and(Flags::METERED), |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash")
+    CommandSpec::key(H, "hrandfield", -2, READ.and(Flags::METERED), |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Pick fields of a hash at random; a negative count allows repeats")
         .with_work(estimates::PICK),
 ];
 

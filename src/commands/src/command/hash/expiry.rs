@@ -22,38 +22,38 @@ const H: Group = Group::HASH;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(H, "hexpire", -6, WRITE, |e| expire(e, ExpiryUnit::Seconds), "7.4.0", "Set the time to live of hash fields in seconds")
+    CommandSpec::key(H, "hexpire", -6, WRITE, |e| expire(e, ExpiryUnit::Seconds), "7.4.0", "Let fields expire after a number of seconds; returns a result code for each field")
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
-    CommandSpec::key(H, "hpexpire", -6, WRITE, |e| expire(e, ExpiryUnit::Millis), "7.4.0", "Set the time to live of hash fields in milliseconds")
+    CommandSpec::key(H, "hpexpire", -6, WRITE, |e| expire(e, ExpiryUnit::Millis), "7.4.0", "As HEXPIRE, in milliseconds")
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
-    CommandSpec::key(H, "hexpireat", -6, WRITE, |e| expire(e, ExpiryUnit::UnixSeconds), "7.4.0", "Set the expiration of hash fields as a UNIX timestamp")
+    CommandSpec::key(H, "hexpireat", -6, WRITE, |e| expire(e, ExpiryUnit::UnixSeconds), "7.4.0", "Let fields expire at a Unix time in seconds; returns a result code for each field")
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
-    CommandSpec::key(H, "hpexpireat", -6, WRITE, |e| expire(e, ExpiryUnit::UnixMillis), "7.4.0", "Set the expiration of hash fields as a UNIX timestamp in milliseconds")
+    CommandSpec::key(H, "hpexpireat", -6, WRITE, |e| expire(e, ExpiryUnit::UnixMillis), "7.4.0", "As HEXPIREAT, in milliseconds")
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Custom(events::hexpire)),
-    CommandSpec::key(H, "hpersist", -5, WRITE, persist, "7.4.0", "Remove the expiration of hash fields")
+    CommandSpec::key(H, "hpersist", -5, WRITE, persist, "7.4.0", "Cancel the expiry of fields; returns for each 1 if cancelled, -1 if it had none, or -2 if it is missing")
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| false)
         .with_events(Events::Changed("hpersist")),
-    CommandSpec::key(H, "httl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Get the time to live of hash fields in seconds")
+    CommandSpec::key(H, "httl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Report the seconds that each field has left; returns -1 for no expiry, and -2 for a missing field")
         .with_flags(Flags::READS_CLOCK),
-    CommandSpec::key(H, "hpttl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| at_ms - now_ms), "7.4.0", "Get the time to live of hash fields in milliseconds")
+    CommandSpec::key(H, "hpttl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| at_ms - now_ms), "7.4.0", "As HTTL, in milliseconds")
         .with_flags(Flags::READS_CLOCK),
-    CommandSpec::key(H, "hexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| seconds(at_ms)), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp"),
-    CommandSpec::key(H, "hpexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| at_ms), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp in milliseconds"),
-    CommandSpec::key(H, "hgetdel", -5, WRITE.and(Flags::RETURNS_VALUES), hgetdel, "8.0.0", "Get the values of hash fields and delete them")
+    CommandSpec::key(H, "hexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| seconds(at_ms)), "7.4.0", "Report when each field expires, in Unix seconds; returns -1 for no expiry, and -2 for a missing field"),
+    CommandSpec::key(H, "hpexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| at_ms), "7.4.0", "As HEXPIRETIME, in milliseconds"),
+    CommandSpec::key(H, "hgetdel", -5, WRITE.and(Flags::RETURNS_VALUES), hgetdel, "8.0.0", "Take fields out of a hash; returns their values, with null for each missing field")
         .with_key_use(KeyUse::TAKE)
         .with_events(Events::Changed("hdel")),
-    CommandSpec::key(H, "hgetex", -5, WRITE.and(Flags::RETURNS_VALUES), hgetex, "8.0.0", "Get the values of hash fields, and optionally set their expiration")
+    CommandSpec::key(H, "hgetex", -5, WRITE.and(Flags::RETURNS_VALUES), hgetex, "8.0.0", "Read fields as HMGET does, and change or cancel their expiry in the same step")
         .with_events(Events::Custom(events::hgetex)),
-    CommandSpec::key(H, "hsetex", -6, WRITE.and(Flags::DENYOOM), hsetex, "8.0.0", "Set the values of hash fields, and optionally their expiration")
+    CommandSpec::key(H, "hsetex", -6, WRITE.and(Flags::DENYOOM), hsetex, "8.0.0", "Write fields together with their expiry; returns 1, or 0 if FNX or FXX prevented the write")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::hsetex)),
 ];

@@ -24,13 +24,13 @@ const LARGE_BYTES: usize = 256 << 10;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does")
+    per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Read all keys of all databases with their values in batches, as `ringdove backup` does")
         .with_categories(&["keyspace", "admin", "dangerous"])
         .with_key_use(KeyUse::READ_ALL)
         .with_work(estimates::SCAN_MAPS),
-    CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does")
+    CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Read a part of a collection, as `ringdove backup` does")
         .with_work(estimates::UP_TO_BYTES),
-    CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Get the maximum sizes of a key and of a value at the primary of a key"),
+    CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Report the largest key and the largest value that the primary of a key accepts"),
     observer("rd.observe", Flags::NONE, "Read the log of a partition, or take a cut. For internal use"),
     observer("rd.follow", Flags::WRITE.and(Flags::REPEATABLE), "Write to a partition of a standby. For internal use")
         .with_events(Events::Silent),

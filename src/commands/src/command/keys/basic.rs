@@ -24,39 +24,39 @@ const ENTRY_OVERHEAD_BYTES: usize = 36;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::CHEAP), del, "1.0.0", "Delete a key")
+    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::CHEAP), del, "1.0.0", "Remove keys, whatever they hold; returns how many of them existed")
         .with_key_use(KeyUse::DELETE)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
         .with_events(Events::Deleted),
-    CommandSpec::key(G, "unlink", -2, Flags::WRITE.and(Flags::FAST), del, "4.0.0", "Delete a key, as DEL does")
+    CommandSpec::key(G, "unlink", -2, Flags::WRITE.and(Flags::FAST), del, "4.0.0", "As DEL")
         .with_key_use(KeyUse::DELETE)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
         .with_events(Events::Deleted),
-    CommandSpec::key(G, "exists", -2, READ, exists, "1.0.0", "Determine if a key exists")
+    CommandSpec::key(G, "exists", -2, READ, exists, "1.0.0", "Count how many of the named keys exist; a key that is named twice counts twice")
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
-    CommandSpec::key(G, "touch", -2, READ.and(Flags::AT_PRIMARY), touch, "3.2.1", "Alters the last access time of a key(s)")
+    CommandSpec::key(G, "touch", -2, READ.and(Flags::AT_PRIMARY), touch, "3.2.1", "Mark keys as just used, which matters for eviction; returns how many of them exist")
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
-    CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key")
+    CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Name the data type that a key holds; returns none for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key")
+    CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Move a value and its expiry to another key, and replace whatever that key held")
         .with_key_use(KeyUse::RENAME)
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rename)),
-    CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
+    CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "As RENAME, unless the new name is taken; returns 1 if the value was moved, or else 0")
         .with_key_use(KeyUse::RENAME_IF_ABSENT)
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rename)),
-    CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Copy a key")
+    CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), copy, "6.2.0", "Duplicate a value and its expiry under another key; returns 1 if the value was copied, or else 0")
         .with_key_use(KeyUse::OVERWRITE)
         .with_target_database(database_option)
         .with_excerpts(excerpt::replaces_others)
@@ -64,44 +64,44 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::TWO)
         .with_changes(Changes::Last)
         .with_events(Events::Custom(events::copy)),
-    CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database")
+    CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Transfer a key into a database that does not have it yet; returns 1 if the key was moved, or else 0")
         .with_target_database(|args| args.get(2).copied())
         .with_excerpts(excerpt::replaces_others)
         .with_work(estimates::COPY_ALL)
         .with_events(Events::Custom(events::move_key)),
-    CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")
+    CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "Inspect how a key is stored and used, through subcommands")
         .with_categories(&["keyspace"])
         .with_subcommands(&[
-            CommandSpec::key(G, "object|encoding", 3, Flags::READONLY.and(Flags::AT_PRIMARY), encoding, "2.2.3", "Inspect the internal encoding of a Redis object")
+            CommandSpec::key(G, "object|encoding", 3, Flags::READONLY.and(Flags::AT_PRIMARY), encoding, "2.2.3", "Name the encoding that Redis would use for a key's value")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::key(G, "object|freq", 3, Flags::READONLY.and(Flags::AT_PRIMARY), freq, "4.0.0", "Get the logarithmic access frequency counter of a Redis object")
+            CommandSpec::key(G, "object|freq", 3, Flags::READONLY.and(Flags::AT_PRIMARY), freq, "4.0.0", "Report how often a key is used, on the logarithmic scale that LFU eviction compares")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::key(G, "object|idletime", 3, Flags::READONLY.and(Flags::AT_PRIMARY), idletime, "2.2.3", "Get the time since a Redis object was last accessed")
+            CommandSpec::key(G, "object|idletime", 3, Flags::READONLY.and(Flags::AT_PRIMARY), idletime, "2.2.3", "Report for how many seconds a key has been unused")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::key(G, "object|refcount", 3, Flags::READONLY, refcount, "2.2.3", "Get the number of references to the value of the key")
+            CommandSpec::key(G, "object|refcount", 3, Flags::READONLY, refcount, "2.2.3", "Answer 1 for a key that exists, and null for a missing key")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::session(G, "object|help", 2, Flags::NONE, SessionOp::Help, "6.2.0", "Show helpful text about the different subcommands"),
+            CommandSpec::session(G, "object|help", 2, Flags::NONE, SessionOp::Help, "6.2.0", "List the subcommands, each with its purpose"),
         ]),
-    CommandSpec::session(Group::SERVER, "memory", -2, Flags::NONE, SessionOp::Help, "4.0.0", "A container for memory diagnostics commands")
+    CommandSpec::session(Group::SERVER, "memory", -2, Flags::NONE, SessionOp::Help, "4.0.0", "Inspect the memory of this node or of a key, through subcommands")
         .with_categories(&[])
         .with_subcommands(&[
-            CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY.and(Flags::AT_PRIMARY), memory_usage, "4.0.0", "Estimate the memory usage of a key")
+            CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY.and(Flags::AT_PRIMARY), memory_usage, "4.0.0", "Report about how many bytes a key and its value take")
                 .with_key_use(KeyUse::LOOK)
                 .with_keys(KeySpec::SECOND)
                 .with_misses(Misses::Never),
-            CommandSpec::session(Group::SERVER, "memory|help", 2, Flags::NONE, SessionOp::Help, "4.0.0", "Show helpful text about the different subcommands"),
-            CommandSpec::session(Group::SERVER, "memory|doctor", 2, Flags::STALE, SessionOp::MemoryDoctor, "4.0.0", "Outputs memory problems report"),
-            CommandSpec::session(Group::SERVER, "memory|malloc-stats", 2, Flags::STALE, SessionOp::MemoryMallocStats, "4.0.0", "Show allocator internal stats"),
-            CommandSpec::session(Group::SERVER, "memory|purge", 2, Flags::STALE, SessionOp::MemoryPurge, "4.0.0", "Ask the allocator to release memory"),
-            CommandSpec::session(Group::SERVER, "memory|stats", 2, Flags::STALE, SessionOp::MemoryStats, "4.0.0", "Show memory usage details"),
+            CommandSpec::session(Group::SERVER, "memory|help", 2, Flags::NONE, SessionOp::Help, "4.0.0", "List the subcommands, each with its purpose"),
+            CommandSpec::session(Group::SERVER, "memory|doctor", 2, Flags::STALE, SessionOp::MemoryDoctor, "4.0.0", "Say whether this node's memory is nearly full, or far exceeds the size of its data"),
+            CommandSpec::session(Group::SERVER, "memory|malloc-stats", 2, Flags::STALE, SessionOp::MemoryMallocStats, "4.0.0", "Answer with a fixed note, because the allocator's statistics are not available"),
+            CommandSpec::session(Group::SERVER, "memory|purge", 2, Flags::STALE, SessionOp::MemoryPurge, "4.0.0", "Do nothing, because a node gives freed memory back every second"),
+            CommandSpec::session(Group::SERVER, "memory|stats", 2, Flags::STALE, SessionOp::MemoryStats, "4.0.0", "Report this node's memory figures; fields that do not apply to ringdove are 0"),
         ]),
 ];
 

@@ -18,25 +18,25 @@ const OPTION_BYTES_SHOWN: usize = 64;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "expire", -3, WRITE, expire, "1.0.0", "Set a key's time to live in seconds")
+    CommandSpec::key(G, "expire", -3, WRITE, expire, "1.0.0", "Let a key expire after a number of seconds; returns 0 if the key is missing or the condition fails, or else 1")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
-    CommandSpec::key(G, "pexpire", -3, WRITE, pexpire, "2.6.0", "Set a key's time to live in milliseconds")
+    CommandSpec::key(G, "pexpire", -3, WRITE, pexpire, "2.6.0", "As EXPIRE, in milliseconds")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
-    CommandSpec::key(G, "expireat", -3, WRITE, expireat, "1.2.0", "Set the expiration for a key as a UNIX timestamp")
+    CommandSpec::key(G, "expireat", -3, WRITE, expireat, "1.2.0", "As EXPIRE, but at a Unix time in seconds")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
-    CommandSpec::key(G, "pexpireat", -3, WRITE, pexpireat, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds")
+    CommandSpec::key(G, "pexpireat", -3, WRITE, pexpireat, "2.6.0", "As EXPIRE, but at a Unix time in milliseconds")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::expiry_change)),
-    CommandSpec::key(G, "ttl", 2, READ, ttl, "1.0.0", "Get the time to live for a key in seconds")
+    CommandSpec::key(G, "ttl", 2, READ, ttl, "1.0.0", "Report the seconds that a key has left; returns -1 for no expiry, and -2 for a missing key")
         .with_flags(Flags::READS_CLOCK),
-    CommandSpec::key(G, "pttl", 2, READ, pttl, "2.6.0", "Get the time to live for a key in milliseconds")
+    CommandSpec::key(G, "pttl", 2, READ, pttl, "2.6.0", "As TTL, in milliseconds")
         .with_flags(Flags::READS_CLOCK),
-    CommandSpec::key(G, "expiretime", 2, READ, expiretime, "7.0.0", "Get the expiration Unix timestamp for a key"),
-    CommandSpec::key(G, "pexpiretime", 2, READ, pexpiretime, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
-    CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Remove the expiration from a key")
+    CommandSpec::key(G, "expiretime", 2, READ, expiretime, "7.0.0", "Report when a key expires, in Unix seconds; returns -1 for no expiry, and -2 for a missing key"),
+    CommandSpec::key(G, "pexpiretime", 2, READ, pexpiretime, "7.0.0", "As EXPIRETIME, in milliseconds"),
+    CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Cancel a key's expiry; returns 1 if the key had one, or else 0")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("persist")),
 ];

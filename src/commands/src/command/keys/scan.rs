@@ -28,23 +28,23 @@ const STEP_ENTRIES: usize = 1_024;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    per_partition(G, "scan", -2, Flags::READONLY.and(Flags::LISTING).and(Flags::METERED), scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space")
+    per_partition(G, "scan", -2, Flags::READONLY.and(Flags::LISTING).and(Flags::METERED), scan, Gathering::Scan, "2.8.0", "List the database's keys in batches; returns the next cursor, which is 0 at the end, and a batch")
         .with_work(estimates::SCAN_KEYS),
-    per_partition(G, "keys", 2, LIST.and(Flags::LISTING).and(Flags::METERED), keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern")
+    per_partition(G, "keys", 2, LIST.and(Flags::LISTING).and(Flags::METERED), keys, Gathering::Concat, "1.0.0", "List the database's keys that fit a glob pattern, in a single reply")
         .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::MATCH_KEYS),
-    per_partition(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace")
+    per_partition(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Pick one of the database's keys at random; returns null if the database is empty")
         .with_work(estimates::FIND_KEY),
-    per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::LISTING).and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys")
+    per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::LISTING).and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Count the selected database's keys")
         .with_categories(&["keyspace"]),
-    per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
+    per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Empty every database, on all nodes")
         .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::ALL_MAPS)
         .with_events(Events::Silent),
-    CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases")
+    CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Exchange the contents of two databases, for all clients")
         .with_level(Level::DATABASES, "Databases other than 0")
         .with_categories(&["keyspace", "dangerous"]),
-    per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys")
+    per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Empty the selected database, on all nodes")
         .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::ALL_KEYS)
         .with_events(Events::Silent),

@@ -31,7 +31,7 @@ const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::METERED
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
+    CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Order a collection's elements as numbers, as text or by other keys; returns them, or with STORE their number")
         .with_categories(&["dangerous", "set", "sortedset", "list"])
         .with_key_use(KeyUse::SORT)
         .with_excerpts(excerpt::replaces_others)
@@ -39,7 +39,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::FIRST.and(Movable::Stored(2)))
         .with_changes(Changes::Others)
         .with_events(Events::Stored("sortstore")),
-    CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT.")
+    CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "As SORT, but without STORE")
         .with_categories(&["dangerous", "set", "sortedset", "list"])
         .with_key_use(KeyUse::SORT)
         .with_work(WORK),

@@ -35,91 +35,91 @@ const L: Group = Group::LIST;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list")
+    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Add elements at the head of a list, one after another; returns the new length")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("lpush")),
-    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list")
+    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Add elements at the tail of a list; returns the new length")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("rpush")),
-    CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "Prepend an element to a list, only if the list exists")
+    CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "As LPUSH, but creates no list; returns 0 for a missing key")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("lpush")),
-    CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists")
+    CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "As RPUSH, but creates no list; returns 0 for a missing key")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("rpush")),
-    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
+    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Take one element, or up to a count, off a list's head; returns null for a missing key")
         .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("lpop")),
-    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
+    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Take one element, or up to a count, off a list's tail; returns null for a missing key")
         .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("rpop")),
-    CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list")
+    CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Count a list's elements; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
-    CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
+    CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Read the element at a position; 0 is the head, and -1 is the tail"),
+    CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Read the elements between two positions, both included; negative positions count from the tail")
         .with_work(Work::Selected(READ_STEPS, range_len))
         .with_read(&CollectionRead { kind: List, reply: |list, args, reply| write_range(list, limits(args)?, reply) }),
-    CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Return the index of matching elements on a list")
+    CommandSpec::key(L, "lpos", -3, Flags::READONLY.and(Flags::METERED), lpos, "6.0.6", "Search a list for a value; returns its position, or with COUNT several positions")
         .with_work(work::POSITION),
-    CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index")
+    CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Replace the element at a position; fails if the list has no such position")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("lset")),
-    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::METERED), linsert, "2.2.0", "Insert an element before or after another element in a list")
+    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::METERED), linsert, "2.2.0", "Add an element next to the first occurrence of a pivot; returns the new length, or -1 if the list lacks the pivot")
         .with_key_use(KeyUse::INSERT)
         .with_work(work::INSERT)
         .with_events(Events::Changed("linsert")),
-    CommandSpec::key(L, "lrem", 4, Flags::WRITE.and(Flags::METERED), lrem, "1.0.0", "Remove elements from a list")
+    CommandSpec::key(L, "lrem", 4, Flags::WRITE.and(Flags::METERED), lrem, "1.0.0", "Delete up to a count of occurrences of a value, from the tail if the count is negative, and all if it is 0; returns their number")
         .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::REMOVE)
         .with_events(Events::Changed("lrem")),
-    CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range")
+    CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Keep only the elements between two positions, both included")
         .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(SKIP_STEPS, |list, args| list.len() - range_len(list, args)))
         .with_events(Events::Custom(events::ltrim)),
-    CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it")
+    CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Transfer an element from one end of the source to one end of the destination; returns the element")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::lmove)),
-    CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "Remove the last element in a list, prepend it to another list and return it")
+    CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "As LMOVE with RIGHT LEFT")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rpoplpush)),
-    CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
+    CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Take elements off one end of the first list that has any; returns its key and the elements")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::lmpop)),
-    CommandSpec::key(L, "blpop", -3, MULTI_POP, |e| bpop(e, End::Left), "2.0.0", "Remove and get the first element in a list, or block until one is available")
+    CommandSpec::key(L, "blpop", -3, MULTI_POP, |e| bpop(e, End::Left), "2.0.0", "Take the head off the first list that has one, or wait for an element; returns the key and the element, or null after the timeout")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("lpop"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
-    CommandSpec::key(L, "brpop", -3, MULTI_POP, |e| bpop(e, End::Right), "2.0.0", "Remove and get the last element in a list, or block until one is available")
+    CommandSpec::key(L, "brpop", -3, MULTI_POP, |e| bpop(e, End::Right), "2.0.0", "As BLPOP, but takes the tail")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("rpop"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
-    CommandSpec::key(L, "blmove", 6, MOVE, |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+    CommandSpec::key(L, "blmove", 6, MOVE, |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "As LMOVE, but waits while the source is empty; returns null after the timeout")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::lmove))
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
-    CommandSpec::key(L, "brpoplpush", 4, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+    CommandSpec::key(L, "brpoplpush", 4, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "As BLMOVE with RIGHT LEFT")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::rpoplpush))
         .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
-    CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
+    CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "As LMPOP, but waits while all the lists are empty; returns null after the timeout")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)

@@ -22,7 +22,7 @@ const R: Group = Group::RINGDOVE;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(R, "rd.lock", 4, WRITE.and(Flags::DENYOOM), lock, "0.1.0", "Take a lock for an owner and a lease in milliseconds; its fencing token, or null if held by another. Tokens are three numbers, compared from the first on; later holders have greater ones")
+    CommandSpec::key(R, "rd.lock", 4, WRITE.and(Flags::DENYOOM), lock, "0.1.0", "Take a lock for an owner, with a lease in milliseconds; returns a fencing token, or null if another owner holds the lock. A token is three numbers, compared from the first on, and later holders get greater tokens")
         .with_events(Events::Changed("set")),
     CommandSpec::key(R, "rd.lockwait", 5, WRITE.and(Flags::DENYOOM).and(Flags::REPEATABLE), lock, "0.1.1", "As RD.LOCK, but wait while another client holds the lock, for a time in milliseconds")
         .with_events(Events::Changed("set"))
@@ -31,7 +31,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Deleted),
     CommandSpec::key(R, "rd.extend", 4, WRITE, extend, "0.1.0", "Renew the lease of a lock that the owner holds")
         .with_events(Events::Changed("expire")),
-    CommandSpec::key(R, "rd.lockinfo", 2, READ.and(Flags::RETURNS_VALUES).and(Flags::AT_PRIMARY), lockinfo, "0.1.0", "The owner, fencing token and remaining milliseconds of a lock"),
+    CommandSpec::key(R, "rd.lockinfo", 2, READ.and(Flags::RETURNS_VALUES).and(Flags::AT_PRIMARY), lockinfo, "0.1.0", "Report a lock's owner, fencing token and remaining milliseconds"),
 ];
 
 /// The lock at a key, with the end of its lease.

@@ -46,11 +46,11 @@ impl ScriptingOp {
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(GROUP, "function", -2, Flags::NONE, SessionOp::Help, "7.0.0", "A container for function commands").with_categories(&["scripting"]).with_subcommands(&[
-        catalog("function|delete", 3, Flags::NONE, CatalogOp::FunctionDelete, "7.0.0", "Remove a library and its functions from the cluster")
+    CommandSpec::session(GROUP, "function", -2, Flags::NONE, SessionOp::Help, "7.0.0", "Manage the cluster's libraries of Lua functions, through subcommands").with_categories(&["scripting"]).with_subcommands(&[
+        catalog("function|delete", 3, Flags::NONE, CatalogOp::FunctionDelete, "7.0.0", "Remove one library from all nodes, so that FCALL no longer finds its functions")
             .with_categories(&["scripting", "write"])
             .with_usage("<LIBRARY NAME>"),
-        catalog("function|dump", 2, Flags::NONE, CatalogOp::FunctionDump, "7.0.0", "Return all libraries as a payload for FUNCTION RESTORE"),
+        catalog("function|dump", 2, Flags::NONE, CatalogOp::FunctionDump, "7.0.0", "Encode all libraries as a payload for FUNCTION RESTORE"),
         catalog("function|flush", -2, Flags::NONE, CatalogOp::FunctionFlush, "7.0.0", "Remove all libraries from the cluster")
             .with_categories(&["scripting", "write"])
             .with_usage("[ASYNC|SYNC]"),
@@ -66,7 +66,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
             .with_usage("<PAYLOAD> [FLUSH|APPEND|REPLACE]"),
         catalog("function|stats", 2, Flags::STALE, CatalogOp::FunctionStats, "7.0.0", "Count the libraries, and show the function that runs on this node"),
     ]),
-    CommandSpec::session(GROUP, "script", -2, Flags::NONE, SessionOp::Help, "2.6.0", "A container for commands that manage Lua scripts").with_categories(&["scripting"]).with_subcommands(&[
+    CommandSpec::session(GROUP, "script", -2, Flags::NONE, SessionOp::Help, "2.6.0", "Manage the cluster's stored Lua scripts, through subcommands").with_categories(&["scripting"]).with_subcommands(&[
         row("script|debug", 3, Flags::STALE, ScriptingOp::Debug, "3.2.0", "Accept the mode NO; there is no Lua debugger")
             .with_usage("NO"),
         catalog("script|exists", -3, Flags::STALE, CatalogOp::ScriptExists, "2.6.0", "Report for each hash whether EVALSHA would find its script")
@@ -113,6 +113,6 @@ const fn catalog(
 }
 
 const fn help(name: &'static str, since: &'static str) -> CommandSpec {
-    let summary = "Show helpful text about the different subcommands";
+    let summary = "List the subcommands, each with its purpose";
     CommandSpec::session(GROUP, name, 2, Flags::STALE, SessionOp::Help, since, summary)
 }

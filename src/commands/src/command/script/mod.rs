@@ -37,17 +37,17 @@ pub enum ScriptSource {
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    caller("eval", ScriptSource::Body, Flags::NONE, "2.6.0", "Run a Lua script atomically"),
-    caller("eval_ro", ScriptSource::Body, Flags::READONLY, "7.0.0", "Run a Lua script that only reads"),
-    caller("evalsha", ScriptSource::Hash, Flags::NONE, "2.6.0", "Run a cached Lua script atomically"),
-    caller("evalsha_ro", ScriptSource::Hash, Flags::READONLY, "7.0.0", "Run a cached Lua script that only reads"),
-    caller("fcall", ScriptSource::Function, Flags::NONE, "7.0.0", "Call a function of a loaded library atomically"),
-    caller("fcall_ro", ScriptSource::Function, Flags::READONLY, "7.0.0", "Call a function that only reads"),
-    CommandSpec::session(Group::RINGDOVE, "rd.eval", -2, Flags::NONE, SessionOp::Help, "0.2.0", "A container for the operations in which nodes send scripts to a partition")
+    caller("eval", ScriptSource::Body, Flags::NONE, "2.6.0", "Run Lua source code atomically, with KEYS and ARGV filled from the arguments; returns the script's result"),
+    caller("eval_ro", ScriptSource::Body, Flags::READONLY, "7.0.0", "As EVAL, but the script may not write"),
+    caller("evalsha", ScriptSource::Hash, Flags::NONE, "2.6.0", "As EVAL, for a stored script that its SHA-1 hash names"),
+    caller("evalsha_ro", ScriptSource::Hash, Flags::READONLY, "7.0.0", "As EVALSHA, but the script may not write"),
+    caller("fcall", ScriptSource::Function, Flags::NONE, "7.0.0", "Call a function of a loaded library atomically; returns the function's result"),
+    caller("fcall_ro", ScriptSource::Function, Flags::READONLY, "7.0.0", "As FCALL, for a function with the flag no-writes"),
+    CommandSpec::session(Group::RINGDOVE, "rd.eval", -2, Flags::NONE, SessionOp::Help, "0.2.0", "Carry scripts from a node to a partition, through subcommands. For internal use")
         .with_subcommands(&[
             READ,
             WRITE,
-            CommandSpec::session(Group::RINGDOVE, "rd.eval|help", 2, Flags::NONE, SessionOp::Help, "0.2.0", "Show helpful text about the different subcommands"),
+            CommandSpec::session(Group::RINGDOVE, "rd.eval|help", 2, Flags::NONE, SessionOp::Help, "0.2.0", "List the subcommands, each with its purpose"),
         ]),
 ];
 

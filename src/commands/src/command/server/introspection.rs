@@ -138,7 +138,7 @@ fn write_key_flags(reply: &mut ReplyWriter<'_>, KeyFlags(flags): KeyFlags) {
 pub fn write_help(reply: &mut ReplyWriter<'_>, container: &CommandSpec) {
     let name = container.name.to_ascii_uppercase();
     reply.array(container.subcommands.len() * 2 + 1);
-    reply.simple(&format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
+    reply.simple(&format!("{name} has these subcommands:"));
     for spec in container.subcommands {
         let own = spec.name.split_once('|').map_or(spec.name, |(_, own)| own);
         reply.simple(format!("{} {}", own.to_ascii_uppercase(), spec.usage).trim_end());
@@ -277,11 +277,11 @@ fn write_doc(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
 
 fn complexity(spec: &CommandSpec) -> &'static str {
     match spec.route {
-        _ if spec.flags.has(Flags::TRANSACTION) => "Depends on commands in the transaction",
-        Route::PerKey(_) | Route::Copies | Route::Streams => "O(N) where N is the number of keys",
-        Route::PerPartition(_) => "O(N) where N is the number of keys or partitions visited",
-        Route::Script(_) => "Depends on the script",
-        Route::Slot => "O(N) where N is the number of keys in the slot's partition",
+        _ if spec.flags.has(Flags::TRANSACTION) => "The sum of the costs of the queued commands",
+        Route::PerKey(_) | Route::Copies | Route::Streams => "O(N) for N named keys",
+        Route::PerPartition(_) => "O(N) for N visited keys or partitions",
+        Route::Script(_) => "The cost of whatever the script runs",
+        Route::Slot => "O(N) for N keys in the slot's partition",
         Route::Key | Route::Session(_) => "O(1)",
     }
 }

@@ -36,33 +36,33 @@ pub enum DMapOp {
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    on_key("dm.cas", -5, GROW, DMapOp::Cas, "Put a value under a key of a map if the present one is as expected (empty: absent)"),
-    on_key("dm.decr", 4, GROW, DMapOp::Decr, "Decrement the number under a key of a map"),
+    on_key("dm.cas", -5, GROW, DMapOp::Cas, "Write a key of a map if its present value is the expected one; an empty expected value stands for a missing key"),
+    on_key("dm.decr", 4, GROW, DMapOp::Decr, "Subtract an integer from a key of a map; returns the result"),
     on_key("dm.del", -3, WRITE, DMapOp::Del, "Delete keys of a map; returns how many there were").with_keys(KeySpec::of_range(2, -1, 1))
         .with_key_use(KeyUse::DELETE),
     on_key("dm.destroy", -2, Flags::WRITE, DMapOp::Destroy, "Delete all keys of a map").with_keys(KeySpec::NONE)
         .with_categories(&["keyspace", "dangerous"])
         .with_key_use(KeyUse::WRITE_ALL),
-    on_key("dm.expire", 4, WRITE, DMapOp::Expire, "Let a key of a map expire after the given number of seconds, fractions included")
+    on_key("dm.expire", 4, WRITE, DMapOp::Expire, "Let a key of a map expire after a number of seconds, which may have a fraction")
         .with_key_use(KeyUse::UPDATE),
-    on_key("dm.get", -3, READ, DMapOp::Get, "Get the value under a key of a map; with RW as Olric's binary entry"),
-    on_key("dm.getput", -4, GROW, DMapOp::GetPut, "Put a value under a key of a map and return the one before"),
-    on_key("dm.incr", 4, GROW, DMapOp::Incr, "Increment the number under a key of a map"),
-    on_key("dm.incrbyfloat", 4, GROW, DMapOp::IncrByFloat, "Increment the floating-point number under a key of a map"),
+    on_key("dm.get", -3, READ, DMapOp::Get, "Read a key of a map; with RW, returns Olric's binary entry"),
+    on_key("dm.getput", -4, GROW, DMapOp::GetPut, "Write a key of a map; returns the previous value"),
+    on_key("dm.incr", 4, GROW, DMapOp::Incr, "Add an integer to a key of a map; returns the sum"),
+    on_key("dm.incrbyfloat", 4, GROW, DMapOp::IncrByFloat, "Add a decimal number to a key of a map; returns the sum"),
     on_key("dm.lock", -4, GROW, DMapOp::Lock, "Take the lock of this name in a map; returns its token")
         .with_categories(&["keyspace", "blocking"]),
     on_key("dm.locklease", 5, WRITE, DMapOp::LockLease, "Hold a lock for the given number of seconds from now, 0 for until it is released"),
-    on_key("dm.pexpire", 4, WRITE, DMapOp::PExpire, "Let a key of a map expire after the given number of milliseconds")
+    on_key("dm.pexpire", 4, WRITE, DMapOp::PExpire, "Let a key of a map expire after a number of milliseconds")
         .with_key_use(KeyUse::UPDATE),
     on_key("dm.plocklease", 5, WRITE, DMapOp::PLockLease, "Hold a lock for the given number of milliseconds from now, 0 for until it is released"),
-    on_key("dm.put", -4, GROW, DMapOp::Put, "Put a value under a key of a map")
+    on_key("dm.put", -4, GROW, DMapOp::Put, "Write a key of a map")
         .with_key_use(KeyUse::OVERWRITE),
-    on_key("dm.scan", -4, Flags::READONLY, DMapOp::Scan, "Iterate over the keys of a map in one partition").with_keys(KeySpec::NONE)
+    on_key("dm.scan", -4, Flags::READONLY, DMapOp::Scan, "List in batches the keys that a map has in one partition").with_keys(KeySpec::NONE)
         .with_key_use(KeyUse::READ_ALL),
     on_key("dm.unlock", 4, WRITE, DMapOp::Unlock, "Release a lock by its token"),
-    CommandSpec::session(K, "cluster.members", 1, Flags::STALE, Op::OlricMembers, "0.1.1", "Get the members as Olric's clients understand them"),
-    CommandSpec::session(K, "cluster.routingtable", 1, Flags::STALE, Op::OlricRoutingTable, "0.1.1", "Get the owners of all partitions as Olric's clients understand them"),
-    CommandSpec::session(S, "stats", -1, Flags::STALE, Op::OlricStats, "0.1.1", "Get the statistics of this node as JSON, under the names that Olric gives them")
+    CommandSpec::session(K, "cluster.members", 1, Flags::STALE, Op::OlricMembers, "0.1.1", "List the members in the form that Olric's clients read"),
+    CommandSpec::session(K, "cluster.routingtable", 1, Flags::STALE, Op::OlricRoutingTable, "0.1.1", "List the owners of all partitions in the form that Olric's clients read"),
+    CommandSpec::session(S, "stats", -1, Flags::STALE, Op::OlricStats, "0.1.1", "Report this node's statistics as JSON, under the names that Olric gives them")
         .with_categories(&["dangerous"]),
 ];
 

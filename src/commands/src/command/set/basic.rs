@@ -33,54 +33,54 @@ const S: Group = Group::SET;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set")
+    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Put members into a set; returns how many of them are new")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("sadd")),
-    CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set")
+    CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Take members out of a set; returns how many of them it had")
         .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Changed("srem")),
-    CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
+    CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Test for a member; returns 1 if the set has it, or else 0")
         .with_key_use(KeyUse::LOOK)
         .with_read(&CollectionRead { kind: Set, reply: contains }),
-    CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
-    CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set")
+    CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "As SISMEMBER, with one answer for each of several members"),
+    CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Read a whole set")
         .with_work(estimates::READ_ALL),
-    CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set")
+    CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Count a set's members; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Remove and return one or multiple random members from a set")
+    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Take one member, or up to a count, out of a set at random; returns what was taken")
         .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("spop")),
-    CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Get one or multiple random members from a set")
+    CommandSpec::key(S, "srandmember", -2, READ.and(Flags::METERED), srandmember, "1.0.0", "Pick members at random, and leave them in the set; a negative count allows repeats")
         .with_work(estimates::PICK),
-    CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
+    CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Transfer a member between two sets; returns 1 if the source had it, or else 0")
         .with_key_use(KeyUse::MOVE)
         .with_excerpts(excerpt::last_member)
         .with_keys(KeySpec::TWO)
         .with_events(Events::Custom(events::smove)),
-    CommandSpec::key(S, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Incrementally iterate Set elements")
+    CommandSpec::key(S, "sscan", -3, READ.and(Flags::METERED), sscan, "2.8.0", "Read a set in batches; returns the next cursor, which is 0 at the end, and a batch")
         .with_work(estimates::SCAN_ELEMENTS),
-    combine("sinter", READ, inter, "Intersect multiple sets")
+    combine("sinter", READ, inter, "List the members that all the named sets share")
         .with_work(estimates::INTERSECTION),
-    combine("sunion", READ, union, "Add multiple sets")
+    combine("sunion", READ, union, "List the members that occur in any of the named sets")
         .with_work(estimates::UNION),
-    combine("sdiff", READ, diff, "Subtract multiple sets")
+    combine("sdiff", READ, diff, "List the first set's members that none of the other sets has")
         .with_work(estimates::DIFFERENCE),
-    CommandSpec::key(S, "sintercard", -3, Flags::READONLY.and(Flags::METERED), sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
+    CommandSpec::key(S, "sintercard", -3, Flags::READONLY.and(Flags::METERED), sintercard, "7.0.0", "Count the members that all the named sets share, up to an optional limit")
         .with_work(estimates::COUNTED_INTERSECTION)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
-    store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")
+    store("sinterstore", interstore, "Replace the destination with the result of SINTER; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::INTERSECTION)
         .with_events(Events::Stored("sinterstore")),
-    store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key")
+    store("sunionstore", unionstore, "Replace the destination with the result of SUNION; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::UNION)
         .with_events(Events::Stored("sunionstore")),
-    store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key")
+    store("sdiffstore", diffstore, "Replace the destination with the result of SDIFF; returns its size")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::DIFFERENCE)

@@ -32,57 +32,57 @@ pub(super) const Z: Group = Group::SORTED_SET;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Z, "zadd", -4, WRITE, zadd, "1.2.0", "Add one or more members to a sorted set, or update its score if it already exists")
+    CommandSpec::key(Z, "zadd", -4, WRITE, zadd, "1.2.0", "Write members and their scores to a sorted set; returns how many are new, or with CH how many are new or changed")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Custom(events::zadd)),
-    CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Increment the score of a member in a sorted set")
+    CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Add a number to a member's score, which counts as 0 for a new member; returns the sum")
         .with_events(Events::Changed("zincr")),
-    CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Remove one or more members from a sorted set")
+    CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Take members out of a sorted set; returns how many of them it had")
         .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Changed("zrem")),
-    CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Get the number of members in a sorted set")
+    CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Count a sorted set's members; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(Z, "zscore", 3, READ_FAST, read, "1.2.0", "Get the score associated with the given member in a sorted set")
+    CommandSpec::key(Z, "zscore", 3, READ_FAST, read, "1.2.0", "Read a member's score; returns null for a missing member")
         .with_read(&CollectionRead { kind: SortedSet, reply: zscore }),
-    CommandSpec::key(Z, "zmscore", -3, READ_FAST, zmscore, "6.2.0", "Get the score associated with the given members in a sorted set"),
-    CommandSpec::key(Z, "zrank", -3, READ_FAST, |e| rank(e, false), "2.0.0", "Determine the index of a member in a sorted set"),
-    CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "Determine the index of a member in a sorted set, with scores ordered from high to low"),
-    CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Remove and return members with the lowest scores in a sorted set")
+    CommandSpec::key(Z, "zmscore", -3, READ_FAST, zmscore, "6.2.0", "As ZSCORE, with one answer for each of several members"),
+    CommandSpec::key(Z, "zrank", -3, READ_FAST, |e| rank(e, false), "2.0.0", "Report a member's rank, where the lowest score has rank 0; returns null for a missing member"),
+    CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "As ZRANK, but the highest score has rank 0"),
+    CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Take one member, or up to a count, off the low end of a sorted set; returns members and scores")
         .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("zpopmin")),
-    CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "Remove and return members with the highest scores in a sorted set")
+    CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "As ZPOPMIN, but from the high end")
         .with_key_use(KeyUse::TAKE)
         .with_work(estimates::POP)
         .with_events(Events::Changed("zpopmax")),
-    CommandSpec::key(Z, "bzpopmin", -3, POP, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available")
+    CommandSpec::key(Z, "bzpopmin", -3, POP, |e| bpop(e, false), "5.0.0", "Take the lowest member off the first sorted set that has any, or wait for one; returns key, member and score, or null after the timeout")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmin"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
-    CommandSpec::key(Z, "bzpopmax", -3, POP, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available")
+    CommandSpec::key(Z, "bzpopmax", -3, POP, |e| bpop(e, true), "5.0.0", "As BZPOPMIN, but takes the highest member")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_keys(KeySpec::of_range(1, -2, 1))
         .with_events(Events::Changed("zpopmax"))
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
-    CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
+    CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 1, None), "7.0.0", "Take members off one end of the first sorted set that has any; returns its key, and the members with their scores")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::zmpop)),
-    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
+    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "As ZMPOP, but waits while all the sorted sets are empty; returns null after the timeout")
         .with_key_use(KeyUse::TAKE)
         .with_excerpts(excerpt::ends)
         .with_work(estimates::MULTI_POP)
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::zmpop))
         .blocking(Timeout::Seconds(1), AwaitedKeys::All, Until::Elements(SortedSet)),
-    CommandSpec::key(Z, "zscan", -3, READ.and(Flags::METERED), zscan, "2.8.0", "Incrementally iterate sorted sets elements and associated scores")
+    CommandSpec::key(Z, "zscan", -3, READ.and(Flags::METERED), zscan, "2.8.0", "Read a sorted set in batches; returns the next cursor, which is 0 at the end, and members with their scores")
         .with_work(estimates::SCAN_ELEMENTS),
-    CommandSpec::key(Z, "zrandmember", -2, READ.and(Flags::METERED), |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Get one or multiple random elements from a sorted set")
+    CommandSpec::key(Z, "zrandmember", -2, READ.and(Flags::METERED), |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Pick members of a sorted set at random; a negative count allows repeats")
         .with_work(estimates::PICK),
 ];
 

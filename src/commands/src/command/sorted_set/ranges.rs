@@ -28,39 +28,39 @@ const MEMBER_STEPS: u64 = 4 * READ_STEPS;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
+    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "List the members between two ranks, scores or names, in ascending order unless REV is given")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::default(), true)))
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| RangeQuery::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
-    CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
+    CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), zrangestore, "6.2.0", "Replace the destination with the members that ZRANGE selects; returns their number")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(Work::Custom(|e| e.selected(e.args[2], WRITE_STEPS, |set| range_len(set, &e.args[3..], Options::default(), true))))
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
         .with_events(Events::Stored("zrangestore")),
-    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low")
+    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "List the members between two ranks, where the highest score has rank 0")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, true), false))),
-    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score")
+    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "List the members between two scores, lowest first")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, false), false))),
-    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low")
+    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "List the members between two scores, highest first")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, true), false))),
-    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, false), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range")
+    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, false), false), "2.8.9", "List the members between two names in byte order, for members of equal score")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, false), false))),
-    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings.")
+    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "As ZRANGEBYLEX, but in descending order")
         .with_work(Work::Selected(MEMBER_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, true), false))),
-    CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
-    CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
-    CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes")
+    CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members between two scores"),
+    CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the members between two names in byte order, for members of equal score"),
+    CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Delete the members between two ranks; returns their number")
         .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Rank, false), false)))
         .with_events(Events::Changed("zremrangebyrank")),
-    CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores")
+    CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Delete the members between two scores; returns their number")
         .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Score, false), false)))
         .with_events(Events::Changed("zremrangebyscore")),
-    CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range")
+    CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Delete the members between two names in byte order; returns their number")
         .with_key_use(KeyUse::DELETE_PART)
         .with_bounded(|_| true)
         .with_work(Work::Selected(READ_STEPS, |set, args| range_len(set, &args[2..], Options::of(By::Name, false), false)))

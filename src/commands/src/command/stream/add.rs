@@ -17,16 +17,16 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Append an entry to a stream")
+    CommandSpec::key(G, "xadd", -5, GROW, xadd, "5.0.0", "Write an entry at the end of a stream, and optionally trim the stream; returns the entry's ID")
         .with_key_use(KeyUse::UPDATE)
         .with_bounded(|_| true)
         .with_work(work::TRIM)
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xtrim", -4, WRITE.and(Flags::METERED), xtrim, "5.0.0", "Remove the oldest entries of a stream")
+    CommandSpec::key(G, "xtrim", -4, WRITE.and(Flags::METERED), xtrim, "5.0.0", "Drop a stream's oldest entries, down to a length or up to an ID; returns how many were dropped")
         .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::TRIM)
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Set the last ID and the counters of a stream")
+    CommandSpec::key(G, "xsetid", -3, GROW, xsetid, "5.0.0", "Overwrite a stream's last ID, and optionally its counters")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Changed("xsetid")),
     CommandSpec::key(G, "xcfgset", -2, Flags::FAST, refuse_producers, "8.6.0", "Not supported: configure idempotent producers")

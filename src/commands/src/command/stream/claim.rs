@@ -18,10 +18,10 @@ use std::collections::BTreeMap;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Move pending entries with given IDs to a consumer")
+    CommandSpec::key(G, "xclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xclaim, "5.0.0", "Hand the named pending entries to a consumer, if they have been idle for long enough; returns those entries")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xautoclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Scan for idle pending entries, and move them to a consumer")
+    CommandSpec::key(G, "xautoclaim", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xautoclaim, "6.2.0", "Search for idle pending entries, and hand them to a consumer; returns a cursor, the entries, and the IDs of deleted entries")
         .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::AUTO_CLAIM)
         .with_events(Events::Direct),

@@ -14,14 +14,14 @@ use std::collections::BTreeSet;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xdel", -3, WRITE.and(Flags::FAST), xdel, "5.0.0", "Delete entries of a stream")
+    CommandSpec::key(G, "xdel", -3, WRITE.and(Flags::FAST), xdel, "5.0.0", "Remove entries by their IDs; returns how many of them existed")
         .with_key_use(KeyUse::DELETE_PART)
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xdelex", -5, WRITE.and(Flags::FAST).and(Flags::METERED), xdelex, "8.2.0", "Delete entries of a stream, taking its consumer groups into account")
+    CommandSpec::key(G, "xdelex", -5, WRITE.and(Flags::FAST).and(Flags::METERED), xdelex, "8.2.0", "As XDEL, with a choice of how to treat entries that groups still refer to; returns a result code for each ID")
         .with_key_use(KeyUse::DELETE_PART)
         .with_work(work::DELETE)
         .with_events(Events::Direct),
-    CommandSpec::key(G, "xackdel", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xackdel, "8.2.0", "Acknowledge entries of a stream, and delete them")
+    CommandSpec::key(G, "xackdel", -6, WRITE.and(Flags::FAST).and(Flags::METERED), xackdel, "8.2.0", "Combine XACK and XDELEX in one step; returns a result code for each ID")
         .with_key_use(KeyUse::UPDATE_AND_DELETE)
         .with_work(work::DELETE)
         .with_events(Events::Direct).with_misses(Misses::AllKeys),

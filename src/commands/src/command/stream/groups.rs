@@ -17,10 +17,10 @@ const GROW: Flags = WRITE.and(Flags::DENYOOM);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(G, "xgroup", -2, Flags::NONE, SessionOp::Help, "5.0.0", "A container for commands that manage consumer groups")
+    CommandSpec::session(G, "xgroup", -2, Flags::NONE, SessionOp::Help, "5.0.0", "Manage a stream's groups and consumers, through subcommands")
         .with_categories(&["stream"])
         .with_subcommands(&[
-            CommandSpec::key(G, "xgroup|create", -5, GROW, create, "5.0.0", "Create a consumer group")
+            CommandSpec::key(G, "xgroup|create", -5, GROW, create, "5.0.0", "Add a group that reads the entries after an ID; MKSTREAM creates a missing stream")
                 .with_key_use(KeyUse::INSERT)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-create")),
             CommandSpec::key(G, "xgroup|setid", -5, WRITE, set_id, "5.0.0", "Set the ID after which a group continues")
@@ -30,14 +30,14 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
                 .with_key_use(KeyUse::DELETE_PART)
                 .with_work(work::DESTROY_GROUP)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-destroy")),
-            CommandSpec::key(G, "xgroup|createconsumer", 5, GROW, create_consumer, "6.2.0", "Add a consumer to a group")
+            CommandSpec::key(G, "xgroup|createconsumer", 5, GROW, create_consumer, "6.2.0", "Add a consumer to a group; returns 1 if the consumer is new, or else 0")
                 .with_key_use(KeyUse::INSERT)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-createconsumer")),
-            CommandSpec::key(G, "xgroup|delconsumer", 5, WRITE, delete_consumer, "5.0.0", "Delete a consumer with its pending entries")
+            CommandSpec::key(G, "xgroup|delconsumer", 5, WRITE, delete_consumer, "5.0.0", "Delete a consumer with its pending entries; returns how many were pending")
                 .with_key_use(KeyUse::DELETE_PART)
                 .with_work(work::DELETE_CONSUMER)
                 .with_keys(KeySpec::SECOND).with_events(Events::Changed("xgroup-delconsumer")),
-            CommandSpec::session(G, "xgroup|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands"),
+            CommandSpec::session(G, "xgroup|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands, each with its purpose"),
         ]),
 ];
 

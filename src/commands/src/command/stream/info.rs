@@ -16,16 +16,16 @@ use ringdove_store::value::stream::{Consumer, Group, Stream, StreamId};
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(G, "xinfo", -2, Flags::NONE, SessionOp::Help, "5.0.0", "A container for commands that describe streams")
+    CommandSpec::session(G, "xinfo", -2, Flags::NONE, SessionOp::Help, "5.0.0", "Describe streams, groups and consumers, through subcommands")
         .with_categories(&["stream"])
         .with_subcommands(&[
-            CommandSpec::key(G, "xinfo|stream", -3, READ.and(Flags::AT_PRIMARY), stream, "5.0.0", "Describe a stream").with_keys(KeySpec::SECOND)
+            CommandSpec::key(G, "xinfo|stream", -3, READ.and(Flags::AT_PRIMARY), stream, "5.0.0", "Describe a stream's length, IDs and outermost entries, or with FULL its entries and groups").with_keys(KeySpec::SECOND)
                 .with_work(work::INFO),
-            CommandSpec::key(G, "xinfo|groups", 3, READ, groups, "5.0.0", "Describe the consumer groups of a stream").with_keys(KeySpec::SECOND)
+            CommandSpec::key(G, "xinfo|groups", 3, READ, groups, "5.0.0", "Describe each group of a stream, with its position and lag").with_keys(KeySpec::SECOND)
                 .with_work(work::GROUPS),
-            CommandSpec::key(G, "xinfo|consumers", 4, READ.and(Flags::AT_PRIMARY), consumers, "5.0.0", "Describe the consumers of a group").with_keys(KeySpec::SECOND)
+            CommandSpec::key(G, "xinfo|consumers", 4, READ.and(Flags::AT_PRIMARY), consumers, "5.0.0", "Describe each consumer in a group, with its idle time and its number of pending entries").with_keys(KeySpec::SECOND)
                 .with_work(work::CONSUMERS),
-            CommandSpec::session(G, "xinfo|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands"),
+            CommandSpec::session(G, "xinfo|help", 2, Flags::NONE, SessionOp::Help, "5.0.0", "List the subcommands, each with its purpose"),
         ]),
 ];
 

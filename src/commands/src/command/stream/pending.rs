@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xack", -4, WRITE.and(Flags::FAST), xack, "5.0.0", "Acknowledge entries, so that they are no longer pending in a group")
+    CommandSpec::key(G, "xack", -4, WRITE.and(Flags::FAST), xack, "5.0.0", "Acknowledge entries, so that they are no longer pending in a group; returns how many were pending")
         .with_key_use(KeyUse::UPDATE)
         .with_events(Events::Silent).with_misses(Misses::AllKeys),
     CommandSpec::key(G, "xnack", -7, WRITE.and(Flags::FAST), xnack, "8.8.0", "Release pending entries, so that any consumer can claim them at once")

@@ -9,11 +9,11 @@ use crate::command::spec::{CommandSpec, Flags};
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xlen", 2, Flags::READONLY.and(Flags::FAST), xlen, "5.0.0", "Count the entries of a stream")
+    CommandSpec::key(G, "xlen", 2, Flags::READONLY.and(Flags::FAST), xlen, "5.0.0", "Count a stream's entries; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(G, "xrange", -4, READ, |e| range(e, false), "5.0.0", "Get the entries of a stream between two IDs")
+    CommandSpec::key(G, "xrange", -4, READ, |e| range(e, false), "5.0.0", "Read the entries between two IDs, oldest first")
         .with_work(work::RANGE),
-    CommandSpec::key(G, "xrevrange", -4, READ, |e| range(e, true), "5.0.0", "Get the entries of a stream between two IDs, newest first")
+    CommandSpec::key(G, "xrevrange", -4, READ, |e| range(e, true), "5.0.0", "Read the entries between two IDs, newest first")
         .with_work(work::REVERSE_RANGE),
 ];
 

@@ -20,11 +20,11 @@ use ringdove_store::value::stream::{Group, Stream, StreamId};
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "xread", -4, READ.and(Flags::METERED), read, "5.0.0", "Get the entries after given IDs from one or more streams")
+    CommandSpec::key(G, "xread", -4, READ.and(Flags::METERED), read, "5.0.0", "Read the entries that follow an ID in each named stream; BLOCK waits for new entries")
         .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)
         .blocking(Timeout::BlockOption, AwaitedKeys::All, Until::Entries),
-    CommandSpec::key(G, "xreadgroup", -7, WRITE.and(Flags::METERED), read, "5.0.0", "Deliver entries of one or more streams to a consumer of a group")
+    CommandSpec::key(G, "xreadgroup", -7, WRITE.and(Flags::METERED), read, "5.0.0", "Deliver a group's new entries to a consumer, or repeat that consumer's pending entries; BLOCK waits for new entries")
         .with_key_use(KeyUse::READ)
         .with_work(work::READ)
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_route(Route::Streams)

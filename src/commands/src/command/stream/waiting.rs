@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "rd.xlastid", -2, Flags::READONLY.and(Flags::AT_PRIMARY), last_ids, "0.2.0", "Get the last ID of each stream, or 0-0 for a missing stream")
+    CommandSpec::key(G, "rd.xlastid", -2, Flags::READONLY.and(Flags::AT_PRIMARY), last_ids, "0.2.0", "Report each stream's last ID, or 0-0 for a missing stream")
         .with_keys(KeySpec::ALL).with_misses(Misses::Never),
     CommandSpec::key(G, "rd.xwait", -7, Flags::READONLY, wait_for_group, "0.2.0", "Wait until XREADGROUP with the same arguments would return entries, without delivering any")
         .with_keys(KeySpec::NONE.and(Movable::Streams)).with_misses(Misses::Never)

@@ -23,45 +23,45 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "get", 2, PLAIN_READ, get, "1.0.0", "Get the value of a key"),
-    CommandSpec::key(S, "set", -3, WRITE.and(Flags::CHEAP), set, "1.0.0", "Set the string value of a key")
+    CommandSpec::key(S, "get", 2, PLAIN_READ, get, "1.0.0", "Read a string; returns null for a missing key"),
+    CommandSpec::key(S, "set", -3, WRITE.and(Flags::CHEAP), set, "1.0.0", "Write a string over whatever the key held, optionally with a condition and an expiry; returns OK, null if the condition fails, or with GET the old value")
         .with_key_use(KeyUse::SET)
         .with_bounded(|args| !args[3..].iter().any(|word| ["GET", "IFDEQ", "IFDNE"].iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))))
         .with_events(Events::Custom(events::set))
         .with_misses(Misses::If(events::has_get_option)),
-    CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Set the value of a key, only if the key does not exist")
+    CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Write a string unless the key exists; returns 1 if it was written, or else 0")
         .with_key_use(KeyUse::CREATE)
         .with_events(Events::Changed("set")),
-    CommandSpec::key(S, "setex", 4, WRITE.and(Flags::CHEAP), setex, "2.0.0", "Set the value and expiration of a key")
+    CommandSpec::key(S, "setex", 4, WRITE.and(Flags::CHEAP), setex, "2.0.0", "Write a string that expires after a number of seconds")
         .with_key_use(KeyUse::OVERWRITE)
         .with_events(Events::Custom(events::setex)),
-    CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::CHEAP), psetex, "2.6.0", "Set the value and expiration in milliseconds of a key")
+    CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::CHEAP), psetex, "2.6.0", "Write a string that expires after a number of milliseconds")
         .with_key_use(KeyUse::OVERWRITE)
         .with_events(Events::Custom(events::setex)),
-    CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::RETURNS_VALUES), getset, "1.0.0", "Set the string value of a key and return its old value")
+    CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::RETURNS_VALUES), getset, "1.0.0", "Replace a string and cancel its expiry; returns the old value, or null")
         .with_events(Events::Changed("set"))
         .with_misses(Misses::AllKeys),
-    CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getdel, "6.2.0", "Get the value of a key and delete the key")
+    CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getdel, "6.2.0", "Remove a string; returns the value that it had, or null")
         .with_key_use(KeyUse::TAKE)
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
-    CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getex, "6.2.0", "Get the value of a key and optionally set its expiration")
+    CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getex, "6.2.0", "Read a string, and change or cancel its expiry in the same step")
         .with_events(Events::Custom(expiry_change))
         .with_misses(Misses::AllKeys),
-    CommandSpec::key(S, "mget", -2, PLAIN_READ, mget, "1.0.0", "Get the values of all the given keys")
+    CommandSpec::key(S, "mget", -2, PLAIN_READ, mget, "1.0.0", "Read several strings; returns null for each key that is missing or holds another type")
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat)),
-    CommandSpec::key(S, "mset", -3, WRITE, mset, "1.0.1", "Set multiple keys to multiple values")
+    CommandSpec::key(S, "mset", -3, WRITE, mset, "1.0.1", "Write several strings, and cancel their expiries")
         .with_key_use(KeyUse::OVERWRITE)
         .with_keys(KeySpec::PAIRS)
         .with_route(Route::PerKey(Gathering::AllOk))
         .with_events(Events::Custom(events::mset)),
-    CommandSpec::key(S, "msetnx", -3, WRITE, msetnx, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
+    CommandSpec::key(S, "msetnx", -3, WRITE, msetnx, "1.0.1", "Write several strings unless any of their keys exists; returns 1 if all were written, or 0 if none was")
         .with_key_use(KeyUse::CREATE)
         .with_excerpts(excerpt::replaces_all)
         .with_keys(KeySpec::PAIRS)
         .with_events(Events::Custom(events::mset)),
-    CommandSpec::key(S, "msetex", -4, WRITE, msetex, "8.4.0", "Set multiple keys to multiple values with a common expiration")
+    CommandSpec::key(S, "msetex", -4, WRITE, msetex, "8.4.0", "Write several strings with one expiry; returns 1, or 0 if NX or XX prevented the write")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_all)
         .with_keys(KeySpec::NONE.and(Movable::CountedPairs(1)))

@@ -15,11 +15,11 @@ use ringdove_store::value::string::StringValue;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
+    CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM).and(Flags::METERED), bitfield, "3.2.0", "Read, write and increment integers that are packed into a string at bit offsets; returns one result for each operation")
         .with_key_use(KeyUse::BITFIELD)
         .with_work(Work::Custom(steps))
         .with_events(Events::Custom(events::bitfield)),
-    CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),
+    CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "As BITFIELD, but with GET as the only operation"),
 ];
 
 /// How to handle a number that doesn't fit its field.

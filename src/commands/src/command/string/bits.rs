@@ -19,15 +19,15 @@ pub(super) const B: Group = Group::of_strings("bitmap", "@bitmap");
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
-    CommandSpec::key(B, "setbit", 4, WRITE.and(Flags::METERED), setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
+    CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Read one bit of a string; bits beyond the end are 0"),
+    CommandSpec::key(B, "setbit", 4, WRITE.and(Flags::METERED), setbit, "2.2.0", "Write one bit of a string, which grows as needed; returns the old bit")
         .with_work(Work::Custom(|e| estimates::patch(e, estimates::number(e.args[2]).unwrap_or(0) / 8)))
         .with_events(Events::Changed("setbit")),
-    CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count set bits in a string")
+    CommandSpec::key(B, "bitcount", -2, READ.and(Flags::METERED), bitcount, "2.6.0", "Count the bits that are 1, in a whole string or in a range")
         .with_work(Work::Custom(|e| selected(e, 2).map_or(0, |(_, range)| range.bytes().len() as u64))),
-    CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Find first bit set or clear in a string")
+    CommandSpec::key(B, "bitpos", -3, READ.and(Flags::METERED), bitpos, "2.8.7", "Search a string for a 0 or a 1; returns the bit's offset, or -1")
         .with_work(Work::Custom(bitpos_steps)),
-    CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Perform bitwise operations between strings")
+    CommandSpec::key(B, "bitop", -4, WRITE.and(Flags::METERED), bitop, "2.6.0", "Combine strings bit by bit into the destination; returns the result's length in bytes")
         .with_key_use(KeyUse::OVERWRITE)
         .with_excerpts(excerpt::replaces_first)
         .with_work(estimates::READ_SOURCES)

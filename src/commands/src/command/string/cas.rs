@@ -22,19 +22,19 @@ const R: Group = Group::RINGDOVE;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Get the value of a key and its version"),
-    CommandSpec::key(R, "rd.version", -2, READ.and(Flags::AT_PRIMARY), version, "0.1.0", "Get the versions of keys, whatever they hold; 0 where there is none")
+    CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Read a string together with its version"),
+    CommandSpec::key(R, "rd.version", -2, READ.and(Flags::AT_PRIMARY), version, "0.1.0", "Report the versions of keys, whatever they hold; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat))
         .with_misses(Misses::Never),
-    CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Get the value of a key without relying on clocks: all replicas confirm the primary first"),
-    CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "Set the value of a key and return its version; options as SET, without GET and comparisons")
+    CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Read a string without relying on clocks: all replicas confirm the primary first"),
+    CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "As SET, without GET and comparisons; returns the new version")
         .with_key_use(KeyUse::OVERWRITE)
         .with_events(Events::Changed("set")),
-    CommandSpec::key(R, "rd.cas", -4, WRITE, cas, "0.1.0", "Set the value of a key if its version is as expected (0: absent) and return the new version")
+    CommandSpec::key(R, "rd.cas", -4, WRITE, cas, "0.1.0", "Write a string if the key has the expected version, which is 0 for a missing key; returns the new version")
         .with_events(Events::Changed("set")),
-    CommandSpec::key(R, "rd.getsetnx", -3, WRITE.and(Flags::RETURNS_VALUES), getsetnx, "0.1.0", "Get the value of a key, setting it first if it does not exist")
+    CommandSpec::key(R, "rd.getsetnx", -3, WRITE.and(Flags::RETURNS_VALUES), getsetnx, "0.1.0", "Read a string, after writing it if the key is missing")
         .with_events(Events::Changed("set")),
 ];
 

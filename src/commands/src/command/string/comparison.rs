@@ -16,15 +16,15 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "delex", -2, DELETE.and(Flags::METERED), delex, "8.4.0", "Delete a key, optionally only if its value or its digest meets a condition")
+    CommandSpec::key(S, "delex", -2, DELETE.and(Flags::METERED), delex, "8.4.0", "Remove a key, optionally after comparing its value or its digest; returns 1 if the key was removed, or else 0")
         .with_key_use(KeyUse::DELETE_IF)
         .with_work(DIGEST_IF_ASKED)
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
-    CommandSpec::key(S, "delifeq", 3, DELETE, delifeq, "9.0.0", "Delete a key if it has the given value")
+    CommandSpec::key(S, "delifeq", 3, DELETE, delifeq, "9.0.0", "Remove a string that equals the argument; returns 1 if the key was removed, or else 0")
         .with_key_use(KeyUse::TAKE)
         .with_events(Events::Deleted),
-    CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Get the XXH3 hash of the value of a key")
+    CommandSpec::key(S, "digest", 2, Flags::READONLY.and(Flags::FAST).and(Flags::METERED), digest, "8.4.0", "Hash a string with XXH3, for the conditions IFDEQ and IFDNE; returns hexadecimal digits")
         .with_work(estimates::READ_ALL),
 ];
 

@@ -13,15 +13,15 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "incr", 2, WRITE, incr, "1.0.0", "Increment the integer value of a key by one")
+    CommandSpec::key(S, "incr", 2, WRITE, incr, "1.0.0", "Add 1 to a counter, which counts as 0 if it is missing; returns the result")
         .with_events(Events::Changed("incrby")),
-    CommandSpec::key(S, "decr", 2, WRITE, decr, "1.0.0", "Decrement the integer value of a key by one")
+    CommandSpec::key(S, "decr", 2, WRITE, decr, "1.0.0", "Subtract 1 from a counter, which counts as 0 if it is missing; returns the result")
         .with_events(Events::Changed("incrby")),
-    CommandSpec::key(S, "incrby", 3, WRITE, incrby, "1.0.0", "Increment the integer value of a key by the given amount")
+    CommandSpec::key(S, "incrby", 3, WRITE, incrby, "1.0.0", "Add an integer to a counter, which counts as 0 if it is missing; returns the result")
         .with_events(Events::Changed("incrby")),
-    CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Decrement the integer value of a key by the given number")
+    CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Subtract an integer from a counter, which counts as 0 if it is missing; returns the result")
         .with_events(Events::Changed("incrby")),
-    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::RETURNS_VALUES), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount")
+    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::RETURNS_VALUES), incrbyfloat, "2.6.0", "Add a decimal number to a counter, which counts as 0 if it is missing; returns the result")
         .with_events(Events::Changed("incrbyfloat")),
 ];
 

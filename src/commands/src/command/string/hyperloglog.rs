@@ -20,13 +20,13 @@ const H: Group = Group::of_strings("hyperloglog", "@hyperloglog");
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
+    CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Record elements in a HyperLogLog; returns 1 if that created or changed the HyperLogLog, or else 0")
         .with_key_use(KeyUse::INSERT)
         .with_events(Events::Changed("pfadd")),
-    CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies)
+    CommandSpec::key(H, "pfcount", -2, Flags::READONLY.and(Flags::METERED), pfcount, "2.8.9", "Estimate how many distinct elements the named HyperLogLogs have recorded together").with_keys(KeySpec::ALL).with_route(Route::Copies)
         .with_key_use(KeyUse::CACHE)
         .with_work(estimates::SKETCHES),
-    CommandSpec::key(H, "pfmerge", -2, WRITE.and(Flags::METERED), pfmerge, "2.8.9", "Merge N different HyperLogLogs into a single one.")
+    CommandSpec::key(H, "pfmerge", -2, WRITE.and(Flags::METERED), pfmerge, "2.8.9", "Extend the destination HyperLogLog by everything that the sources have recorded")
         .with_key_use(KeyUse::MERGE)
         .with_work(estimates::SKETCHES)
         .with_keys(KeySpec::ALL)

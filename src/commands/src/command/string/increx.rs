@@ -15,7 +15,7 @@ const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::STRING, "increx", -2, WRITE, increx, "8.8.0", "Increment the number at a key within optional bounds, and set its expiration")
+    CommandSpec::key(Group::STRING, "increx", -2, WRITE, increx, "8.8.0", "Add to a counter within optional bounds, and change its expiry in the same step")
         .with_events(Events::Custom(send_events)),
 ];
 

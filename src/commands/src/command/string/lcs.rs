@@ -12,7 +12,7 @@ const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::STRING, "lcs", -3, READ.and(Flags::METERED), lcs, "7.0.0", "Find longest common substring").with_keys(KeySpec::TWO).with_route(Route::Copies)
+    CommandSpec::key(Group::STRING, "lcs", -3, READ.and(Flags::METERED), lcs, "7.0.0", "Compare two strings; returns their longest common subsequence, its length, or the positions of its parts").with_keys(KeySpec::TWO).with_route(Route::Copies)
         .with_work(estimates::PAIRS_OF_BYTES),
 ];
 

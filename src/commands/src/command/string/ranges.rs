@@ -16,15 +16,15 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Append a value to a key")
+    CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Add bytes at the end of a string, which starts empty if it is missing; returns the new length")
         .with_key_use(KeyUse::INSERT)
         .with_work(Work::Custom(|e| estimates::patch(e, 0)))
         .with_events(Events::Custom(events::append)),
-    CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key")
+    CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Measure a string in bytes; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK),
-    CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Get a substring of the string stored at a key"),
-    CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "Get a substring of the string stored at a key"),
-    CommandSpec::key(S, "setrange", 4, WRITE.and(Flags::METERED), setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
+    CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Read the bytes between two offsets, both included; negative offsets count from the end"),
+    CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "As GETRANGE"),
+    CommandSpec::key(S, "setrange", 4, WRITE.and(Flags::METERED), setrange, "2.2.0", "Write bytes into a string at an offset, and fill any gap with zero bytes; returns the new length")
         .with_key_use(KeyUse::UPDATE)
         .with_work(Work::Custom(|e| estimates::patch(e, estimates::number(e.args[2]).unwrap_or(0))))
         .with_events(Events::Changed("setrange")),

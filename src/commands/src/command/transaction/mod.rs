@@ -43,12 +43,12 @@ const WATCHED_AT: usize = 3;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(R, "rd.exec", -2, Flags::NONE, SessionOp::Help, "0.1.0", "A container for transactions in one command: what EXEC sends to the partition of their keys")
+    CommandSpec::session(R, "rd.exec", -2, Flags::NONE, SessionOp::Help, "0.1.0", "Carry a whole transaction from EXEC to the partition of its keys, through subcommands. For internal use")
         .with_subcommands(&[
             mode("rd.exec|read", Flags::READONLY, "Run commands that only read: slot, count of watched keys, each with its version, then each command preceded by the number of its arguments"),
             mode("rd.exec|write", Flags::WRITE, "As READ, for commands that change keys and need no more memory"),
             mode("rd.exec|grow", Flags::WRITE.and(Flags::DENYOOM), "As READ, for any commands"),
-            CommandSpec::session(R, "rd.exec|help", 2, Flags::NONE, SessionOp::Help, "0.1.0", "Show helpful text about the different subcommands"),
+            CommandSpec::session(R, "rd.exec|help", 2, Flags::NONE, SessionOp::Help, "0.1.0", "List the subcommands, each with its purpose"),
         ]),
 ];
 
