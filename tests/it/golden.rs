@@ -24,7 +24,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 /// The levels that a release supports.
-const RELEASED: [Level; 3] = [Level(2), Level(3), Level(4)];
+const RELEASED: [Level; 4] = [Level(2), Level(3), Level(4), Level(5)];
 
 /// The decoded value, encoded again and as text; `None` if the bytes can't be decoded.
 type Recoded = Option<(Vec<u8>, String)>;
@@ -336,6 +336,11 @@ fn what_is_new_at_level_4_is_understood_and_said_as_recorded() {
     compare(Level(4), str::to_owned);
 }
 
+#[test]
+fn what_is_new_at_level_5_is_understood_and_said_as_recorded() {
+    compare(Level(5), str::to_owned);
+}
+
 /// The newest level needs samples only once it has messages of its own.
 fn newest_if_recorded() -> Option<Level> {
     std::path::Path::new(&path(Level::NEWEST)).exists().then_some(Level::NEWEST)
@@ -369,7 +374,7 @@ fn each_message_report_and_change_has_a_sample() {
 /// of how many bytes each decoder leaves.
 #[test]
 fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-    const NOTED: (u16, u32) = (5, 1_525_531_102);
+    const NOTED: (u16, u32) = (6, 1_525_531_102);
     let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
     let mut random = |below: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

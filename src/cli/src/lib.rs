@@ -46,11 +46,11 @@ struct Cli {
 }
 
 /// Nodes with the same protocol version can form a cluster, whatever their builds.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 5)");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 6)");
 
 /// `VERSION` plus the supported feature levels and the commit, for bug reports. `build.rs` sets `RINGDOVE_COMMIT`.
 const LONG_VERSION: &str =
-    concat!(env!("CARGO_PKG_VERSION"), " (protocol 5)\nlevels 2 to 5, commit ", env!("RINGDOVE_COMMIT"));
+    concat!(env!("CARGO_PKG_VERSION"), " (protocol 6)\nlevels 2 to 6, commit ", env!("RINGDOVE_COMMIT"));
 
 const EXAMPLES: &str = "\
 Examples:

@@ -12,7 +12,7 @@ impl Level {
     pub const FIRST: Level = Level(2);
     /// The newest level that this build supports. Raise it when the messages between nodes first change after a
     /// release; a test detects such changes.
-    pub const NEWEST: Level = Level(5);
+    pub const NEWEST: Level = Level(6);
     /// From this level on, nodes ask each other for the time.
     pub const TIME: Level = Level(3);
     /// From this level on, databases other than 0 exist.
@@ -113,6 +113,7 @@ impl Level {
             3 => "0.1.1 or later",
             4 => "0.2.0 or later",
             5 => "0.3.0 or later",
+            6 => "0.4.0 or later",
             _ => "a later version",
         }
     }

@@ -136,6 +136,8 @@ const LOSSES_CHECKED_MAX: u64 = 4;
 const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
 /// The maximum time for a planned switch, which may have to compare all keys first.
 const SWITCHED_US: u64 = 60 * SECOND_US;
+/// The newest level of the latest release, from which some runs upgrade.
+const RELEASED_LEVEL: Level = Level(5);
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
@@ -250,6 +252,12 @@ impl Run {
         if has_disks && pace.per_million(100_000) {
             terms.engine.peers.level_max = Level::DURABLE;
         }
+        // In some runs, the latest release forms the cluster, and every later process runs this build. A separate
+        // generator keeps the run's other random choices unchanged.
+        let level_max: Level = terms.engine.peers.level_max;
+        let is_upgraded: bool = Random::new(scenario.seed ^ 0x0C_6A_DE).per_million(150_000)
+            && !is_mixed
+            && level_max > RELEASED_LEVEL;
         // Most of the usual delay passes before an absent member is marked as down and gets its stand-ins.
         if has_outages && pace.per_million(500_000) {
             terms.engine.rebuild_after_us = 12 * SECOND_US;
@@ -282,9 +290,11 @@ impl Run {
         let begin_us = cluster.now().mono_us + FORMING_US;
         let nodes = terms.nodes;
         let mut faults = Faults::new(terms.clone(), begin_us + scenario.fault_s * SECOND_US);
+        cluster.level_max = if is_upgraded { RELEASED_LEVEL } else { level_max };
         for _ in 0..nodes {
             faults.start(&mut cluster);
         }
+        cluster.level_max = level_max;
         cluster.log_config = terms.log;
         cluster.wake_after(CHECK_INTERVAL_US, CHECK);
         let workload = Workload::new(&mut cluster, terms.workload);

@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_table_keeps_its_level() {
-        for level in [Level::FIRST, Level::NEWEST] {
+        for level in (Level::FIRST.0..=Level::NEWEST.0).map(Level) {
             let mut bytes = postcard::to_stdvec(&table(level)).unwrap();
             bytes.push(42);
             assert_eq!(postcard::take_from_bytes::<Table>(&bytes).unwrap(), (table(level), &[42][..]));

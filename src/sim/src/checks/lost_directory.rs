@@ -48,7 +48,7 @@ impl LostDirectory {
             let has_same_primary: bool = before.voter_of(old.primary) == table.voter_of(new.primary);
             if new.isr.len() != 1 || !has_same_primary || table.replicas_needed() < 2 {
                 self.left_by_follower.remove(&id);
-            } else if old.isr.len() > 1 && before.level == Level::NEWEST {
+            } else if old.isr.len() > 1 && before.level >= Level::RETAINED_COPIES {
                 self.left_by_follower.insert(id);
             }
         }
@@ -74,7 +74,7 @@ impl LostDirectory {
         lost: VoterId,
     ) -> Result<bool, String> {
         let Some(table) =
-            self.table.as_ref().filter(|table| table.level == Level::NEWEST && table.ever_three)
+            self.table.as_ref().filter(|table| table.level >= Level::RETAINED_COPIES && table.ever_three)
         else {
             return Ok(false);
         };

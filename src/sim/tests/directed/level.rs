@@ -80,11 +80,21 @@ fn nodes_are_replaced_by_later_and_earlier_ones_until_the_level_rises() {
     }
 }
 
-/// Version 0.2.0 supports level 4. Its features work while nodes of both builds are members, and after the level has
-/// risen.
+/// Version 0.2.0 supports level 4.
 #[test]
 fn a_cluster_at_level_4_keeps_its_features_and_rises() {
-    let (mut cluster, _) = three_at(40, EngineConfig::default(), Level(4));
+    keeps_its_features_and_rises(Level(4));
+}
+
+/// Version 0.3.0 supports level 5.
+#[test]
+fn a_cluster_at_level_5_keeps_its_features_and_rises() {
+    keeps_its_features_and_rises(Level(5));
+}
+
+/// The features of a release work while nodes of both builds are members, and after the level has risen.
+fn keeps_its_features_and_rises(released: Level) {
+    let (mut cluster, _) = three_at(40, EngineConfig::default(), released);
     let mut entries = 0;
     let mut add_entries = |cluster: &mut Cluster, level: Level| {
         assert_eq!(cluster.level(), level);
@@ -99,11 +109,11 @@ fn a_cluster_at_level_4_keeps_its_features_and_rises() {
     start(&mut cluster, Level::NEWEST);
     assert!(cluster.run_until(30 * SECOND_US, whole));
     cluster.run(RAISED_US);
-    add_entries(&mut cluster, Level(4));
+    add_entries(&mut cluster, released);
     replace_all(&mut cluster, Level::NEWEST);
     assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST));
     add_entries(&mut cluster, Level::NEWEST);
-    let late = start(&mut cluster, Level(4));
+    let late = start(&mut cluster, released);
     cluster.run(10 * SECOND_US);
     assert!(!cluster.engine(cluster.live()[0]).table().members.contains_key(&late));
 }

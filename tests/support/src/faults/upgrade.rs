@@ -30,9 +30,9 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(5);
 const CHANNEL: &str = "upgrade";
 const NODES: usize = 3;
 
-/// What the successor of a Raft leader logs when it campaigns, if it runs this build.
+/// What the successor of a Raft leader logs when it campaigns, from version 0.3.0 on.
 const SUCCESSOR_CAMPAIGNS: &str = "asking for a vote as the Raft leader's successor";
-/// What a voter of this build logs when it receives the request of such a campaign.
+/// What a voter logs when it receives the request of such a campaign, from version 0.3.0 on.
 const SUCCESSOR_ASKS: &str = "the Raft leader's successor asks for a vote";
 /// What a new Raft leader logs. Version 0.1.0 has the second wording.
 const ELECTED: [&str; 2] = ["elected Raft leader", "leading the agreed log"];
@@ -233,7 +233,7 @@ fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Result<(
     let former = output(leader);
     let others: Vec<Output> = (0..NODES).filter(|&place| place != leader).map(output).collect();
     replace(stage, leader, build, logs)?;
-    // A campaign after a timeout is not marked as a transfer, and has a term of its own. Only this build logs the mark.
+    // A campaign after a timeout is not marked as a transfer, and has a term of its own. Not every release logs the mark.
     let took_over = |successor: &Output| {
         let marked = match build {
             Build::Current => successor.terms(SUCCESSOR_CAMPAIGNS),
