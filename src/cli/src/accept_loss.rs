@@ -40,9 +40,9 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
                 .to_owned(),
         )),
         AcceptLossArgs { yes: false, .. } => Err(Failure(
-            "this would permanently discard the missing data of the offline partitions (`ringdove \
-             status` lists them as dead), although a node with that data may still return. To proceed, \
-             add --yes"
+            "this would permanently discard the missing data of the offline partitions that have no \
+             complete replica (`ringdove status` lists them), although a node with that data may still \
+             return. To proceed, add --yes"
                 .to_owned(),
         )),
         AcceptLossArgs { of_members: true, .. } => {

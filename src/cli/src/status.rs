@@ -178,7 +178,7 @@ fn versions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
 
 fn members(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let header = [
-        "NAME", "STATUS", "ZONE", "PRIMARY", "BACKUP", "KEYS", "MEMORY", "OPS/S", "RTT", "LAG", "QUIC",
+        "NAME", "STATUS", "ZONE", "PRIMARY", "FOLLOWER", "KEYS", "MEMORY", "OPS/S", "RTT", "LAG", "QUIC",
         "RESP",
     ];
     let mut rows = vec![header.map(str::to_owned)];
@@ -246,12 +246,12 @@ fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         writeln!(text, "at risk: these partitions have only one usable copy: {ids}")?;
     }
     if status.unavailable_partitions > 0 {
-        writeln!(text, "unavailable: {} partitions have no live primary", status.unavailable_partitions)?;
+        writeln!(text, "offline: {} partitions have no live primary", status.unavailable_partitions)?;
     }
     if !status.dead_partitions.is_empty() {
         writeln!(
             text,
-            "dead: these partitions have no complete replica and are offline: {} (see ringdove accept-loss)",
+            "offline: these partitions have no complete replica: {} (see ringdove accept-loss)",
             listed(&status.dead_partitions)
         )?;
     }
@@ -426,7 +426,7 @@ fn reads(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         [local, at_followers].map(|count| 100.0 * count as f64 / all.max(1) as f64);
     writeln!(
         text,
-        "\nreads of the clients of {own}: {all}, {local:.1} % local, {at_followers:.1} % from backups"
+        "\nreads of the clients of {own}: {all}, {local:.1} % local, {at_followers:.1} % from followers"
     )
 }
 
@@ -608,7 +608,7 @@ mod tests {
             "database 3: 1 key, 5 MiB on dove-2: it is about to outgrow its node, which can hold 6 MiB. ",
             "replication: 7 partitions have fewer than 2 replicas in sync\n",
             "at risk: these partitions have only one usable copy: 3, 8\n",
-            "dead: these partitions have no complete replica and are offline: 77 ",
+            "offline: these partitions have no complete replica: 77 ",
             "migrations: 1 in progress, 2 MiB/s\n",
             "threads of dove-1, in percent of one core:\n  0        41 %  3 clients\n  jobs    180 %\n",
             "long command: sort has been running in p9 for 2.4 s\n",
@@ -660,7 +660,7 @@ mod tests {
         let counters = [("local_reads", 150), ("remote_reads", 50), ("replica_reads", 100)]
             .map(|(name, count)| (name.to_owned(), count));
         let text = render(&ClusterStatus { counters: counters.into(), ..sample() });
-        assert!(text.contains(": 200, 75.0 % local, 50.0 % from backups\n"), "{text}");
+        assert!(text.contains(": 200, 75.0 % local, 50.0 % from followers\n"), "{text}");
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub struct Stats {
     pub published: u64,
     /// Messages delivered to subscribers here, once for each subscription.
     pub delivered: u64,
-    /// Records applied as a backup or learner.
+    /// Records applied as an in-sync follower or a learner.
     pub records_applied: u64,
     /// Records sent again.
     pub resent: u64,

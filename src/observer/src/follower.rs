@@ -102,7 +102,7 @@ async fn look(link: &impl Link, host: &impl Host, with_definitions: bool) -> Res
     loop {
         match insist((link, "the target"), host, HOME, &Request::Cut(request)).await? {
             Some(cut) => return Ok(cut),
-            None => host.report(Event::Waiting("the target: some partitions are unavailable")),
+            None => host.report(Event::Waiting("the target: some partitions are offline")),
         }
         host.sleep(RETRY_US).await;
     }

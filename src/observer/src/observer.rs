@@ -69,7 +69,7 @@ pub struct Observer<'a, L, H> {
 /// The error for a cut that some partition has not taken part in.
 fn no_cut() -> Error {
     Error::Unavailable(
-        "not all partitions have taken part in a cut; `ringdove status` shows whether some are unavailable"
+        "not all partitions have taken part in a cut; `ringdove status` shows whether some are offline"
             .to_owned(),
     )
 }

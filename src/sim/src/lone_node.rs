@@ -42,7 +42,7 @@ pub struct Node {
 const PRIMARY: NodeId = NodeId(1);
 const BACKUP: NodeId = NodeId(2);
 
-/// A partition table in which one node is the primary of all partitions, with these backups.
+/// A partition table in which one node is the primary of all partitions, with these followers.
 fn table(backups: &[NodeId]) -> Arc<Table> {
     let holders: Vec<NodeId> = [PRIMARY].iter().chain(backups).copied().collect();
     let settings = ClusterSettings {
@@ -87,7 +87,7 @@ impl Node {
         Node::start(PRIMARY, table(&[]))
     }
 
-    /// Two connected nodes: the primary of all partitions, and its only backup.
+    /// Two connected nodes: the primary of all partitions, and its only follower.
     pub fn pair() -> [Node; 2] {
         let table = table(&[BACKUP]);
         [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].map(|(node, peer)| {

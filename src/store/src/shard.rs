@@ -221,7 +221,7 @@ impl Shard {
 
     /// Notes that this replica becomes the primary at `now`.
     ///
-    /// A backup sees writes but no reads, so the entries that are read most may look unused. Eviction therefore treats
+    /// A follower sees writes but no reads, so the entries that are read most may look unused. Eviction therefore treats
     /// all entries as if they had been created shortly before `now`. They rank behind the keys that the node's other
     /// partitions have served in the last few seconds, and ahead of all older ones.
     pub fn begin_serving_reads(&mut self, now: Now) {

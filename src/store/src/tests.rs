@@ -84,7 +84,7 @@ impl Primary {
         self.now = self.now.plus_us(ms * 1_000);
     }
 
-    /// Applies the log to a backup and empties it.
+    /// Applies the log to a follower and empties it.
     fn replicate(&mut self, backup: &mut Shard, arena: &mut Arena) {
         let mut records = self.log.records();
         while !records.is_empty() {
@@ -398,7 +398,7 @@ fn idle_entries_go_unless_they_are_used() {
     assert_eq!(primary.shard.len(), 1);
     primary.replicate(&mut backup, &mut backup_arena);
     assert_same((&primary.shard, &primary.arena), (&backup, &backup_arena));
-    // The access was replicated, so the backup would not treat the entry as idle if it became the primary.
+    // The access was replicated, so the follower would not treat the entry as idle if it became the primary.
     let usage = backup.get(&backup_arena, KeyRef::new(SESSIONS, b"used")).map(|view| view.usage);
     assert!(usage.is_some_and(|usage| usage.idle_ms(primary.now.wall_ms) < 100));
     primary.advance_ms(12_000);

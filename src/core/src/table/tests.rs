@@ -12,7 +12,7 @@ fn member(id: u64) -> Member {
 
 const P: PartitionId = PartitionId(0);
 
-/// Builds a table with the members 1 to `count`. Partition 0 has its primary on node 1 and a backup on node 2.
+/// Builds a table with the members 1 to `count`. Partition 0 has its primary on node 1 and a follower on node 2.
 fn table(count: u64) -> Table {
     let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut table = Table::new(Incarnation(1), settings);

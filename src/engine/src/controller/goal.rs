@@ -83,7 +83,8 @@ impl Goal {
         })
     }
 
-    /// Makes `node` an owner of a partition in the place of a backup that shares a zone, if no owner is in the zone of `node`.
+    /// Makes `node` an owner of a partition in the place of a follower that shares a zone, if no owner is in the zone
+    /// of `node`.
     pub(super) fn restore(&mut self, partition: PartitionId, node: NodeId) {
         let is_candidate: bool = self.candidates.iter().any(|candidate| candidate.node == node);
         let mut backups = self.of(partition).iter().copied().skip(1).rev();

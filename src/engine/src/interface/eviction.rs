@@ -1,6 +1,6 @@
 //! Frees memory on nodes that are nearly full.
 //!
-//! A node's memory also holds backups, whose entries only their primaries may evict. Every primary with a replica on
+//! A node's memory also holds followers, whose entries only their primaries may evict. Every primary with a replica on
 //! the full node therefore takes part. By default, each of them evicts the same fraction of the data that it has there.
 //! If only the full node evicted entries, it would evict its own keys until none were left.
 //!

@@ -84,8 +84,8 @@ impl Partition {
             Message::DigestMismatch { epoch, sequence, .. } => {
                 lane.stats.digest_mismatches += 1;
                 tracing::warn!(
-                    partition = %self.id, backup = %from, %sequence,
-                    "a backup's replica differs from this primary's; it will be rebuilt from here"
+                    partition = %self.id, follower = %from, %sequence,
+                    "a follower's replica differs from this primary's; it will be rebuilt from here"
                 );
                 let sound = false;
                 lane.outbox.report(Report::Lagging { partition: self.id, epoch, node: from, sound });

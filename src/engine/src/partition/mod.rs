@@ -15,7 +15,7 @@
 //! - `persistence`: writing the partition's changes to the journal, if the node has one.
 //! - [`divergence`]: writes that a primary accepted after the cluster had continued without it.
 //!
-//! The protocol is primary/backup replication as in PacificA (Lin et al., 2008), with leases for reads.
+//! The protocol is primary/follower replication as in PacificA (Lin et al., 2008), with leases for reads.
 //!
 //! # Rules that are easy to break
 //!

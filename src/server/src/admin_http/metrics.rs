@@ -118,7 +118,7 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
             .gauge("ringdove_info", "The node and the version of its program.")
             .sample(&[("node", &own.node), ("name", &own.name), ("version", &own.version)], 1.0);
         metrics
-            .gauge("ringdove_partitions", "Partitions held by this node, by role.")
+            .gauge("ringdove_partitions", "Partitions held by this node, by role; `backup` means follower.")
             .sample(&[("role", "primary")], own.primaries.into())
             .sample(&[("role", "backup")], own.backups.into())
             .sample(&[("role", "learner")], own.learners.into());
@@ -223,12 +223,12 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     );
     single(
         "ringdove_dead_partitions",
-        "Offline partitions, which have lost all their complete replicas.",
+        "Offline partitions that have lost all their complete replicas.",
         status.dead_partitions.len() as f64,
     );
     single(
         "ringdove_unavailable_partitions",
-        "Partitions without a live primary.",
+        "Offline partitions: those without a live primary.",
         status.unavailable_partitions.into(),
     );
     single(

@@ -76,9 +76,9 @@ pub struct ClusterStatus {
     /// Number of replicas and primary roles that still have to move, as last reported by the leader.
     #[serde(default)]
     pub moves_wanted: u32,
-    /// Offline partitions, which have lost all their complete replicas.
+    /// The offline partitions that have lost all their complete replicas.
     pub dead_partitions: Vec<u16>,
-    /// Partitions without a live primary, including offline ones.
+    /// Number of offline partitions: those without a live primary, including `dead_partitions`.
     pub unavailable_partitions: u32,
     /// Number of partitions with fewer complete live replicas than `copies_wanted`.
     pub under_replicated_partitions: u32,
@@ -293,7 +293,7 @@ pub struct MemberView {
     pub admin: String,
     /// Number of partitions for which the member is primary.
     pub primaries: u32,
-    /// Number of in-sync replicas that the member holds, excluding those for which it is primary.
+    /// Number of partitions for which the member is an in-sync follower.
     pub backups: u32,
     /// Number of replicas that the member is building.
     pub learners: u32,
@@ -525,7 +525,7 @@ pub struct PartitionView {
     pub epoch: u64,
     /// The node id of the assigned primary, which may be down. `None` until a primary is first assigned.
     pub primary: Option<String>,
-    /// The in-sync replicas other than the primary.
+    /// The in-sync followers.
     pub backups: Vec<String>,
     /// The replicas being built.
     pub learners: Vec<String>,

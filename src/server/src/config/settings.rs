@@ -371,8 +371,8 @@ settings! {
         /// other members take over its partitions [default: 50s]
         #[arg(long, value_name = "TIME", help_heading = "Operation")]
         lane_timeout: Millis,
-        /// Has no effect, because records are always replicated in batches. Accepted for compatibility with version
-        /// 0.1.0
+        /// Has no effect, because records are always replicated in batches. Accepted so that existing
+        /// configurations keep working
         #[arg(long, value_name = "N", help_heading = "Operation")]
         unbatched_replication: Bounded<1, 1_000>,
 

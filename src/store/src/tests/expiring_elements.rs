@@ -91,7 +91,7 @@ fn expired_fields_are_hidden_at_once_and_removed_in_steps() {
         for (hash, fields) in &model {
             check(&mut primary, &[*hash as u8], fields);
         }
-        // Promote the backup. It must remove the same expired fields that the old primary would have removed.
+        // Promote the follower. It must remove the same expired fields that the old primary would have removed.
         primary.replicate(&mut backup, &mut backup_arena);
         (primary.shard, primary.arena) = (backup, backup_arena);
         primary.advance_ms(30_000);

@@ -57,7 +57,7 @@ fn a_range_delete_is_one_short_record_and_is_freed_for_each_key() {
         for (shard, mut arena) in [(primary.shard, primary.arena), (backup, backup_arena)] {
             assert!([key, copy].iter().all(|&key| elements_of(&shard, &arena, key) == model));
             assert_eq!(shard.get(&arena, key).map(|entry| entry.expire_at_ms), Some(START_MS + 5_000));
-            // The backup has freed nothing yet.
+            // The follower has freed nothing yet.
             shard.release(&mut arena);
             while arena.free_some(10) {}
             assert_eq!((arena.map_bytes(SESSIONS), arena.bytes_held()), (0, arena.bytes_used()));

@@ -101,7 +101,7 @@ fn each_key_changes_on_its_own() {
                     let key = key_of(*number);
                     let key = KeyRef::new(*map, &key);
                     assert_eq!(fields_of(&primary.shard, &primary.arena, key), *fields);
-                    assert_eq!(fields_of(&backup, &backup_arena, key), *fields, "at the backup");
+                    assert_eq!(fields_of(&backup, &backup_arena, key), *fields, "at the follower");
                 }
             }
         }

@@ -109,7 +109,7 @@ fn a_failover_takes_two_entries_and_one_seal_per_survivor() {
     cluster.filling = false;
     cluster.kill(3);
     cluster.run(3_000);
-    // The first entry declares the node down and replaces it as a backup. The second entry has the failovers and
+    // The first entry declares the node down and replaces it as a follower. The second entry has the failovers and
     // their learners.
     assert_eq!(cluster.entries.len() - entries, 2, "{:?}", &cluster.entries[entries..]);
     let first = &cluster.entries[entries];
