@@ -9,7 +9,9 @@
 use ringdove_client::quic::Hello;
 use ringdove_core::client_wire::{ClusterView, frame};
 use ringdove_core::ids::{Level, MapId, NodeId, Version};
+use ringdove_core::observer;
 use ringdove_core::table::{Table, TableChange};
+use ringdove_engine::journal::Item;
 use ringdove_engine::{membership, message};
 use ringdove_server::raft;
 use ringdove_store::elements::{Change, Element, packed};
@@ -46,6 +48,13 @@ fn a_record(bytes: &[u8]) -> Recoded {
     let mut out = Vec::new();
     record::encode(&effect, &mut out);
     Some((out, format!("{effect:?}")))
+}
+
+fn an_item(bytes: &[u8]) -> Recoded {
+    let item = Item::decode(&mut &bytes[..]).ok()?;
+    let mut out = Vec::new();
+    item.encode(&mut out);
+    Some((out, format!("{item:?}")))
 }
 
 /// Bytes as the body of a client's frame. The first byte is the kind of frame.
@@ -85,8 +94,8 @@ fn between_voters(bytes: &[u8]) -> Recoded {
 /// A kind of encoded value: its name, and the function that decodes and encodes it.
 type Kind = (&'static str, fn(&[u8]) -> Recoded);
 
-/// All kinds that are sent.
-const KINDS: [Kind; 11] = [
+/// All kinds that are sent, and the items of the journal.
+const KINDS: [Kind; 20] = [
     ("message", between_engines),
     ("records", between_engines),
     ("change", plain::<TableChange>),
@@ -98,11 +107,25 @@ const KINDS: [Kind; 11] = [
     ("view", a_view),
     ("gossip", membership::recode),
     ("of-voter", between_voters),
+    ("of-observer", plain::<observer::Request>),
+    ("cut", plain::<Option<observer::Cut>>),
+    ("mark", plain::<Option<observer::Mark>>),
+    ("pulled", plain::<observer::Pulled>),
+    ("standby-status", plain::<observer::Status>),
+    ("listing", plain::<observer::Listing>),
+    ("elements", plain::<observer::Elements>),
+    ("applied", plain::<Vec<observer::Applied>>),
+    ("item", an_item),
 ];
 
 fn recode(name: &str, bytes: &[u8]) -> Recoded {
     let (_, recode) = KINDS.iter().find(|(kind, _)| *kind == name).expect("a kind");
     recode(bytes)
+}
+
+/// `head`, followed by each of the numbers.
+fn variants(head: &[u8], numbers: Range<u8>) -> Vec<Vec<u8>> {
+    numbers.map(|number| [head, &[number]].concat()).collect()
 }
 
 /// The first bytes of all that is new since the first level, by kind. The last of them is mostly the number of a variant.
@@ -111,8 +134,6 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const TABLE: u8 = 14;
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
-    let variants =
-        |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 4] = [
         variants(&[], 23..67),
         variants(&[STORE], 4..8),
@@ -126,6 +147,37 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
         ("table", vec![vec![0, level]]),
         ("record", new_records()),
         ("hello", vec![vec![2, level]]),
+    ]
+}
+
+/// Like [`beginnings`], for what outlasts an upgrade of the cluster: the requests of observers and their replies, which
+/// pass between clusters of different levels, and the journal's items that the released directories may lack.
+fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
+    const PULL: u8 = 3;
+    const WISH: u8 = 9;
+    const CHANGE: u8 = 11;
+    const LOG: u8 = 3;
+    let requests: [Vec<_>; 4] = [
+        variants(&[], 0..12),
+        // Each kind of `Wanted`.
+        variants(&[PULL, 0, 1, 2, 3], 0..3),
+        variants(&[WISH], 0..3),
+        variants(&[CHANGE], 0..4),
+    ];
+    // The kind and the length of each item.
+    let items = [(18, 24), (32, 26), (33, 16), (34, 2), (35, 2), (36, 10)];
+    // The fields of a `Status` between its role and its progress, and those of the progress before its phase.
+    let status = |role: &[u8]| variants(&[role, &[1, 2, 1, 3, 4, 5, 6, 7, 1, 8]].concat(), 0..3);
+    [
+        ("of-observer", requests.concat()),
+        ("cut", variants(&[1, 7], 0..3)),
+        ("mark", variants(&[], 0..2)),
+        ("pulled", [variants(&[], 0..4), variants(&[LOG, 1, 1, 9, 1, 2, 3, 0, 1], 0..2)].concat()),
+        ("standby-status", [variants(&[], 0..4), status(&[1, 2, 3, 4, 1, 1, b'a'])].concat()),
+        ("listing", variants(&[], 1..2)),
+        ("elements", variants(&[], 1..2)),
+        ("applied", variants(&[], 1..3)),
+        ("item", items.map(|(kind, length)| vec![kind, length, 0, 0, 0]).into()),
     ]
 }
 
@@ -204,7 +256,7 @@ fn samples() -> String {
     let mut text = String::new();
     let inner =
         INNER.map(|(name, head)| (name, (0..16).map(|variant| [head, &[variant]].concat()).collect()));
-    for (name, beginnings) in beginnings().into_iter().chain(inner) {
+    for (name, beginnings) in beginnings().into_iter().chain(inner).chain(lasting_beginnings()) {
         for beginning in beginnings {
             let mut found = BTreeSet::new();
             for _ in 0..ROUNDS {
@@ -357,7 +409,9 @@ fn the_newest_level_is_understood_and_said_as_recorded() {
 fn each_message_report_and_change_has_a_sample() {
     let all: String = RELEASED.into_iter().chain(newest_if_recorded()).map(recorded).collect();
     for (name, head) in
-        [("message", &[][..]), ("message", &[19, 1]), ("change", &[])].into_iter().chain(INNER)
+        [("message", &[][..]), ("message", &[19, 1]), ("change", &[]), ("of-observer", &[]), ("pulled", &[])]
+            .into_iter()
+            .chain(INNER)
     {
         for variant in 0..128 {
             let beginning = [head, &[variant]].concat();
