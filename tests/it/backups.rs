@@ -461,6 +461,7 @@ fn directories_of_earlier_builds_become_backups() {
         let keys = match directory.file_name().and_then(|name| name.to_str()) {
             Some("513a220") => " 22 keys",
             Some("adb3b3e8") => " 27 keys",
+            Some("c19634b5") => " 35 keys",
             _ => " 9 keys",
         };
         assert!(saved && said.contains(keys), "{directory:?}: {said}");

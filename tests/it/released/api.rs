@@ -1,4 +1,4 @@
-//! A program that uses the public Rust items of versions 0.1.0 to 0.2.0 that need no running node; the
+//! A program that uses the public Rust items of versions 0.1.0 to 0.3.0 that need no running node; the
 //! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
@@ -415,6 +415,7 @@ fn the_single_settings_of_0_2_0_are_values() {
             [policy.evicts_any_key(), policy.is_lfu(), policy.is_random()],
             ["allkeys", "lfu", "random"].map(|part| word.contains(part))
         );
+        assert_eq!(policy.is_lru(), word.contains("lru"));
         config.set_eviction_policy(policy);
         assert_eq!(config.eviction_policy(), policy);
     }
@@ -423,6 +424,8 @@ fn the_single_settings_of_0_2_0_are_values() {
         [ServerMode::Cluster, ServerMode::Standalone].map(ServerMode::as_str),
         ["cluster", "standalone"]
     );
+    // Its argument has an internal type.
+    let _ = ServerMode::check;
     assert_eq!("660".parse(), Ok(FileMode(0o660u32)));
     assert_eq!("a,b".parse(), Ok(MasterNames(vec!["a".to_owned(), "b".to_owned()])));
     assert_eq!(ThreadCount::Fixed(3).resolve(), 3usize);
@@ -490,6 +493,11 @@ fn configurations_are_written_and_checked() {
         eviction_override: Some(EvictionPolicy::AllKeysLfu),
         threads: ThreadCount::Fixed(1),
         lane_timeout: Duration::from_secs(50),
+        local_keyspace: true,
+        replica_reads: false,
+        announce_replicas: true,
+        observer_bytes_per_s: 1u64 << 20,
+        observer_buffer_bytes: Some(1u64 << 20),
         ..NodeConfig::default()
     };
     assert_eq!(config.check(), Ok(()));
@@ -692,6 +700,11 @@ fn layers_of_settings_are_written_out() {
         sentinel_open: Some(Switch(false)),
         threads: Some(ThreadCount::Auto),
         lane_timeout: Some(Millis(50_000)),
+        local_keyspace: Some(Switch(true)),
+        replica_reads: Some(Switch(false)),
+        announce_replicas: Some(Switch(true)),
+        observer_rate: Some(ByteSize(0)),
+        observer_buffer: Some(ByteSize(1 << 20)),
         ..Settings::default()
     };
     let refused =

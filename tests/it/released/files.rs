@@ -3,18 +3,26 @@
 //! Those of version 0.1.1 hold every kind of value, small and large, with expiries, in several databases and in a named
 //! map. Those of version 0.2.0 hold the same, and also streams and a function library. The directories have more than
 //! a backup can hold: both have a lock, and that of 0.2.0 has a script, a user, a stored parameter and a Raft log.
+//!
+//! Those of version 0.3.0 hold all of that, and also paged strings. `standbys/` has the directory of a standby of that
+//! cluster, with another number of partitions.
 
 use super::lists::changed;
 use super::resp::{arguments, shown};
 use crate::data_directory::serve;
 use crate::returning::copy;
 use ringdove::types::Reply;
+use ringdove_core::ids::Level;
+use ringdove_server::node::serve::LEVEL_AFTER_MS;
+use ringdove_testkit::child::Child;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::permits::permit;
-use ringdove_testkit::process::Process;
+use ringdove_testkit::process::{Process, start_with};
 use ringdove_testkit::program::ringdove;
 use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -23,15 +31,21 @@ const INCARNATION: u64 = 0x5d2d_140e_0000_0000;
 /// The voter id in its Raft log.
 const VOTER: &str = "a261658af80bf12f";
 
+const DIRECTORY_OF_0_3_0: &str = "folders/c19634b5";
+pub const STANDBY_OF_0_3_0: &str = "released/standbys/c19634b5";
+/// The lists that read what every file of 0.3.0 holds.
+const STORED_BY_0_3_0: [&str; 3] = ["stored.txt", "stored-0.2.0.txt", "stored-0.3.0.txt"];
+const DEADLINE: Duration = Duration::from_secs(60);
+
 fn recorded(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(path)
 }
 
-/// A copy of the directory that the release of this commit wrote, under the name `data`.
-fn copied(commit: &str) -> (TempDir, PathBuf) {
+/// A copy of a directory that a release wrote, under the name `data`.
+pub fn copied(path: &str) -> (TempDir, PathBuf) {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
-    copy(&recorded("folders").join(commit), &data);
+    copy(&recorded(path), &data);
     (root, data)
 }
 
@@ -52,7 +66,7 @@ fn expect_lock(node: &Process) {
 #[test]
 fn the_data_directory_of_0_1_1_is_opened() {
     let _permit = permit();
-    let (_root, data) = copied("513a220");
+    let (_root, data) = copied("folders/513a220");
     let node = serve(&data, &[]);
     expect_recorded_data(&node, &["stored.txt"]);
     expect_lock(&node);
@@ -63,7 +77,7 @@ fn the_data_directory_of_0_1_1_is_opened() {
 #[test]
 fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
     let _permit = permit();
-    let (_root, data) = copied("adb3b3e8");
+    let (_root, data) = copied("folders/adb3b3e8");
     for _ in 0..2 {
         let mut node = serve(&data, &["--hold-level"]);
         let status = node.status().expect("a status");
@@ -73,7 +87,7 @@ fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
         node.lines.wait_for("a parameter follows the value that the cluster stores");
         expect_recorded_data(&node, &["stored.txt", "stored-0.2.0.txt", "stored-0.2.0-directory.txt"]);
         expect_lock(&node);
-        node.stop(Duration::from_secs(60));
+        node.stop(DEADLINE);
     }
 }
 
@@ -81,24 +95,115 @@ fn the_data_directory_of_0_2_0_is_opened_with_its_raft_log() {
 #[test]
 fn without_its_raft_log_that_directory_begins_another_incarnation() {
     let _permit = permit();
-    let (_root, data) = copied("adb3b3e8");
+    let (_root, data) = copied("folders/adb3b3e8");
     std::fs::remove_file(data.join("raft.redb")).expect("a Raft log");
     let node = serve(&data, &[]);
     assert!(node.status().expect("a status").incarnation > INCARNATION);
     expect_recorded_data(&node, &["stored.txt", "stored-0.2.0.txt"]);
 }
 
+/// Starts a node on a directory of 0.3.0, and waits until its cluster is at `level`, which is 5 or the newest.
+fn serve_at(level: Level, data: &Path) -> Process {
+    let holds = format!("--hold-level={}", level < Level::NEWEST);
+    let flags = ["--data", data.to_str().expect("UTF-8"), &holds];
+    let node = start_with(&flags, |command| _ = command.env(LEVEL_AFTER_MS, "100"));
+    node.serve();
+    eventually("the cluster is at the level", DEADLINE, || match node.status()?.level {
+        found if found == level.0 => Ok(()),
+        found => Err(format!("level {found}")),
+    });
+    node
+}
+
+fn command(words: &[&str], at: &Process) -> Command {
+    let mut command = ringdove();
+    command.args(words).args(["--quic", &at.quic.to_string()]);
+    command
+}
+
+fn run(words: &[&str], at: &Process) {
+    let output = command(words, at).output().expect("the program runs");
+    assert!(output.status.success(), "{words:?}: {output:?}");
+}
+
+fn role(node: &Process) -> Option<String> {
+    node.status().expect("a status").standby.map(|standby| standby.role)
+}
+
+fn expect_standby(node: &Process) {
+    assert_eq!(role(node).as_deref(), Some("standby"));
+    assert_eq!(shown(&node.connect().words("SET dove grey").expect("a reply")), "error READONLY");
+}
+
+/// The journal was compacted after a restart. Then two members joined and left, and the strings changed again.
+#[test]
+fn the_data_directory_of_0_3_0_is_opened_and_its_paged_strings_change() {
+    let _permit = permit();
+    for level in [Level(5), Level::NEWEST] {
+        let (_root, data) = copied(DIRECTORY_OF_0_3_0);
+        let mut node = serve_at(level, &data);
+        assert_eq!(node.status().expect("a status").incarnation, 0x5179_0bc7_0000_0000);
+        node.lines.wait_for("voter=b9177b7bbc565ff7");
+        expect_recorded_data(&node, &STORED_BY_0_3_0);
+        expect_recorded_data(&node, &["stored-0.2.0-directory.txt", "paged-writes.txt", "paged-reads.txt"]);
+        expect_lock(&node);
+        node.stop(DEADLINE);
+        expect_recorded_data(&serve_at(level, &data), &["stored.txt", "paged-reads.txt"]);
+    }
+}
+
+#[test]
+fn the_standby_of_0_3_0_refuses_writes_until_it_is_promoted() {
+    let _permit = permit();
+    for level in [Level(5), Level::NEWEST] {
+        let (_root, data) = copied(STANDBY_OF_0_3_0);
+        let mut node = serve_at(level, &data);
+        expect_standby(&node);
+        // `stored.txt` uses `SORT`, which counts as a write.
+        expect_recorded_data(&node, &["stored-0.2.0.txt", "stored-0.3.0.txt"]);
+        expect_lock(&node);
+        run(&["promote", "--force"], &node);
+        expect_recorded_data(&node, &["paged-writes.txt"]);
+        node.stop(DEADLINE);
+        let node = serve_at(level, &data);
+        assert_eq!(role(&node), None);
+        expect_recorded_data(&node, &["stored.txt", "paged-reads.txt"]);
+    }
+}
+
+/// Without `--over`, the import accepts the standby only because it recognises the source.
+#[test]
+fn the_standby_of_0_3_0_follows_its_source_again_at_another_level() {
+    let _permit = permit();
+    for (source_level, standby_level) in [(Level(5), Level::NEWEST), (Level::NEWEST, Level(5))] {
+        let [(_first, source), (_second, standby)] = [DIRECTORY_OF_0_3_0, STANDBY_OF_0_3_0].map(copied);
+        let (source, standby) = (serve_at(source_level, &source), serve_at(standby_level, &standby));
+        let url = format!("ringdove://{}", source.quic);
+        let mut import = Child::start(&mut command(&["import", &url, "--follow"], &standby));
+        import.lines.wait_for("has caught up");
+        expect_standby(&standby);
+        expect_recorded_data(&source, &["paged-writes.txt"]);
+        // A switch that takes too long, as on a busy machine, fails and may be repeated.
+        eventually("the clusters switch", DEADLINE, || {
+            let output = command(&["promote"], &standby).output().expect("the program runs");
+            output.status.success().then_some(()).ok_or(format!("{output:?}"))
+        });
+        assert!(import.wait(DEADLINE).success());
+        assert_eq!((role(&source).as_deref(), role(&standby)), (Some("retired"), None));
+        expect_recorded_data(&standby, &["stored.txt", "stored-0.2.0.txt", "paged-reads.txt"]);
+    }
+}
+
 #[test]
 fn released_backups_are_restored() {
-    for (commit, lists) in
-        [("513a220", &["stored.txt"][..]), ("adb3b3e8", &["stored.txt", "stored-0.2.0.txt"])]
-    {
+    for (commit, lists) in [
+        ("513a220", &["stored.txt"][..]),
+        ("adb3b3e8", &["stored.txt", "stored-0.2.0.txt"]),
+        ("c19634b5", &[&STORED_BY_0_3_0[..], &["paged-writes.txt", "paged-reads.txt"]].concat()),
+    ] {
         let cluster = Cluster::start(1);
         let node = &cluster.nodes[0];
-        let mut command = ringdove();
-        command.arg("restore").arg(recorded(&format!("released/backups/{commit}.rdb")));
-        let output = command.args(["--quic", &node.quic.to_string()]).output().expect("the program runs");
-        assert!(output.status.success(), "{output:?}");
+        run(&["restore", recorded(&format!("released/backups/{commit}.rdb")).to_str().expect("UTF-8")], node);
         expect_recorded_data(node, lists);
     }
 }

@@ -1,7 +1,11 @@
 //! The HTTP interface: routes, JSON and metrics.
 
+use super::files::{STANDBY_OF_0_3_0, copied};
 use super::lists::{changed, missing};
-use ringdove::drivers::admin_http::{AsideView, ClusterStatus, DataDirectoryView, LocksView};
+use crate::data_directory::serve;
+use ringdove::drivers::admin_http::{
+    AsideView, ClusterStatus, CriticalZoneView, DataDirectoryView, LocksView, StandbyView, WaitingView,
+};
 use ringdove::drivers::pki::{Role, files};
 use ringdove_testkit::http::{get, send};
 use ringdove_testkit::permits::permit;
@@ -189,6 +193,38 @@ fn parts_under_load(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>
     metrics(&get(node.admin, "/metrics").expect("an answer").body, samples);
 }
 
+/// The JSON fields of a standby, and of a script that has failed with `CROSSSLOT`.
+fn parts_of_a_standby(found: &mut BTreeSet<String>) {
+    let (_root, data) = copied(STANDBY_OF_0_3_0);
+    let node = serve(&data, &[]);
+    let reply =
+        node.connect().call(&["EVAL_RO", "return redis.call('GET', 'b')", "1", "a"]).expect("a reply");
+    assert!(reply.error().is_some_and(|error| error.starts_with("CROSSSLOT")), "{reply:?}");
+    let mut all = BTreeSet::new();
+    fields_with(&node, "/standby/lag_ms", &mut all);
+    fields_with(&node, "/cross_slot_script", &mut all);
+    let is_wanted =
+        |field: &String| [" .standby.", " .cross_slot_script."].iter().any(|part| field.contains(part));
+    found.extend(all.into_iter().filter(is_wanted));
+}
+
+/// The JSON fields that only a cluster in trouble reports.
+fn parts_in_trouble(found: &mut BTreeSet<String>) {
+    let standby =
+        StandbyView { copied_percent: Some(1), problem: Some(String::new()), ..StandbyView::default() };
+    let status = ClusterStatus {
+        remedy: Some(String::new()),
+        second_cluster: Some(String::new()),
+        waiting: vec![WaitingView::default()],
+        single_copy_partitions: vec![1],
+        stop_obstacles: Some(vec![String::new()]),
+        critical_zones: vec![CriticalZoneView::default()],
+        standby: Some(standby),
+        ..ClusterStatus::default()
+    };
+    fields("/v1/cluster ", &serde_json::to_value(status).expect("JSON"), found);
+}
+
 #[test]
 fn http_clients_find_what_they_found() {
     let _permit = permit();
@@ -212,6 +248,8 @@ fn http_clients_find_what_they_found() {
     fields_with(&second, "/ignored_settings", &mut found);
     optional_parts(&mut found, &mut samples);
     parts_under_load(&mut found, &mut samples);
+    parts_of_a_standby(&mut found);
+    parts_in_trouble(&mut found);
     fields("/v1/cluster ", &json(&waiting, "/v1/cluster"), &mut found);
     // No partition goes offline in this test.
     let dead = ClusterStatus { dead_partitions: vec![1], ..ClusterStatus::default() };

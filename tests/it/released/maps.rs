@@ -196,6 +196,7 @@ fn programs_use_nodes_clients_and_maps() {
         let config =
             config.silence_max(Duration::from_secs(20)).in_flight_max(100).in_flight_bytes_max(1 << 20);
         let config: ClientConfig = config.trust(Trust::from_secret(&secret).expect("trust")).tell_offline();
+        let config: ClientConfig = config.zone(String::from("elsewhere")).zone("z");
         let client: Result<Client, Error> = Client::connect(config).await;
         use_client(client.expect("a client")).await.expect("all of it works");
 

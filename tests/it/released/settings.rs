@@ -24,11 +24,12 @@ fn is_witness(config: &NodeConfig) -> bool {
     config.is_witness() && config.weight == 0
 }
 
-/// The meaning of each setting of versions 0.1.0 to 0.2.0. `word` and `users` are the paths of a password file and of
+/// The meaning of each setting of versions 0.1.0 to 0.3.0. `word` and `users` are the paths of a password file and of
 /// an ACL file.
 fn cases(word: &str, users: &str) -> Vec<Case> {
     let seed = ("seed", "db1.lan:7379");
     let data = ("data", "/var/lib/ringdove");
+    let longest = "n".repeat(253);
     vec![
         case(&[seed], |c| c.seeds.len() == 1 && c.seeds[0].to_string() == "db1.lan:7379"),
         case(&[("seed", "a:1,[::1]:2")], |c| {
@@ -141,6 +142,20 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
         case(&[("threads", "64")], |c| c.threads == ThreadCount::Fixed(64)),
         case(&[("threads", "auto")], |c| c.threads == ThreadCount::Auto),
         case(&[("lane-timeout", "2m")], |c| c.lane_timeout == Duration::from_secs(120)),
+        case(&[("local-keyspace", "true")], |c| c.local_keyspace),
+        case(&[("replica-reads", "true")], |c| c.replica_reads),
+        case(&[("replica-reads", "false")], |c| !c.replica_reads),
+        case(&[("announce-replicas", "true")], |c| c.announce_replicas),
+        case(&[("observer-rate", "10mb")], |c| c.observer_bytes_per_s == 10 << 20),
+        case(&[("observer-rate", "0")], |c| c.observer_bytes_per_s == 0),
+        case(&[("observer-buffer", "1gb")], |c| c.observer_buffer_bytes == Some(1 << 30)),
+        case(&[("name", &longest), ("zone", &longest)], |c| {
+            [&c.name, &c.zone].iter().all(|label| label.as_ref().is_some_and(|label| label.len() == 253))
+        }),
+        case(&[("advertise", "::1:9")], |c| {
+            c.advertise.as_ref().is_some_and(|at| at.to_string() == "[::1]:9")
+                && c.quic.to_string() == "[::1]:7379"
+        }),
     ]
 }
 
@@ -199,7 +214,8 @@ fn every_setting_means_what_it_meant_in_all_spellings() {
                 _ => vec![format!("--{key}"), value.to_owned()],
             })
         };
-        if !matches!(given[0], ("witness", ref value) if value != "true") {
+        // The value of a switch needs `=`.
+        if !matches!(given[0], ("witness" | "replica-reads", ref value) if value != "true") {
             check("flags", load(&given.iter().flat_map(apart).collect::<Vec<_>>(), &[], None));
         }
         let variable = |(key, value): &(&str, String)| {
@@ -262,6 +278,8 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!((config.advertise_resp, config.unix_socket, config.pipeline_bytes_max), (None, None, None));
     assert_eq!(config.sentinel.names, ["mymaster"]);
     assert!(config.sentinel.password.is_none() && !config.sentinel.is_open && config.acl_file.is_none());
+    assert!(config.replica_reads && !config.local_keyspace && !config.announce_replicas);
+    assert_eq!((config.observer_bytes_per_s, config.observer_buffer_bytes), (100 << 20, None));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The module `ringdove::types` of versions 0.1.1 and 0.2.0: its names, and the exact signatures of their methods. The rest of
+//! The module `ringdove::types` of versions 0.1.1 to 0.3.0: its names, and the exact signatures of their methods. The rest of
 //! an internal module may change, but these items appear in the crate's documentation.
 
 use ringdove::config::CredentialsError;
@@ -38,8 +38,9 @@ fn ids_keep_their_methods() {
 
 #[test]
 fn views_and_settings_keep_their_methods() {
-    // Its argument has an internal type.
+    // Their first argument has an internal type.
     let _ = ClusterView::of;
+    let _: fn(_, &'static str) -> ClusterView = ClusterView::from_zone;
     let _: fn(&ClusterView) -> Vec<u8> = ClusterView::encode;
     let _: fn(&[u8]) -> Result<ClusterView, _> = ClusterView::decode;
     let _: fn(&ClusterView) -> Incarnation = ClusterView::incarnation;
@@ -48,6 +49,7 @@ fn views_and_settings_keep_their_methods() {
     let _: fn(&ClusterView) -> u16 = ClusterView::partition_count;
     let _: fn(&ClusterView, Slot) -> PartitionId = ClusterView::partition_of;
     let _: fn(&ClusterView, PartitionId) -> Option<ViewMember> = ClusterView::primary;
+    let _: fn(&ClusterView, PartitionId) -> Option<ViewMember> = ClusterView::nearby;
     let _: fn(&ClusterView, &ClusterView) -> bool = ClusterView::supersedes;
 
     let quic = SocketAddr::from(([127, 0, 0, 1], 1));

@@ -1,7 +1,8 @@
-//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.2.0, byte for byte.
+//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.3.0, byte for byte.
 
 use super::lists::missing;
 use ringdove::engine::client_wire::frame::{OFFLINE, encode_request};
+use ringdove::engine::client_wire::view::ZONE_REQUEST;
 use ringdove::engine::client_wire::{ClusterView, FromNode, Outcome, Refusal, RequestHead, ToNode};
 use ringdove::engine::dedup::RequestTag;
 use ringdove::engine::ids::{ClientId, Incarnation, MapId, NodeId, PartitionId, TableVersion};
@@ -26,6 +27,10 @@ fn clients_and_nodes_understand_each_other() {
         encode_request(&mut bytes, &head, &[b"GET", b"key"]);
         add(name, bytes);
     }
+    let mut bytes = Vec::new();
+    let head = RequestHead { id: 6, map: MapId(0), partition: None, exactly_once: None };
+    encode_request(&mut bytes, &head, &[ZONE_REQUEST, b"east"]);
+    add("state the zone", bytes);
     let defaults = MapDefaults { ttl_ms: 1, idle_ms: 2, bytes_max: 3 };
     for (name, frame) in [
         ("ask for the table", ToNode::TableRequest),
@@ -91,4 +96,10 @@ fn clients_read_tables_as_they_did() {
     let primary = view.primary(PartitionId(0)).map(|member| (member.node, member.quic.to_string()));
     assert_eq!(primary, Some((NodeId(10), "127.0.0.1:7000".to_owned())));
     assert!(view.primary(PartitionId(1)).is_none() && view.encode() == bytes);
+
+    // A client that has stated its zone also learns that the node has a nearby replica of the second partition.
+    let bytes = [&bytes[..], &[0xff, 0xff, 0, 0]].concat();
+    let view = ClusterView::decode(&bytes).expect("a table");
+    let nearby = [0, 1].map(|partition| view.nearby(PartitionId(partition)).map(|member| member.node));
+    assert!(nearby == [None, Some(NodeId(10))] && view.encode() == bytes);
 }
