@@ -1,10 +1,12 @@
 //! Tests that scripts and functions reach every node, and survive faults.
 
 use super::disks::{cluster, cluster_with, empty_cluster, node_spec, write};
+use crate::mutants::catches;
+use crate::script::panics_with;
 
 use ringdove_core::ids::{Level, NodeId, Slot};
 use ringdove_core::loss::Loss;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -56,6 +58,14 @@ fn three(seed: u64) -> (Cluster, Vec<NodeId>) {
     cluster.run(3 * SECOND_US);
     nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
     (cluster, nodes)
+}
+
+/// A key whose primary is `node`.
+fn key_at(cluster: &Cluster, node: NodeId) -> String {
+    let table = cluster.engine(node).table();
+    let is_there =
+        |key: &String| table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary == node;
+    (0..100).map(|number| number.to_string()).find(is_there).expect("a key")
 }
 
 #[test]
@@ -133,6 +143,27 @@ fn an_isolated_node_neither_denies_a_script_nor_acknowledges_a_change() {
     assert!(ask(&mut cluster, nodes[2], &["FUNCTION", "FLUSH"]).starts_with("-INDOUBT"));
 }
 
+/// The primary hears nothing while a script is loaded, so the next thing that it receives is a call of that script.
+#[test]
+fn a_primary_fetches_a_script_that_the_node_of_its_client_knows() {
+    catches(Mutant::ScriptOnOldTable, |seed, mutation| {
+        let (mut cluster, mut nodes) = cluster_with(seed, 3, 1, mutation);
+        cluster.run(3 * SECOND_US);
+        nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
+        let (leader, entry, primary) = (nodes[0], nodes[1], nodes[2]);
+        let key = key_at(&cluster, primary);
+        sever(&mut cluster, &[leader, entry], &[primary]);
+        assert_eq!(begin(&mut cluster, entry, 1, &["SCRIPT", "LOAD", SCRIPT]), None);
+        cluster.run(SECOND_US / 10);
+        assert_eq!([entry, primary].map(|node| cluster.engine(node).table().catalog.script_count()), [1, 0]);
+        cluster.network.heal();
+        sever(&mut cluster, &[leader], &[primary]);
+        let reply = ask(&mut cluster, entry, &["EVALSHA", &hash(SCRIPT), "1", &key]);
+        assert!(reply == ":7" || reply.starts_with("-NOSCRIPT"), "{reply}");
+        reply == ":7"
+    });
+}
+
 #[test]
 fn a_script_of_eval_is_shared_once_its_hash_is_used_but_never_after_a_flush() {
     for flushes in [false, true] {
@@ -186,8 +217,8 @@ fn acknowledged_code_survives_an_immediate_power_cut() {
 }
 
 /// Restarts a node without its Raft log, after compaction has removed the segment in which the code was loaded.
-fn restart_from_a_compacted_journal(mutation: Mutation) {
-    let (mut cluster, nodes) = cluster_with(7, 1, 2, mutation);
+fn restart_from_a_compacted_journal(seed: u64, mutation: Mutation) {
+    let (mut cluster, nodes) = cluster_with(seed, 1, 2, mutation);
     load(&mut cluster, nodes[0]);
     for round in 1..60 {
         write(&mut cluster, nodes[0], round);
@@ -202,14 +233,8 @@ fn restart_from_a_compacted_journal(mutation: Mutation) {
 
 #[test]
 fn the_journal_keeps_the_catalog_through_compaction() {
-    restart_from_a_compacted_journal(Mutation::default());
-}
-
-#[test]
-#[cfg(any(debug_assertions, feature = "mutants"))]
-#[should_panic = "earlier changes of its catalog are missing"]
-fn a_segment_without_the_catalog_is_caught() {
-    restart_from_a_compacted_journal(Mutation::of(ringdove_core::mutants::Mutant::SegmentWithoutCatalog));
+    let message = "earlier changes of its catalog are missing";
+    panics_with(Mutant::SegmentWithoutCatalog, message, restart_from_a_compacted_journal);
 }
 
 #[test]
@@ -307,11 +332,7 @@ fn a_member_that_is_down_runs_no_replaced_function() {
     cluster.run(3 * SECOND_US);
     nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
     load(&mut cluster, nodes[0]);
-    let table = cluster.engine(nodes[0]).table().clone();
-    let is_there = |key: &String| {
-        table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary == nodes[2]
-    };
-    let key: String = (0..100).map(|number| number.to_string()).find(is_there).expect("a key");
+    let key: String = key_at(&cluster, nodes[2]);
     sever(&mut cluster, &nodes[..1], &nodes[2..]);
     cluster.pause(nodes[2], 10 * SECOND_US);
     cluster.run(15 * SECOND_US);

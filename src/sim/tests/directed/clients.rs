@@ -1,8 +1,9 @@
 //! Tests client-side caching, MONITOR, and the CLIENT and PUBSUB commands that reach other nodes.
 
+use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{NodeId, Slot};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
@@ -26,12 +27,12 @@ fn invalidation(key: &str) -> String {
 
 impl Stage {
     fn new(settings: ClusterSettings, nodes: usize) -> Stage {
-        Stage::mutated(settings, nodes, Mutation::default())
+        Stage::mutated(7, settings, nodes, Mutation::default())
     }
 
-    fn mutated(settings: ClusterSettings, nodes: usize, mutation: Mutation) -> Stage {
+    fn mutated(seed: u64, settings: ClusterSettings, nodes: usize, mutation: Mutation) -> Stage {
         let (mut cluster, nodes) =
-            formed_with(7, EngineConfig { mutation, ..EngineConfig::default() }, settings, nodes);
+            formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, nodes);
         // The cluster raises its level shortly after it has formed.
         cluster.run(3 * SECOND_US);
         Stage { cluster, nodes, connections: Connections::default() }
@@ -236,11 +237,11 @@ fn the_modes_select_the_keys() {
 
 #[test]
 fn an_invalidation_that_overtakes_a_reply_is_repeated_after_it() {
-    overtaken_reply(Mutation::default());
+    catches(Mutant::InvalidateBeforeReply, overtaken_reply);
 }
 
-fn overtaken_reply(mutation: Mutation) {
-    let mut stage = Stage::mutated(SETTINGS, 3, mutation);
+fn overtaken_reply(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::mutated(seed, SETTINGS, 3, mutation);
     let key = stage.key_at(0, "k");
     let (reader, writer) = (stage.client(0, &["CLIENT TRACKING ON"]), stage.client(0, &[]));
     // The read waits for the commit of the first write, and meanwhile the second write runs.
@@ -248,16 +249,18 @@ fn overtaken_reply(mutation: Mutation) {
         stage.connections.send(&mut stage.cluster, id, &format!("{command} {key}"));
     }
     stage.connections.serve(&mut stage.cluster);
-    assert_eq!(stage.received(reader, 50), [invalidation(&key), "$1 1".into(), invalidation(&key)]);
+    let received = stage.received(reader, 50);
+    assert_eq!(received[..2], [invalidation(&key), "$1 1".into()]);
+    received[2..] == [invalidation(&key)]
 }
 
 #[test]
 fn a_write_during_a_short_loss_of_the_link_invalidates() {
-    short_loss(Mutation::default());
+    catches(Mutant::HideDroppedWrites, short_loss);
 }
 
-fn short_loss(mutation: Mutation) {
-    let mut stage = Stage::mutated(ClusterSettings { replicas: 1, ..SETTINGS }, 3, mutation);
+fn short_loss(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::mutated(seed, ClusterSettings { replicas: 1, ..SETTINGS }, 3, mutation);
     let (key, writer) = (stage.key_at(1, "k"), stage.client(1, &[]));
     let reader = stage.client(0, &["CLIENT TRACKING ON", &format!("GET {key}")]);
     stage.cut(0, 1);
@@ -266,35 +269,21 @@ fn short_loss(mutation: Mutation) {
     stage.ask(writer, &format!("SET {key} v"));
     stage.cluster.network.heal();
     stage.cluster.connect(stage.nodes[0], stage.nodes[1]);
-    assert_eq!(stage.received(reader, 500), [invalidation(&key)]);
+    stage.received(reader, 500) == [invalidation(&key)]
 }
 
 #[test]
 fn a_new_epoch_invalidates_its_partition() {
-    new_epoch(Mutation::default());
+    catches(Mutant::KeepCacheInNewEpoch, new_epoch);
 }
 
 /// The last messages of the old primary may be lost without a trace, because its feed no longer counts for the partition.
-fn new_epoch(mutation: Mutation) {
-    let mut stage = Stage::mutated(SETTINGS, 3, mutation);
+fn new_epoch(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::mutated(seed, SETTINGS, 3, mutation);
     let key = stage.key_at(1, "k");
     let reader = stage.client(0, &["CLIENT TRACKING ON", &format!("GET {key}")]);
     stage.cluster.leave(stage.nodes[1]);
-    assert_eq!(stage.received(reader, 5_000), [invalidation(&key)]);
-}
-
-#[cfg(any(debug_assertions, feature = "mutants"))]
-#[test]
-fn the_tests_of_caches_catch_their_mutants() {
-    use ringdove_core::mutants::Mutant;
-    let tests: [(Mutant, fn(Mutation)); 3] = [
-        (Mutant::InvalidateBeforeReply, overtaken_reply),
-        (Mutant::HideDroppedWrites, short_loss),
-        (Mutant::KeepCacheInNewEpoch, new_epoch),
-    ];
-    for (mutant, test) in tests {
-        assert!(std::panic::catch_unwind(|| test(Mutation::of(mutant))).is_err(), "{mutant:?}");
-    }
+    stage.received(reader, 5_000) == [invalidation(&key)]
 }
 
 #[test]

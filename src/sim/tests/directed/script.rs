@@ -1,10 +1,11 @@
 //! Tests of scripts that pause: what waits for them, what undoes them, and that nobody sees a part of their writes.
 
 use crate::disks::node_spec;
+use crate::mutants::catches;
 use ringdove_commands::op::Submitted;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, MapId, NodeId, PartitionId, Slot};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -21,6 +22,18 @@ const PAIR: &str = "redis.call('SET', '{t}a', ARGV[1]) redis.call('PUBLISH', 'ne
     for i = 1, tonumber(ARGV[2]) do redis.call('GET', '{t}a') end
     return redis.call('SET', '{t}b', ARGV[1])";
 const ENDLESS: &str = "1e15";
+/// The store's message when anything else uses the entries of a paused script.
+const PAUSED: &str = "the entries of a shard are used while a transaction is paused";
+
+/// Checks that a simulation passes, and that `mutant` makes a node stop with this message.
+pub(crate) fn panics_with(mutant: Mutant, expected: &str, simulate: fn(u64, Mutation)) {
+    catches(mutant, |seed, mutation| {
+        let Err(panic) = std::panic::catch_unwind(|| simulate(seed, mutation)) else { return true };
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        assert!(message.is_some_and(|message| message.contains(expected)), "seed {seed}: {message:?}");
+        false
+    });
+}
 
 pub(crate) struct Stage {
     pub cluster: Cluster,
@@ -101,8 +114,8 @@ impl Stage {
     }
 }
 
-fn endless_script(mutation: Mutation) {
-    let mut stage = Stage::new(1, 3, mutation);
+fn endless_script(seed: u64, mutation: Mutation) {
+    let mut stage = Stage::new(seed, 3, mutation);
     let (primary, other, version) = (stage.primary(), stage.other(), stage.cluster.agreed().unwrap().version);
     let script = stage.pause(other, ENDLESS);
     let read = stage.send(primary, &["GET", "{t}a"]);
@@ -121,7 +134,7 @@ fn endless_script(mutation: Mutation) {
 
 #[test]
 fn an_endless_script_delays_only_its_partition_and_is_undone() {
-    endless_script(Mutation::default());
+    panics_with(Mutant::ReadDuringScript, PAUSED, endless_script);
 }
 
 #[test]
@@ -144,6 +157,23 @@ fn any_node_kills_a_script_that_has_written() {
         assert!(stage.wait(script).starts_with("-ERR Script killed by user"));
         stage.assert_both("old");
     }
+}
+
+#[test]
+fn a_killed_script_leaves_a_collection_as_it_was() {
+    catches(Mutant::UndoForgetsElement, |seed, mutation| {
+        let mut stage = Stage::new(seed, 1, mutation);
+        let node = stage.primary();
+        assert_eq!(stage.call(node, &["ZADD", "{t}z", "1", "a", "2", "b", "3", "c"]), ":3");
+        let script =
+            stage.send(node, &["EVAL", "redis.call('ZADD', KEYS[1], 4, 'd') while true do end", "1", "{t}z"]);
+        stage.cluster.run(200_000);
+        assert_eq!(stage.call(node, &["SCRIPT", "KILL"]), "+OK");
+        assert!(stage.wait(script).starts_with("-ERR Script killed by user"));
+        let members = stage.call(node, &["ZRANGE", "{t}z", "0", "-1"]);
+        assert!(members.contains("$1 a") && !members.contains('d'), "{members}");
+        members == "*3 $1 a $1 b $1 c"
+    });
 }
 
 #[test]
@@ -203,8 +233,8 @@ fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
     }
 }
 
-fn seal(mutation: Mutation) {
-    let mut stage = Stage::new(4, 3, mutation);
+fn seal(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, 3, mutation);
     let (primary, id) = (stage.primary(), stage.partition);
     let script = stage.pause(primary, "600");
     let reported = stage.cluster.input(primary, |engine, _| {
@@ -213,18 +243,21 @@ fn seal(mutation: Mutation) {
     });
     stage.cluster.run(1_900_000);
     let replica = stage.cluster.engine(primary).partitions()[id.index()].replica.as_ref();
-    assert_eq!(replica.map(|replica| replica.last), reported);
+    if replica.map(|replica| replica.last) != reported {
+        return false;
+    }
     assert_eq!(stage.wait(script), "+OK", "the script runs in the next epoch");
     stage.assert_both("new");
+    true
 }
 
 #[test]
 fn a_sealed_primary_does_not_finish_its_script() {
-    seal(Mutation::default());
+    catches(Mutant::ScriptOutlivesSeal, seal);
 }
 
-fn snapshot(mutation: Mutation) {
-    let mut stage = Stage::new(5, 1, mutation);
+fn snapshot(seed: u64, mutation: Mutation) {
+    let mut stage = Stage::new(seed, 1, mutation);
     let node = stage.primary();
     let fill = "for i = 1, 200 do redis.call('SET', '{t}' .. i, i) end return 1";
     assert_eq!(stage.call(node, &["EVAL", fill, "1", "{t}"]), ":1");
@@ -243,11 +276,11 @@ fn snapshot(mutation: Mutation) {
 
 #[test]
 fn a_replica_is_built_between_long_scripts() {
-    snapshot(Mutation::default());
+    panics_with(Mutant::SnapshotDuringScript, PAUSED, snapshot);
 }
 
-fn compaction(mutation: Mutation) {
-    let mut stage = Stage::new(6, 1, mutation);
+fn compaction(seed: u64, mutation: Mutation) {
+    let mut stage = Stage::new(seed, 1, mutation);
     let (node, value) = (stage.primary(), "v".repeat(5_000));
     stage.pause(node, ENDLESS);
     let key = ('a'..)
@@ -265,39 +298,44 @@ fn compaction(mutation: Mutation) {
 
 #[test]
 fn the_journal_holds_no_part_of_a_paused_script() {
-    compaction(Mutation::default());
+    panics_with(Mutant::CompactDuringScript, PAUSED, compaction);
 }
 
-fn publication(mutation: Mutation) {
-    let mut stage = Stage::new(7, 2, mutation);
+fn publication(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, 2, mutation);
     let node = stage.primary();
     stage.cluster.pause(stage.other(), 400_000);
     let script = stage.send(node, &["EVAL", PAIR, "1", "{t}a", "new", "0"]);
     stage.cluster.run(300_000);
-    assert!(stage.cluster.messages.is_empty());
+    let has_waited = stage.cluster.messages.is_empty();
     assert_eq!(stage.wait(script), "+OK");
     stage.cluster.run(100_000);
     assert_eq!(stage.cluster.messages.len(), 2);
+    has_waited
 }
 
 #[test]
 fn messages_of_a_script_wait_for_its_commit() {
-    publication(Mutation::default());
+    catches(Mutant::PublishBeforeCommit, publication);
 }
 
 #[test]
 fn a_retried_script_publishes_once_even_after_a_failover() {
-    let mut stage = Stage::new(8, 3, Mutation::default());
-    let tag = RequestTag { client: ClientId(1), request: 0, acknowledged_below: 0, age_ms: 0 };
-    let (primary, other) = (stage.primary(), stage.other());
-    for _ in 0..2 {
-        let args = ["EVAL", "redis.call('PUBLISH', 'news', 'x') return 7", "1", "{t}"];
-        let script = stage.send_tagged(other, Some(tag), &args);
-        assert_eq!(stage.wait(script), ":7");
-        stage.cluster.run(100_000);
-        stage.cluster.crash(primary);
-    }
-    assert_eq!(stage.cluster.messages.len(), 3);
+    catches(Mutant::NoDedup, |seed, mutation| {
+        let mut stage = Stage::new(seed, 3, mutation);
+        let tag = RequestTag { client: ClientId(1), request: 0, acknowledged_below: 0, age_ms: 0 };
+        let (primary, other) = (stage.primary(), stage.other());
+        for _ in 0..2 {
+            let args = ["EVAL", "redis.call('PUBLISH', 'news', 'x') return 7", "1", "{t}"];
+            let script = stage.send_tagged(other, Some(tag), &args);
+            assert_eq!(stage.wait(script), ":7");
+            stage.cluster.run(100_000);
+            stage.cluster.crash(primary);
+        }
+        // Each node has a subscriber, and a second run would reach the two survivors.
+        assert!([3, 5].contains(&stage.cluster.messages.len()));
+        stage.cluster.messages.len() == 3
+    });
 }
 
 #[test]
@@ -337,20 +375,4 @@ fn a_full_node_runs_scripts_that_need_no_memory() {
     assert_eq!(eval("#!lua flags=no-writes\nreturn redis.call('GET', KEYS[1])"), "$3 old");
     assert_eq!(eval("#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], 1)"), "+OK");
     assert_eq!(eval("redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], 2)"), "+OK");
-}
-
-#[cfg(any(debug_assertions, feature = "mutants"))]
-#[test]
-fn the_tests_of_paused_scripts_catch_their_mutants() {
-    use ringdove_core::mutants::Mutant;
-    let tests: [(Mutant, fn(Mutation)); 5] = [
-        (Mutant::ReadDuringScript, endless_script),
-        (Mutant::ScriptOutlivesSeal, seal),
-        (Mutant::SnapshotDuringScript, snapshot),
-        (Mutant::CompactDuringScript, compaction),
-        (Mutant::PublishBeforeCommit, publication),
-    ];
-    for (mutant, test) in tests {
-        assert!(std::panic::catch_unwind(|| test(Mutation::of(mutant))).is_err(), "{mutant:?}");
-    }
 }

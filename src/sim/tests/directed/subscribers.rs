@@ -1,5 +1,6 @@
 //! Tests the number of subscribers that scripts and transactions count without asking other nodes.
 
+use crate::mutants::catches;
 use ringdove_core::ids::{Level, MapId, NodeId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
@@ -124,8 +125,8 @@ fn a_message_without_subscribers_stays_at_its_node() {
 }
 
 /// Returns whether a node that hears nothing from the subscriber's node counts the subscriber.
-fn is_counted_behind_silent_link(mutation: Mutation, breaks_link: bool) -> bool {
-    let (mut cluster, nodes) = formed(1, mutation, 3);
+fn is_counted_behind_silent_link(seed: u64, mutation: Mutation, breaks_link: bool) -> bool {
+    let (mut cluster, nodes) = formed(seed, mutation, 3);
     // The other direction works, so the subscriber's node keeps granting leases.
     cluster.network.cut(nodes[0], nodes[1]);
     if breaks_link {
@@ -147,8 +148,9 @@ fn is_counted_behind_silent_link(mutation: Mutation, breaks_link: bool) -> bool 
 #[test]
 fn a_node_behind_a_silent_or_lost_link_counts_a_new_subscriber() {
     for breaks_link in [false, true] {
-        assert!(is_counted_behind_silent_link(Mutation::default(), breaks_link));
-        assert!(!is_counted_behind_silent_link(Mutation::of(Mutant::ConfirmSubscriptionAtOnce), breaks_link));
+        catches(Mutant::ConfirmSubscriptionAtOnce, |seed, mutation| {
+            is_counted_behind_silent_link(seed, mutation, breaks_link)
+        });
     }
 }
 

@@ -1,9 +1,10 @@
 //! Tests that users reach every node, survive faults, and are seeded from ACL files.
 
-use super::disks::{cluster, empty_cluster, node_spec};
+use super::disks::{cluster, cluster_with, empty_cluster, node_spec};
+use crate::mutants::catches;
 use ringdove_commands::command::parse_acl_file;
-use ringdove_core::ids::{Level, NodeId};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::ids::{Level, NodeId, Slot};
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_session::UsersState;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, formed, seeds, whole};
@@ -91,6 +92,18 @@ fn a_primary_checks_the_scripts_of_another_nodes_client() {
         let reply = ask(&mut cluster, node, &["AUTH u x", "EVAL return(redis.pcall('del','k')) 1 k"]);
         assert_eq!(reply, "-ERR ACL failure in script: User u has no permissions to run the 'del' command");
     }
+}
+
+#[test]
+fn the_commands_inside_a_transaction_of_a_client_need_their_own_permissions() {
+    catches(Mutant::ExecSkipsChecks, |seed, mutation| {
+        let (mut cluster, nodes) = cluster_with(seed, 1, 1, mutation);
+        assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~public +@all"]), "+OK");
+        let read = format!("RD.EXEC READ {} 0 2 GET k1", Slot::of(b"k1").0);
+        let reply = ask(&mut cluster, nodes[0], &["AUTH u x", &read]);
+        assert!(reply.starts_with("-NOPERM") || reply == "*1 $2 v0", "{reply}");
+        reply.starts_with("-NOPERM")
+    });
 }
 
 #[test]
@@ -193,40 +206,54 @@ fn a_node_without_a_leader_does_not_report_a_user_as_missing() {
 
 #[test]
 fn a_blocked_command_ends_when_its_user_may_no_longer_run_it() {
-    let (mut cluster, nodes) = cluster(8, 3);
-    cluster.run(3 * SECOND_US);
-    let commands = [
-        "BLPOP a 0",
-        "BLPOP a b c 0",
-        "BLMOVE a b LEFT LEFT 0",
-        "XREAD BLOCK 0 STREAMS s $",
-        "XREAD BLOCK 0 STREAMS s t $ $",
-    ];
-    for rule in ["-@all", "resetkeys"] {
-        assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~* +@all (~kept +blpop)"]), "+OK");
-        let mut connections = Connections::default();
-        let mut block = |node: NodeId, command: &str| {
-            let id = connections.connect(&cluster, node);
-            ["AUTH u x", command].iter().for_each(|command| connections.send(&mut cluster, id, command));
-            id
-        };
-        let denied: Vec<_> =
-            nodes.iter().flat_map(|&node| commands.map(|command| block(node, command))).collect();
-        let kept = block(nodes[1], "BLPOP kept 0");
-        let admin = connections.connect(&cluster, nodes[0]);
-        for command in
-            ["PING", &format!("ACL SETUSER u {rule}"), "RPUSH a 1", "XADD s * f v", "RPUSH kept 1", "LPOP a"]
-        {
-            connections.send(&mut cluster, admin, command);
-            connections.serve_for(&mut cluster, SECOND_US / 2);
-            connections.follow_users(&mut cluster);
-            connections.serve_for(&mut cluster, SECOND_US / 2);
-        }
-        for id in denied {
-            let replies = connections.take(id);
-            assert!(replies.len() == 2 && replies[1].starts_with("-NOPERM"), "{rule}: {replies:?}");
-        }
-        assert_eq!(connections.take(kept), ["+OK", "*2 $4 kept $1 1"]);
-        assert_eq!(connections.take(admin).last().map(String::as_str), Some("$1 1"));
-    }
+    catches(Mutant::BlockedKeepsPermission, |seed, mutation| {
+        let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
+        cluster.run(3 * SECOND_US);
+        let commands = [
+            "BLPOP a 0",
+            "BLPOP a b c 0",
+            "BLMOVE a b LEFT LEFT 0",
+            "XREAD BLOCK 0 STREAMS s $",
+            "XREAD BLOCK 0 STREAMS s t $ $",
+        ];
+        ["-@all", "resetkeys"].into_iter().all(|rule| {
+            assert_eq!(
+                ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~* +@all (~kept +blpop)"]),
+                "+OK"
+            );
+            let mut connections = Connections::default();
+            let mut block = |node: NodeId, command: &str| {
+                let id = connections.connect(&cluster, node);
+                ["AUTH u x", command].iter().for_each(|command| connections.send(&mut cluster, id, command));
+                id
+            };
+            let denied: Vec<_> =
+                nodes.iter().flat_map(|&node| commands.map(|command| block(node, command))).collect();
+            let kept = block(nodes[1], "BLPOP kept 0");
+            let admin = connections.connect(&cluster, nodes[0]);
+            for command in [
+                "PING",
+                &format!("ACL SETUSER u {rule}"),
+                "RPUSH a 1",
+                "XADD s * f v",
+                "RPUSH kept 1",
+                "LPOP a",
+            ] {
+                connections.send(&mut cluster, admin, command);
+                connections.serve_for(&mut cluster, SECOND_US / 2);
+                connections.follow_users(&mut cluster);
+                connections.serve_for(&mut cluster, SECOND_US / 2);
+            }
+            let denied: Vec<_> = denied.into_iter().map(|id| connections.take(id)).collect();
+            if denied.iter().flatten().any(|reply| reply.ends_with("$1 f $1 v")) {
+                return false;
+            }
+            for replies in denied {
+                assert!(replies.len() == 2 && replies[1].starts_with("-NOPERM"), "{rule}: {replies:?}");
+            }
+            assert_eq!(connections.take(kept), ["+OK", "*2 $4 kept $1 1"]);
+            assert_eq!(connections.take(admin).last().map(String::as_str), Some("$1 1"));
+            true
+        })
+    });
 }

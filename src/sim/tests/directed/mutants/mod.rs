@@ -8,7 +8,6 @@ mod disks;
 mod membership;
 mod replication;
 mod requests;
-mod streams;
 
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::testing::seeds;
