@@ -1,9 +1,11 @@
 //! A cluster that follows another: the copy, the cuts, the faults of both clusters and of the import, and the promotion.
 
+use crate::mutants::catches;
+use ringdove_commands::command::distributed::{Form, RequestWriter};
 use ringdove_core::ids::{Epoch, MapId, NodeId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
     Apply, Blob, Change, CutMode, CutRequest, Freeze, HOME, KeyRange, Position, Pull, RangeDigest, Request,
     ValueRange, Wanted, Wish,
@@ -69,7 +71,7 @@ impl Stage {
         let target = cluster(seed + 1_000, EngineConfig::default(), to, 3);
         Stage {
             source: cluster(seed, config, from, 3),
-            import: Import::new(seed, target, Mutation::default()),
+            import: Import::new(seed, target, config.mutation),
             number: 0,
         }
     }
@@ -103,8 +105,11 @@ impl Stage {
 
     /// Sends a command to the source, and returns its number.
     fn send(&mut self, map: MapId, args: &[&[u8]]) -> u64 {
+        self.send_at(self.source.live()[0], map, args)
+    }
+
+    fn send_at(&mut self, node: NodeId, map: MapId, args: &[&[u8]]) -> u64 {
         self.number += 1;
-        let node = self.source.live()[0];
         if let Some(reply) = submit(&mut self.source, node, self.number, map, args) {
             self.source.replies.push((node, RequestId { sink: 1, number: self.number }, reply.into()));
         }
@@ -144,6 +149,20 @@ impl Stage {
 
     fn at_target(&mut self, command: &str) -> String {
         self.at_target_in(MapId(0), command)
+    }
+
+    /// For each node of the source, a key of which it is the primary. The first node coordinates the cuts, and the last
+    /// has no replica of the first key.
+    fn primaries(&self) -> [(NodeId, String); 3] {
+        let (table, mut nodes) = (self.source.agreed().unwrap(), self.source.live());
+        let home = &table.partitions[HOME.index()];
+        nodes.sort_by_key(|&node| (node != home.primary, !home.holds(node)));
+        let led =
+            |node| table.partition_ids().find(|id| table.partitions[id.index()].primary == node).unwrap();
+        std::array::from_fn(|at| {
+            let is_there = |key: &String| table.partition_of(Slot::of(key.as_bytes())) == led(nodes[at]);
+            (nodes[at], (0..).map(|number| format!("k{number}")).find(is_there).unwrap())
+        })
     }
 
     /// Returns the number of keys and the pause.
@@ -872,4 +891,46 @@ fn a_freeze_ends_by_itself() {
     assert_eq!(stage.at_source("SET key value"), "+OK");
     assert!((250_000..350_000).contains(&(stage.source.now().mono_us - began_us)));
     assert_eq!(stage.ask(Request::Thaw { id: 1, at: Default::default() }), "$1 \0");
+}
+
+/// One partition is frozen long before another, while a client writes first to the one and then to the other.
+#[test]
+fn a_cut_has_no_write_without_the_writes_before_it() {
+    catches(Mutant::CommitWhileFrozen, |seed, mutation| {
+        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
+        let [(near, cause), _, (far, effect)] = stage.primaries();
+        stage.source.network.slow_down(far, 10_000);
+        let cuts = stage.import.cuts;
+        while stage.import.cuts < cuts + 2 {
+            let number = stage.send_at(near, MapId(0), &words(&format!("APPEND {cause} x")));
+            assert!(stage.wait(number).starts_with(':'));
+            stage.send_at(far, MapId(0), &words(&format!("APPEND {effect} x")));
+            stage.pass(2);
+        }
+        let [causes, effects] =
+            [cause, effect].map(|key| stage.at_target(&format!("STRLEN {key}"))[1..].parse::<u64>().unwrap());
+        assert!(effects > 0);
+        causes >= effects
+    });
+}
+
+/// The `COMMIT` for one participant is lost, so the cut finds the transaction applied only at the other.
+#[test]
+fn a_cut_has_all_of_a_decided_transaction() {
+    catches(Mutant::IgnoreDecisions, |seed, mutation| {
+        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
+        let [_, (coordinator, a), (participant, b)] = stage.primaries();
+        let mut request = RequestWriter::default();
+        [&a, &b].into_iter().for_each(|key| request.command(MapId(0), &[b"INCR", key.as_bytes()]));
+        let number = request.with_words(&[b"RD.TX", b"RUN", Form::All.word()], |args| {
+            stage.send_at(coordinator, MapId(0), args)
+        });
+        assert_eq!(stage.wait(number), "*2 :1 :1");
+        stage.source.network.cut(coordinator, participant);
+        stage.pass(2);
+        stage.source.network.heal();
+        stage.catch_up();
+        assert_eq!(stage.at_target(&format!("EXISTS {a}")), ":1");
+        stage.at_target(&format!("EXISTS {b}")) == ":1"
+    });
 }

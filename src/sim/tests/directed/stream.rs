@@ -1,13 +1,15 @@
 //! Tests streams and their blocking reads, including while nodes die, leave, join and restart.
 
 use super::disks::{empty_cluster, node_spec};
+use crate::mutants::catches;
 use ringdove_core::ids::{MapId, NodeId, Slot};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed, whole};
+use ringdove_sim::testing::{SECOND_US, formed_with, seeds, whole};
 use std::collections::BTreeMap;
 
 /// A cluster whose commands pass through the session code. The keys `a` and `b` are in different partitions.
@@ -26,9 +28,13 @@ fn text(reply: &[u8]) -> String {
 
 impl Run {
     fn new(seed: u64, nodes: usize) -> Run {
+        Run::mutated(seed, nodes, Mutation::default())
+    }
+
+    fn mutated(seed: u64, nodes: usize, mutation: Mutation) -> Run {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
-        Run::on(formed(seed, settings, nodes).0)
+        Run::on(formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, nodes).0)
     }
 
     /// Creates the streams `a` and `b`, each with the group `g`.
@@ -121,25 +127,35 @@ impl Run {
 
 #[test]
 fn an_entry_wakes_all_readers_and_one_consumer_of_each_group() {
-    let mut run = Run::new(1, 3);
-    let nodes = run.nodes();
-    run.call("XGROUP CREATE a h 0");
-    let ahead = run.block(nodes[0], "XREAD BLOCK 0 STREAMS a 1");
-    let mut woken: Vec<u64> = (0..600)
-        .map(|at| run.send(nodes[at % 2], &format!("XREAD BLOCK 0 STREAMS a {}", ["$", "+", "0"][at % 3])))
-        .collect();
-    woken.push(run.block(nodes[1], "XREADGROUP GROUP g first BLOCK 0 STREAMS a >"));
-    let second = run.block(nodes[0], "XREADGROUP GROUP g second BLOCK 0 STREAMS a >");
-    woken.push(run.block(nodes[1], "XREADGROUP GROUP h other BLOCK 0 STREAMS a >"));
-    run.call("XADD a 1 f v");
-    woken.into_iter().for_each(|number| assert_eq!(run.answer(number), "a 1-0 f v"));
-    // Neither time nor a write that adds no entry makes the remaining readers run.
-    let before = run.operations();
-    assert_eq!(run.call("XACK a g 1"), ":1");
-    run.pass_ms(3_000);
-    assert_eq!(run.operations(), before + 1);
-    run.call("XADD a 2 f v");
-    assert_eq!([ahead, second].map(|number| run.answer(number)), ["a 2-0 f v"; 2]);
+    catches(Mutant::WakeFirstReader, |seed, mutation| {
+        let mut run = Run::mutated(seed, 3, mutation);
+        let nodes = run.nodes();
+        run.call("XGROUP CREATE a h 0");
+        let ahead = run.block(nodes[0], "XREAD BLOCK 0 STREAMS a 1");
+        let mut woken: Vec<u64> = (0..600)
+            .map(|at| {
+                run.send(nodes[at % 2], &format!("XREAD BLOCK 0 STREAMS a {}", ["$", "+", "0"][at % 3]))
+            })
+            .collect();
+        woken.push(run.block(nodes[1], "XREADGROUP GROUP g first BLOCK 0 STREAMS a >"));
+        let second = run.block(nodes[0], "XREADGROUP GROUP g second BLOCK 0 STREAMS a >");
+        woken.push(run.block(nodes[1], "XREADGROUP GROUP h other BLOCK 0 STREAMS a >"));
+        run.call("XADD a 1 f v");
+        run.pass_ms(500);
+        assert!(woken[..600].iter().any(|number| run.replies.contains_key(number)));
+        if !woken[..600].iter().all(|number| run.replies.contains_key(number)) {
+            return false;
+        }
+        woken.into_iter().for_each(|number| assert_eq!(run.answer(number), "a 1-0 f v"));
+        // Neither time nor a write that adds no entry makes the remaining readers run.
+        let before = run.operations();
+        assert_eq!(run.call("XACK a g 1"), ":1");
+        run.pass_ms(3_000);
+        assert_eq!(run.operations(), before + 1);
+        run.call("XADD a 2 f v");
+        assert_eq!([ahead, second].map(|number| run.answer(number)), ["a 2-0 f v"; 2]);
+        true
+    });
 }
 
 #[test]
@@ -259,44 +275,49 @@ fn a_cancelled_read_is_not_repeated_after_a_failover() {
 }
 
 /// The readers' node is slow, so the entry reaches the new primary before the repeated reads do.
+fn readers_miss_no_entry(seed: u64, mutation: Mutation, is_crash: bool) -> bool {
+    let mut run = Run::mutated(seed, 5, mutation);
+    let [primary, node] = run.nodes();
+    run.call("XADD a 9000000000000-0 f old");
+    run.call("XREADGROUP GROUP g c STREAMS a >");
+    run.call("XGROUP CREATE a h $");
+    let reads = [
+        "XREAD BLOCK 0 STREAMS a $",
+        "XREAD BLOCK 0 STREAMS b a $ $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS b a > >",
+    ];
+    let readers = reads.map(|read| run.block(node, read));
+    let consumer = run.block(node, "XREADGROUP GROUP h c BLOCK 0 STREAMS a >");
+    run.cluster.network.slow_down(node, 50_000);
+    if is_crash {
+        run.cluster.crash(primary)
+    } else {
+        run.cluster.leave(primary)
+    }
+    let successor = |cluster: &Cluster| {
+        cluster.live().into_iter().find(|&other| {
+            let table = cluster.engine(other).table();
+            other != primary && table.partitions[table.partition_of(Slot::of(b"a")).index()].primary == other
+        })
+    };
+    assert!(run.cluster.run_until(30 * SECOND_US, |cluster| successor(cluster).is_some()));
+    run.send(successor(&run.cluster).expect("a primary"), "XADD a * f new");
+    let expected = "a 9000000000000-1 f new";
+    assert_eq!(run.answer_within(readers[2], 10_000), expected, "seed {seed}");
+    assert!(run.answer_within(consumer, 10_000).starts_with(if is_crash { "-INDOUBT" } else { expected }));
+    run.pass_ms(500);
+    run.send(successor(&run.cluster).expect("a primary"), "XADD a * f later");
+    let replies = [readers[0], readers[1]].map(|number| run.answer(number));
+    assert!(replies == [expected; 2] || replies[0] == "a 9000000000000-2 f later", "{replies:?}");
+    replies == [expected; 2]
+}
+
 #[test]
 fn waiting_readers_miss_no_entry_when_the_primary_changes() {
-    for (seed, is_crash) in [(7, false), (8, true), (9, false), (10, true)] {
-        let mut run = Run::new(seed, 5);
-        let [primary, node] = run.nodes();
-        run.call("XADD a 9000000000000-0 f old");
-        run.call("XREADGROUP GROUP g c STREAMS a >");
-        run.call("XGROUP CREATE a h $");
-        let reads = [
-            "XREAD BLOCK 0 STREAMS a $",
-            "XREAD BLOCK 0 STREAMS b a $ $",
-            "XREADGROUP GROUP g c BLOCK 0 STREAMS b a > >",
-        ];
-        let readers = reads.map(|read| run.block(node, read));
-        let consumer = run.block(node, "XREADGROUP GROUP h c BLOCK 0 STREAMS a >");
-        run.cluster.network.slow_down(node, 50_000);
-        if is_crash {
-            run.cluster.crash(primary)
-        } else {
-            run.cluster.leave(primary)
-        }
-        let successor = |cluster: &Cluster| {
-            cluster.live().into_iter().find(|&other| {
-                let table = cluster.engine(other).table();
-                other != primary
-                    && table.partitions[table.partition_of(Slot::of(b"a")).index()].primary == other
-            })
-        };
-        assert!(run.cluster.run_until(30 * SECOND_US, |cluster| successor(cluster).is_some()));
-        run.send(successor(&run.cluster).expect("a primary"), "XADD a * f new");
-        let expected = "a 9000000000000-1 f new";
-        assert_eq!(readers.map(|number| run.answer_within(number, 10_000)), [expected; 3], "seed {seed}");
-        assert!(run.answer_within(consumer, 10_000).starts_with(if is_crash {
-            "-INDOUBT"
-        } else {
-            expected
-        }));
-    }
+    catches(Mutant::ResolveLastIdAgain, |seed, mutation| readers_miss_no_entry(seed, mutation, false));
+    // After a crash, a relay may bring the reads to the new primary first.
+    seeds(0..6)
+        .for_each(|seed| assert!(readers_miss_no_entry(seed, Mutation::default(), true), "seed {seed}"));
 }
 
 #[test]
@@ -351,8 +372,8 @@ fn a_stream_keeps_its_state_through_a_restart_a_migration_and_a_failover() {
 }
 
 /// How often an entry is delivered as new if the primary dies before its follower has recorded the first delivery.
-fn deliveries_across_a_failover(mutation: Mutation) -> usize {
-    let mut run = Run::new(1, 3);
+fn deliveries_across_a_failover(seed: u64, mutation: Mutation) -> usize {
+    let mut run = Run::new(seed, 3);
     assert_eq!(run.call("XADD a 1-0 f v"), "1-0");
     let [primary, other] = run.nodes();
     run.cluster
@@ -368,10 +389,32 @@ fn deliveries_across_a_failover(mutation: Mutation) -> usize {
 
 #[test]
 fn a_delivery_is_answered_only_after_its_commit() {
-    assert_eq!(deliveries_across_a_failover(Mutation::default()), 1);
-    #[cfg(any(debug_assertions, feature = "mutants"))]
-    assert_eq!(
-        deliveries_across_a_failover(Mutation::of(ringdove_core::mutants::Mutant::DeliverUncommitted)),
-        2
-    );
+    catches(Mutant::DeliverUncommitted, |seed, mutation| {
+        let deliveries = deliveries_across_a_failover(seed, mutation);
+        assert_ne!(deliveries, 0);
+        deliveries == 1
+    });
+}
+
+#[test]
+fn a_generated_id_follows_an_entry_of_a_later_time() {
+    catches(Mutant::StreamIdFromClock, |seed, mutation| {
+        let mut run = Run::mutated(seed, 2, mutation);
+        run.call("XADD a 9000000000000-0 f early");
+        let id = run.call("XADD a * f late");
+        let ms: u64 = id.split('-').next().and_then(|ms| ms.parse().ok()).expect(&id);
+        ms >= 9_000_000_000_000
+    });
+}
+
+#[test]
+fn a_trimmed_stream_keeps_its_groups() {
+    catches(Mutant::TrimIncludesHeader, |seed, mutation| {
+        let mut run = Run::mutated(seed, 2, mutation);
+        (1..=3).for_each(|id| _ = run.call(&format!("XADD a {id} f v")));
+        assert_eq!(run.call("XTRIM a MAXLEN 1"), ":2");
+        let reply = run.call("XREADGROUP GROUP g c STREAMS a >");
+        assert!(reply == "a 3-0 f v" || reply.starts_with("-NOGROUP"), "{reply}");
+        reply == "a 3-0 f v"
+    });
 }
