@@ -2,6 +2,7 @@
 //! empties an inbox.
 
 use crate::disks::node_spec;
+use crate::mutants::catches;
 use bytes::Bytes;
 use ringdove_core::ids::{NodeId, PartitionId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -39,7 +40,7 @@ fn lane_of(key: &str) -> LaneId {
 }
 
 impl Stage {
-    fn new(mutation: Mutation) -> Stage {
+    fn new(seed: u64, mutation: Mutation) -> Stage {
         let settings =
             ClusterSettings { partitions: PARTITIONS, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let (inbox_records_min, short_steps_max) = (Some(0), 1_000_000);
@@ -50,7 +51,7 @@ impl Stage {
             mutation,
             ..EngineConfig::default()
         };
-        let mut cluster = Cluster::new(1, NetworkConfig::default(), config, settings);
+        let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
         (cluster.sync_us, cluster.shares_lanes, cluster.lane_turn_us) = (Some(SECOND_US), true, Some(1));
         (0..3).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
         assert!(cluster.run_until(30 * SECOND_US, whole));
@@ -151,8 +152,7 @@ fn acks(frames: Vec<Bytes>) -> Vec<Ack> {
 
 /// Checks that a rule holds, and that the check notices the mutant which breaks the rule.
 fn check(mutant: Mutant, holds: impl Fn(Stage) -> bool) {
-    assert!(holds(Stage::new(Mutation::default())));
-    assert!(!holds(Stage::new(Mutation::of(mutant))));
+    catches(mutant, |seed, mutation| holds(Stage::new(seed, mutation)));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn the_journal_has_the_records_before_their_acknowledgement_leaves() {
 
 #[test]
 fn a_promised_flush_is_left_to_its_thread_until_the_next_tick() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     let (key, primary) = (stage.keys[0].clone(), stage.primary);
     let write = |engine: &mut Engine, now: Now| {
         let args: &[&[u8]] = &[b"SET", key.as_bytes(), b"promised"];
@@ -246,7 +246,7 @@ fn a_promised_flush_is_left_to_its_thread_until_the_next_tick() {
 /// The record is short, so only its lane can tell that it converts a long string to pages.
 #[test]
 fn long_work_in_a_parcel_runs_in_a_job() {
-    let Stage { mut cluster, primary, follower, keys, .. } = Stage::new(Mutation::default());
+    let Stage { mut cluster, primary, follower, keys, .. } = Stage::new(1, Mutation::default());
     let key = keys[0].as_bytes();
     assert_eq!(call(&mut cluster, primary, 1, &[b"SET", key, &vec![b'x'; 1 << 20]]), b"+OK\r\n");
     let (jobs, began_us) = (cluster.engine(follower).stats().jobs, cluster.now().mono_us);

@@ -1,13 +1,15 @@
 //! Tests of nodes with several lanes: long work in jobs, threads that enter lanes directly, and the shared memory limit.
 
 use crate::disks::{empty_cluster_with, node_spec};
+use crate::mutants::catches;
 use ringdove_core::ids::{NodeId, PartitionId, Slot};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::frame::FRAME_HEAD_BYTES;
 use ringdove_engine::journal::{Frame, Item, Position, StoreId};
+use ringdove_engine::waiting::WaitReason;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{
@@ -156,15 +158,49 @@ fn other_lanes_serve_and_fail_over_while_a_command_runs() {
 
 #[test]
 fn writes_to_a_busy_backup_continue_as_soon_as_its_job_ends() {
-    let mut stage = Stage::with_sets(1, 2, Mutation::default());
-    let busy = stage.primary("t");
-    let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) != busy).unwrap();
-    stage.start_union(busy, 100_000);
-    stage.cluster.job_us = Some(1);
-    let began_us = stage.cluster.now().mono_us;
-    assert_eq!(stage.call(stage.primary(&key), &["SET", &key, "1"]), "+OK");
-    let took_us = stage.cluster.now().mono_us - began_us;
-    assert!((80_000..150_000).contains(&took_us), "{took_us} µs");
+    catches(Mutant::AcknowledgeForBusyLane, |seed, mutation| {
+        let mut stage = Stage::with_sets(seed, 2, mutation);
+        let busy = stage.primary("t");
+        let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) != busy).unwrap();
+        stage.start_union(busy, 100_000);
+        stage.cluster.job_us = Some(1);
+        let began_us = stage.cluster.now().mono_us;
+        assert_eq!(stage.call(stage.primary(&key), &["SET", &key, "1"]), "+OK");
+        let took_us = stage.cluster.now().mono_us - began_us;
+        stage.cluster.crash(stage.primary(&key));
+        stage.cluster.run(6 * SECOND_US);
+        let value = stage.call(busy, &["GET", &key]);
+        let is_kept = value != "$-1";
+        assert!(
+            !is_kept || (value == "$1\r\n1" && (80_000..150_000).contains(&took_us)),
+            "{value} after {took_us} µs"
+        );
+        is_kept
+    });
+}
+
+#[test]
+fn a_lane_returns_from_its_job_with_the_functions_that_were_loaded_meanwhile() {
+    catches(Mutant::ReturnWithOldTable, |seed, mutation| {
+        let mut stage = Stage::with_sets(seed, 1, mutation);
+        let (node, request) = (stage.primary("t"), |number| RequestId { sink: 1, number });
+        let union = stage.start_union(node, SECOND_US);
+        let library = "#!lua name=l\nredis.register_function('f', function() return 8 end)";
+        assert_eq!(
+            submit_call(&mut stage.cluster, node, request(9_000), &["FUNCTION", "LOAD", library]),
+            None
+        );
+        assert_eq!(stage.wait(9_000, SECOND_US / 2), "$1\r\nl");
+        assert_eq!(stage.wait(union, SECOND_US), format!(":{MEMBERS}"));
+        let at_once = submit_call(&mut stage.cluster, node, request(9_001), &["FCALL", "f", "1", "t"]);
+        stage.cluster.run(SECOND_US);
+        let answer = at_once.or_else(|| reply(&mut stage.cluster, 9_001));
+        assert!(
+            answer.is_some()
+                || stage.cluster.engine(node).waiting_by_reason().contains(&(WaitReason::Catalog, 1))
+        );
+        answer.is_some_and(|answer| answer == b":8\r\n")
+    });
 }
 
 #[test]
@@ -236,8 +272,8 @@ fn script_kill_reaches_a_script_that_runs_in_jobs() {
 }
 
 /// Whether a thread of a primary that was paused and replaced reads a stale value in its lane.
-fn reads_stale_value_after_pause(mutation: Mutation) -> bool {
-    let mut stage = Stage::new(1, 3, EngineConfig { mutation, ..EngineConfig::default() });
+fn reads_stale_value_after_pause(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, 3, EngineConfig { mutation, ..EngineConfig::default() });
     let (primary, backup) = (stage.primary("t"), stage.backup("t"));
     assert_eq!(stage.call(primary, &["SET", "t", "old"]), "+OK");
     assert_eq!(stage.in_lane(primary, &[b"GET", b"t"]).unwrap(), b"$3\r\nold\r\n");
@@ -249,12 +285,12 @@ fn reads_stale_value_after_pause(mutation: Mutation) -> bool {
 
 #[test]
 fn a_thread_checks_the_leases_with_its_own_clock() {
-    assert!(!reads_stale_value_after_pause(Mutation::default()));
+    catches(Mutant::LaneKeepsOldTime, |seed, mutation| !reads_stale_value_after_pause(seed, mutation));
 }
 
 /// Whether a write that has run in its lane is missing from the items that the driver writes before the reply.
-fn misses_journal_item(mutation: Mutation) -> bool {
-    let mut stage = Stage::new(1, 1, EngineConfig { mutation, ..EngineConfig::default() });
+fn misses_journal_item(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, 1, EngineConfig { mutation, ..EngineConfig::default() });
     let node = stage.primary("t");
     assert_eq!(stage.in_lane(node, &[b"SET", b"t", b"1"]).unwrap(), b"+OK\r\n");
     stage.cluster.nodes.get_mut(&node).unwrap().engine.journal().unwritten().is_none()
@@ -262,7 +298,7 @@ fn misses_journal_item(mutation: Mutation) -> bool {
 
 #[test]
 fn the_journal_gets_the_writes_of_other_threads() {
-    assert!(!misses_journal_item(Mutation::default()));
+    catches(Mutant::LaneKeepsJournal, |seed, mutation| !misses_journal_item(seed, mutation));
 }
 
 /// Regression: the record of another thread preceded the table, and the node could not start from that segment.
@@ -309,8 +345,8 @@ fn large_results_in_different_lanes_do_not_exceed_the_limit_together() {
 }
 
 /// Whether a write runs in its lane although an earlier operation of its partition is parked.
-fn overtakes_parked_operation(mutation: Mutation) -> bool {
-    let mut stage = Stage::with_sets(1, 2, mutation);
+fn overtakes_parked_operation(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::with_sets(seed, 2, mutation);
     let busy = stage.primary("t");
     let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) != busy).unwrap();
     // The lane rests after the first union, because it has refused records. The second union is parked meanwhile.
@@ -329,16 +365,7 @@ fn overtakes_parked_operation(mutation: Mutation) -> bool {
 
 #[test]
 fn a_thread_does_not_overtake_parked_operations() {
-    assert!(!overtakes_parked_operation(Mutation::default()));
-}
-
-#[cfg(any(debug_assertions, feature = "mutants"))]
-#[test]
-fn the_mistakes_of_threads_are_noticed() {
-    use ringdove_core::mutants::Mutant;
-    assert!(reads_stale_value_after_pause(Mutation::of(Mutant::LaneKeepsOldTime)));
-    assert!(misses_journal_item(Mutation::of(Mutant::LaneKeepsJournal)));
-    assert!(overtakes_parked_operation(Mutation::of(Mutant::LaneOvertakesParked)));
+    catches(Mutant::LaneOvertakesParked, |seed, mutation| !overtakes_parked_operation(seed, mutation));
 }
 
 #[test]

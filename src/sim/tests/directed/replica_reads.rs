@@ -1,8 +1,9 @@
 //! Reads at followers: when a follower answers, and that it never answers with a stale or uncommitted value.
 
+use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
-use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{Assignment, ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -31,22 +32,20 @@ fn partition_of(key: &str) -> PartitionId {
 
 /// Checks that `holds` is true, and is false with the mutant.
 fn needs(mutant: Mutant, holds: impl Fn(Stage) -> bool) {
-    assert!(holds(Stage::new(EngineConfig::default())));
-    assert!(
-        !holds(Stage::new(EngineConfig { mutation: Mutation::of(mutant), ..EngineConfig::default() })),
-        "{mutant:?}"
-    );
+    catches(mutant, |seed, mutation| {
+        holds(Stage::of_size(seed, EngineConfig { mutation, ..EngineConfig::default() }, 3))
+    });
 }
 
 impl Stage {
     fn new(config: EngineConfig) -> Stage {
-        Stage::of_size(config, 3)
+        Stage::of_size(7, config, 3)
     }
 
-    fn of_size(config: EngineConfig, nodes: usize) -> Stage {
+    fn of_size(seed: u64, config: EngineConfig, nodes: usize) -> Stage {
         let settings =
             ClusterSettings { partitions: PARTITIONS, replicas: 3, min_copies: 2, survival: Survival::Auto };
-        let (mut cluster, _) = formed_with(7, config, settings, nodes);
+        let (mut cluster, _) = formed_with(seed, config, settings, nodes);
         cluster.run(5 * SECOND_US);
         let (held, leader) = (
             cluster.agreed().unwrap().partitions[partition_of(KEY).index()].clone(),
@@ -209,7 +208,7 @@ fn a_setting_turns_the_reads_off() {
 
 #[test]
 fn the_followers_of_a_large_cluster_obtain_grants_on_demand() {
-    let mut stage = Stage::of_size(EngineConfig::default(), 9);
+    let mut stage = Stage::of_size(7, EngineConfig::default(), 9);
     stage.pass(40_000);
     assert_eq!(stage.local("GET {k}"), None);
     for _ in 0..10 {
@@ -230,6 +229,23 @@ fn a_follower_that_was_cut_off_and_removed_answers_nothing() {
 #[test]
 fn writes_wait_for_the_grant_of_a_removed_follower() {
     needs(Mutant::ForgetReaders, |mut stage| {
+        stage.cut_off(stage.follower);
+        stage.remove_follower_at(&[stage.primary, stage.other]);
+        assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
+        stage.local("GET {k}").as_deref() != Some("$3 old")
+    });
+}
+
+/// The primary stops waiting for the grant of a removed follower once that follower has announced the table.
+#[test]
+fn a_follower_announces_its_removal_only_once_its_lanes_know_of_it() {
+    needs(Mutant::AnnounceTableEarly, |mut stage| {
+        stage.cluster.input(stage.follower, |engine, now| {
+            engine.admin(now).configure(|config| config.lane_lag_us_max = 1 << 60)
+        });
+        stage.remove_follower_at(&[stage.follower]);
+        stage.pass(350);
+        assert!(stage.cluster.engine(stage.follower).is_installing());
         stage.cut_off(stage.follower);
         stage.remove_follower_at(&[stage.primary, stage.other]);
         assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
