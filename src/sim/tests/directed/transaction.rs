@@ -1,9 +1,10 @@
 //! Tests that an operation on several keys is atomic, whichever node dies.
 
+use crate::mutants::catches;
 use ringdove_commands::command::{self, CommandList};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -105,8 +106,8 @@ fn are_apart(reply: &[u8]) -> Option<bool> {
 
 /// Continuously writes two keys together and reads them together, while primaries die or are paused, and replicas are
 /// rebuilt. Returns whether any read saw different values.
-fn are_seen_apart(seed: u64, mutation: Mutation) -> bool {
-    let mut cluster = stage(seed, mutation);
+fn are_seen_apart(seed: u64) -> bool {
+    let mut cluster = stage(seed, Mutation::default());
     let (mut seen, mut faults) = (Vec::new(), 0);
     for number in (10..).step_by(2).take(1_500) {
         let live = cluster.live();
@@ -148,7 +149,7 @@ fn are_seen_apart(seed: u64, mutation: Mutation) -> bool {
 #[test]
 fn a_transaction_is_never_seen_in_part() {
     for seed in seeds(0..20) {
-        assert!(!are_seen_apart(seed, Mutation::default()), "seed {seed}");
+        assert!(!are_seen_apart(seed), "seed {seed}");
     }
 }
 
@@ -188,10 +189,22 @@ fn transactions_read_without_enough_replicas() {
     assert!(ask(5, b"WRITE", &[b"DEL", b"{t}a"]).starts_with("-NOREPLICAS"));
 }
 
-/// Checks that `are_seen_apart` detects the injected bug of replicating one operation's records separately.
-#[cfg(any(debug_assertions, feature = "mutants"))]
+/// The primary dies as soon as its follower has applied anything of a write to two keys.
 #[test]
-fn groups_that_are_split_in_an_operation_are_noticed() {
-    use ringdove_core::mutants::Mutant;
-    assert!((0..20).any(|seed| are_seen_apart(seed, Mutation::of(Mutant::SplitOperations))));
+fn a_follower_applies_all_records_of_an_operation_at_once() {
+    catches(Mutant::SplitOperations, |seed, mutation| {
+        // With such a seed, each record travels in a frame of its own.
+        let mut cluster = stage(4 * seed + 2, mutation);
+        let (dies, replicas) = (primary(&cluster), &cluster.agreed().expect("a table").partitions[0].isr);
+        let follower = *replicas.iter().find(|&&node| node != dies).expect("two replicas");
+        let before = cluster.engine(follower).stats().records_applied;
+        submit(&mut cluster, dies, 1, &[b"MSET", b"{t}a", b"v", b"{t}b", b"v"]);
+        while cluster.engine(follower).stats().records_applied == before {
+            cluster.step(u64::MAX);
+        }
+        cluster.network.cut(dies, follower);
+        cluster.crash(dies);
+        assert!(cluster.run_until(30 * SECOND_US, whole));
+        !are_apart(&call(&mut cluster, follower, 2, &[b"MGET", b"{t}a", b"{t}b"])).expect("two values")
+    });
 }

@@ -179,7 +179,7 @@ struct World {
 
 impl World {
     fn new(is_one_slot: bool) -> World {
-        let mut stage = Stage::new(Mutation::default());
+        let mut stage = Stage::new(1, Mutation::default());
         let (classes, entry) = (Classes::parse("KAm").expect("letters"), stage.entry);
         assert!(stage.cluster.input(entry, |engine, now| engine.admin(now).set_notifications(classes)));
         stage.pass(SECOND_US);

@@ -2,9 +2,10 @@
 
 use super::{HOP_US, Place, SETTINGS, Stage, place_of};
 use crate::disks::node_spec;
+use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Level, MapId, NodeId};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
@@ -59,41 +60,39 @@ fn the_survivor_of_two_data_nodes_serves_reads() {
 
 #[test]
 fn a_transaction_that_only_reads_sees_no_half_of_another() {
-    read_across_failover(Mutation::default());
+    catches(Mutant::TrustReadLocks, read_across_failover);
 }
 
 /// A reader has locked one key, and its request for the other key is on its way to a slow node. The first key's primary hands
 /// its partition over, which drops the lock, and a client changes the first key and then the other.
-pub(super) fn read_across_failover(mutation: Mutation) {
-    // A transaction starts again if its coordinator's partition moves too, so several coordinators are tried.
-    for number in 0..8 {
-        let mut stage = Stage::new(mutation);
-        let (a, b) = (stage.a.clone(), stage.b.clone());
-        let places: Vec<Place> =
-            (0..40).map(|number| place_of(&stage.cluster, format!("k{number}"))).collect();
-        let is_apart = |it: &&Place| ![a.primary, a.follower, b.primary, b.follower].contains(&it.primary);
-        let late: &Place = places.iter().find(is_apart).expect("a third partition");
-        let mut homes = places.iter().filter(|it| ![b.primary, late.primary].contains(&it.primary));
-        let home: &Place = homes.nth(number).expect("a coordinator");
-        assert_eq!(stage.ask(&format!("MSET $b 0 {} 0", late.key)), "+OK");
-        stage.cluster.network.slow_down(late.primary, SECOND_US / 4);
-        let reader: ConnectionId =
-            stage.send(home.primary, &format!("MULTI; EXISTS {}; GET $b; GET {}; EXEC", home.key, late.key));
-        stage.pass(5 * HOP_US);
-        stage.cluster.leave(b.primary);
-        let writer: ConnectionId = stage.send(b.follower, "INCR $b");
-        assert_eq!(stage.wait(writer), ":1");
-        stage.send(late.primary, &format!("INCR {}", late.key));
-        stage.cluster.network.heal();
-        let reply: String = stage.wait(reader);
-        assert!(reply.starts_with("*3") && reply != "*3 :0 $1 0 $1 1", "{reply}");
-    }
+fn read_across_failover(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
+    let (a, b) = (stage.a.clone(), stage.b.clone());
+    let places: Vec<Place> = (0..40).map(|number| place_of(&stage.cluster, format!("k{number}"))).collect();
+    let is_apart = |it: &&Place| ![a.primary, a.follower, b.primary, b.follower].contains(&it.primary);
+    let late: &Place = places.iter().find(is_apart).expect("a third partition");
+    let mut homes = places.iter().filter(|it| ![b.primary, late.primary].contains(&it.primary));
+    let home: &Place = homes.next().expect("a coordinator");
+    assert_eq!(stage.ask(&format!("MSET $b 0 {} 0", late.key)), "+OK");
+    stage.cluster.network.slow_down(late.primary, SECOND_US / 4);
+    let reader: ConnectionId =
+        stage.send(home.primary, &format!("MULTI; EXISTS {}; GET $b; GET {}; EXEC", home.key, late.key));
+    // Only this request is slow, because the slow node may be the Raft leader.
+    stage.cluster.network.heal();
+    stage.pass(5 * HOP_US);
+    stage.hand_over_b();
+    let writer: ConnectionId = stage.send(b.follower, "INCR $b");
+    assert_eq!(stage.wait(writer), ":1");
+    stage.send(late.primary, &format!("INCR {}", late.key));
+    let reply: String = stage.wait(reader);
+    assert!(reply.starts_with("*3"), "{reply}");
+    reply != "*3 :0 $1 0 $1 1"
 }
 
 /// The coordinator's clock is ahead, so the transaction finds a key expired that its own primary would still serve.
 #[test]
 fn a_key_that_a_transaction_has_found_expired_stays_expired() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("SET $b 1 PX 300"), "+OK");
     stage.cluster.step_wall_clock(stage.a.primary, 500);
     let client: ConnectionId = stage.send(stage.a.primary, "MULTI; EXISTS $a; EXISTS $b; EXEC");
@@ -103,7 +102,7 @@ fn a_key_that_a_transaction_has_found_expired_stays_expired() {
 
 #[test]
 fn a_flush_is_no_unfinished_transaction() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("FLUSHALL"), "+OK");
     assert_eq!(ringdove_sim::checks::unfinished_transaction(&stage.cluster), None);
 }
@@ -112,7 +111,7 @@ fn a_flush_is_no_unfinished_transaction() {
 #[test]
 fn a_transaction_sees_all_keys_at_one_time() {
     for commands in ["MULTI; EXISTS $a; EXISTS $b; EXEC", "MULTI; PERSIST $a; PERSIST $b; EXEC"] {
-        let mut stage = Stage::new(Mutation::default());
+        let mut stage = Stage::new(1, Mutation::default());
         assert_eq!(stage.ask("SET $a 1 PX 200; SET $b 1 PX 300"), "+OK");
         stage.cluster.pause(stage.b.primary, SECOND_US / 2);
         assert_eq!(stage.ask(commands), "*2 :0 :0");
@@ -121,7 +120,7 @@ fn a_transaction_sees_all_keys_at_one_time() {
 
 #[test]
 fn other_keys_expire_while_transactions_keep_one_key_locked() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("SET $b 0 EX 1000; SET {$b}other 1 PX 500"), "+OK");
     stage.hold("MULTI; INCR $a; INCR $b; EXEC");
     stage.pass(2 * SECOND_US);
@@ -135,7 +134,7 @@ fn other_keys_expire_while_transactions_keep_one_key_locked() {
 #[test]
 fn no_key_survives_a_flush_by_being_renamed() {
     for (hops, variant) in (0..12).flat_map(|hops| (0..4).map(move |variant| (hops, variant))) {
-        let (mut stage, is_forward) = (Stage::new(Mutation::default()), variant % 2 == 0);
+        let (mut stage, is_forward) = (Stage::new(1, Mutation::default()), variant % 2 == 0);
         if variant >= 2 {
             stage.cluster.step_wall_clock(stage.a.follower, 300);
             let earlier: ConnectionId = stage.send(stage.a.follower, "FLUSHALL");
@@ -156,7 +155,7 @@ fn no_key_survives_a_flush_by_being_renamed() {
 
 #[test]
 fn a_transaction_does_not_run_unguarded_after_its_watch_has_failed() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     stage.entry = stage.a.primary;
     stage.cluster.pause(stage.b.primary, 15 * SECOND_US);
     stage.cluster.pause(stage.b.follower, 15 * SECOND_US);
@@ -173,7 +172,7 @@ fn a_transaction_does_not_run_unguarded_after_its_watch_has_failed() {
 
 #[test]
 fn a_transaction_does_not_run_unguarded_after_watching_too_many_keys() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     let keys: String = (0..1_025).map(|number| format!(" k{number}")).collect();
     for watch in [format!("WATCH{keys}"), format!("WATCH x; WATCH{}", keys.trim_end_matches(" k1024"))] {
         let client: ConnectionId = stage.send(stage.entry, &format!("{watch}; MULTI; SET $a 1; EXEC"));
@@ -190,7 +189,7 @@ fn a_transaction_does_not_run_unguarded_after_watching_too_many_keys() {
 /// A participant is so late that it has to run its commands again, while other clients wait for its key.
 #[test]
 fn a_repeated_pass_overtakes_the_commands_that_wait_for_its_locks() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("SET $a 1 PX 200; SET $b 1"), "+OK");
     stage.cluster.pause(stage.b.primary, SECOND_US / 2);
     let transaction: ConnectionId = stage.send(stage.a.primary, "MULTI; INCR $a; INCR $b; EXEC");

@@ -2,13 +2,15 @@
 
 use super::{HOP_US, NODES, Place, Stage};
 use crate::disks::node_spec;
+use crate::mutants::catches;
 use ringdove_commands::command::distributed::SPEC;
 use ringdove_commands::op::Op;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{MapId, NodeId};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
+use ringdove_engine::config::EngineConfig;
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{SECOND_US, arrived};
 
@@ -17,13 +19,13 @@ const TRANSACTION: &str = "MULTI; APPEND $a x; APPEND $b x; EXEC";
 const HOPS: u64 = 12;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Victim {
+enum Victim {
     Coordinator,
     Participant,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fault {
+enum Fault {
     Kill,
     /// The primary cannot reach its follower, and dies a moment later.
     KillUnreplicated,
@@ -39,13 +41,28 @@ impl Stage {
         }
     }
 
+    /// Whether [`TRANSACTION`] has changed each of the keys.
+    fn changes(&mut self) -> [bool; 2] {
+        ["GET $a", "GET $b"].map(|command| {
+            let value: String = self.ask(command);
+            assert!(value.starts_with('$') && value.matches('x').count() <= 1, "{command}: {value}");
+            value.contains('x')
+        })
+    }
+
+    /// Kills a primary a moment after it has lost its follower. Returns whether both keys have changed, or neither.
+    fn is_atomic_without_replication(&mut self, Place { primary, follower, .. }: Place) -> bool {
+        self.cluster.network.cut(primary, follower);
+        self.pass(2 * HOPS * HOP_US);
+        self.cluster.crash(primary);
+        self.settle();
+        let [a, b] = self.changes();
+        a == b
+    }
+
     /// Checks that [`TRANSACTION`] has changed both keys or neither, in accordance with its reply. Returns whether it has.
     fn check_atomic(&mut self, reply: Option<&str>, case: &str) -> bool {
-        let has_changed: [bool; 2] = ["GET $a", "GET $b"].map(|command| {
-            let value: String = self.ask(command);
-            assert!(value.starts_with('$') && value.matches('x').count() <= 1, "{case}: {value}");
-            value.contains('x')
-        });
+        let has_changed: [bool; 2] = self.changes();
         let expected: bool = match reply {
             Some(reply) if !reply.starts_with("-INDOUBT") => reply.starts_with("*2"),
             _ => has_changed[0],
@@ -56,11 +73,11 @@ impl Stage {
 }
 
 /// Injects the fault after each message delay of a transaction, while another client writes to the victim's key.
-pub(super) fn sweep(mutation: Mutation, victim: Victim, fault: Fault) {
+fn sweep(victim: Victim, fault: Fault) {
     let mut is_committed: bool = false;
     for hops in 0..HOPS {
         let (mut stage, case) =
-            (Stage::new(mutation), format!("{fault:?} of the {victim:?} after {hops} hops"));
+            (Stage::new(1, Mutation::default()), format!("{fault:?} of the {victim:?} after {hops} hops"));
         let Place { key, primary, follower, .. } = stage.place(victim);
         let client: ConnectionId = stage.send(stage.entry, TRANSACTION);
         stage.pass(hops * HOP_US + HOP_US / 2);
@@ -85,14 +102,63 @@ pub(super) fn sweep(mutation: Mutation, victim: Victim, fault: Fault) {
 #[test]
 fn a_transaction_is_atomic_whenever_its_coordinator_fails() {
     for fault in [Fault::Kill, Fault::KillUnreplicated, Fault::Pause] {
-        sweep(Mutation::default(), Victim::Coordinator, fault);
+        sweep(Victim::Coordinator, fault);
     }
 }
 
 #[test]
 fn a_transaction_is_atomic_whenever_a_participant_fails() {
     for fault in [Fault::Kill, Fault::KillUnreplicated, Fault::Pause] {
-        sweep(Mutation::default(), Victim::Participant, fault);
+        sweep(Victim::Participant, fault);
+    }
+}
+
+#[test]
+fn a_participant_votes_only_after_its_follower_has_the_changes() {
+    catches(Mutant::VoteUncommitted, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        stage.send(stage.entry, TRANSACTION);
+        stage.is_atomic_without_replication(stage.b.clone())
+    });
+}
+
+#[test]
+fn no_participant_commits_before_the_decision_is_replicated() {
+    catches(Mutant::CommitUnconfirmed, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        stage.decide(TRANSACTION);
+        stage.is_atomic_without_replication(stage.a.clone())
+    });
+}
+
+/// One participant votes so late that the other asks for the outcome meanwhile.
+#[test]
+fn a_transaction_that_awaits_a_vote_is_not_reported_as_aborted() {
+    catches(Mutant::AbortUndecided, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        stage.cluster.pause(stage.b.primary, SECOND_US / 2);
+        assert_eq!(stage.ask(TRANSACTION), "*2 :1 :1");
+        stage.changes() == [true; 2]
+    });
+}
+
+/// The client has its reply, and reads at the participant. The coordinator repeats the `COMMIT` when their link breaks.
+#[test]
+fn a_read_sees_an_acknowledged_transaction_whose_commit_was_lost() {
+    for mutant in [Mutant::ReadLockedKeys, Mutant::ForgetDecisionEarly] {
+        catches(mutant, |seed, mutation| {
+            let mut stage = Stage::new(seed, mutation);
+            let client: ConnectionId = stage.decide(TRANSACTION);
+            stage.cluster.network.cut(stage.a.primary, stage.b.primary);
+            assert_eq!(stage.wait(client), "*2 :1 :1");
+            let reader: ConnectionId = stage.send(stage.b.primary, "GET $b");
+            stage.pass(HOPS * HOP_US);
+            stage.cluster.network.heal();
+            stage.cluster.break_link(stage.a.primary, stage.b.primary);
+            let value: String = stage.wait(reader);
+            assert!(value.starts_with('$'), "{value}");
+            value == "$1 x"
+        });
     }
 }
 
@@ -103,7 +169,7 @@ fn no_transaction_fails_during_a_handover() {
         .into_iter()
         .flat_map(|it| (0..HOPS).map(move |hops| (it, hops)))
     {
-        let mut stage = Stage::new(Mutation::default());
+        let mut stage = Stage::new(1, Mutation::default());
         let (leaves, mut count): (NodeId, u64) = (stage.place(victim).primary, 0);
         while stage.cluster.lives(leaves) {
             let client: ConnectionId = stage.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
@@ -124,7 +190,7 @@ fn restart_all(cuts_power: bool) {
     // Syncs make a transaction take longer.
     let (step_us, mut has_replied) = (if cuts_power { 3 * HOP_US } else { HOP_US }, 0);
     for steps in 0.. {
-        let mut stage = Stage::prepared(Mutation::default(), |cluster| {
+        let mut stage = Stage::configured(1, EngineConfig::default(), |cluster| {
             (cluster.sync_us, cluster.proves_deaths, cluster.always_syncs) =
                 (Some(SECOND_US), true, cuts_power);
         });
@@ -158,12 +224,12 @@ fn a_transaction_is_atomic_whenever_nodes_that_always_sync_lose_power() {
 
 #[test]
 fn an_isolated_coordinator_reports_no_transaction_as_aborted() {
-    ask_isolated_coordinator(Mutation::default());
+    catches(Mutant::AbortWithoutWrite, ask_isolated_coordinator);
 }
 
 /// A primary that may have been deposed does not know the transactions of its successor.
-pub(super) fn ask_isolated_coordinator(mutation: Mutation) {
-    let mut stage = Stage::new(mutation);
+fn ask_isolated_coordinator(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
     let Place { partition, primary, .. } = stage.a;
     let id: Vec<u8> = postcard::to_stdvec(&(partition, stage.a.follower, 1u64)).expect("an id");
     let args: [&[u8]; 3] = [b"RD.TX", b"OUTCOME", &id];
@@ -178,5 +244,7 @@ pub(super) fn ask_isolated_coordinator(mutation: Mutation) {
     assert_eq!(ask(&mut stage, 1), b"+ABORTED\r\n");
     let others: Vec<NodeId> = stage.cluster.live().into_iter().filter(|&node| node != primary).collect();
     sever(&mut stage.cluster, &[primary], &others);
-    assert!(ask(&mut stage, 2).starts_with(b"-"));
+    let reply: Vec<u8> = ask(&mut stage, 2);
+    assert!(reply.starts_with(b"-") || reply == b"+ABORTED\r\n");
+    reply.starts_with(b"-")
 }

@@ -1,9 +1,10 @@
 //! Locks are fair, and protect their keys from expiry and eviction.
 
 use super::{HOP_US, Stage};
+use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{MapId, NodeId};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::testing::SECOND_US;
 use ringdove_store::EvictionPolicy;
 
@@ -16,17 +17,20 @@ impl Stage {
         self.hold_for(transaction, HELD_US);
     }
 
-    fn hold_for(&mut self, transaction: &str, held_us: u64) {
-        self.send(self.entry, transaction);
-        let entries = |stage: &Stage| {
-            let partition = &stage.cluster.engine(stage.a.primary).partitions()[stage.a.partition.index()];
-            partition.replica.as_ref().map_or(0, |replica| replica.shard.len_of(MapId::TRANSACTIONS))
-        };
+    /// Begins a transaction, and returns its connection once the decision is on its way to the coordinator's follower.
+    pub(super) fn decide(&mut self, transaction: &str) -> ConnectionId {
+        let decisions = |stage: &Stage| stage.cluster.engine(stage.a.primary).stats().transactions;
+        let (before, client): (u64, ConnectionId) = (decisions(self), self.send(self.entry, transaction));
         let is_decided: bool = (0..100).any(|_| {
             self.pass(HOP_US / 2);
-            entries(self) == 2
+            decisions(self) > before
         });
         assert!(is_decided);
+        client
+    }
+
+    fn hold_for(&mut self, transaction: &str, held_us: u64) {
+        self.decide(transaction);
         self.pass(HOP_US / 2);
         self.cluster.pause(self.a.primary, held_us);
         // The follower stores the decision first.
@@ -44,13 +48,14 @@ impl Stage {
 
 #[test]
 fn transactions_neither_deadlock_nor_starve_single_commands() {
-    contend(Mutation::default());
+    catches(Mutant::LockInAnyOrder, contend);
+    catches(Mutant::ParkCommit, contend);
 }
 
 /// Transactions name two keys in opposite orders, while single commands use the same keys. Every client repeats its
 /// request, and must never wait much longer than it takes to serve all other clients once.
-pub(super) fn contend(mutation: Mutation) {
-    let mut stage = Stage::new(mutation);
+fn contend(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
     let (forward, backward) = ("MULTI; INCR $a; INCR $b; EXEC", "MULTI; INCR $b; INCR $a; EXEC");
     let (a, b, entry): (NodeId, NodeId, NodeId) = (stage.a.primary, stage.b.primary, stage.entry);
     let requests: [(NodeId, &str); 8] = [
@@ -65,10 +70,12 @@ pub(super) fn contend(mutation: Mutation) {
     ];
     let mut clients: [(ConnectionId, u64); 8] =
         requests.map(|(node, request)| (stage.send(node, request), 0));
-    for now in 1..2_000 {
+    for now in 1..500 {
         stage.pass(HOP_US);
         for ((id, sent), (node, request)) in clients.iter_mut().zip(requests) {
-            assert!(now - *sent < 200, "{request} has waited since hop {sent}");
+            if now - *sent >= 200 {
+                return false;
+            }
             if let Some(reply) = stage.reply(*id) {
                 assert!(!reply.starts_with('-'), "{request}: {reply}");
                 (*id, *sent) = (stage.send(node, request), now);
@@ -77,27 +84,31 @@ pub(super) fn contend(mutation: Mutation) {
     }
     assert!(stage.cluster.engine(a).stats().transaction_conflicts > 0);
     stage.settle();
+    true
 }
 
 #[test]
 fn a_locked_key_does_not_expire() {
-    expire_locked_key(Mutation::default());
+    catches(Mutant::SweepLockedKeys, expire_locked_key);
 }
 
-pub(super) fn expire_locked_key(mutation: Mutation) {
-    let mut stage = Stage::new(mutation);
+fn expire_locked_key(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
     assert_eq!((stage.ask("RPUSH $b x"), stage.ask("PEXPIRE $b 200")), (":1".into(), ":1".into()));
     stage.hold("MULTI; SET $a x; RPUSH $b y; PERSIST $b; EXEC");
     stage.pass(HELD_US - SECOND_US);
     assert!(stage.is_locked());
-    assert_eq!(stage.cluster.engine(stage.b.primary).stats().expired, 0);
+    if stage.cluster.engine(stage.b.primary).stats().expired > 0 {
+        return false;
+    }
     stage.settle();
     assert_eq!(stage.ask("LRANGE $b 0 -1"), "*2 $1 x $1 y");
+    true
 }
 
 #[test]
 fn a_locked_key_is_not_evicted() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     assert_eq!((stage.ask("RPUSH $b x"), stage.ask("SET {$b}other x")), (":1".into(), "+OK".into()));
     stage.hold("MULTI; SET $a x; RPUSH $b y; EXEC");
     let limit = |stage: &mut Stage, bytes_max: u64| {
@@ -119,12 +130,12 @@ fn a_locked_key_is_not_evicted() {
 
 #[test]
 fn a_commit_gets_a_later_version_than_the_writes_before_it() {
-    compare_versions(Mutation::default());
+    catches(Mutant::KeepTrialVersions, compare_versions);
 }
 
 /// Recovery and resynchronization assume that the versions in a partition's log increase.
-pub(super) fn compare_versions(mutation: Mutation) {
-    let mut stage = Stage::new(mutation);
+fn compare_versions(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
     stage.hold("MULTI; SET $a x; SET $b x; EXEC");
     stage.send(stage.b.primary, "SET {$b}other x");
     stage.settle();
@@ -132,12 +143,12 @@ pub(super) fn compare_versions(mutation: Mutation) {
         let reply: String = stage.ask(command);
         reply.rsplit([' ', ':']).next().and_then(|digits| digits.parse::<u64>().ok()).expect(&reply)
     });
-    assert!(other < committed);
+    other < committed
 }
 
 #[test]
 fn a_stuck_lock_holds_up_no_other_key() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     stage.hold_for("MULTI; SET $a x; SET $b x; EXEC", 20 * SECOND_US);
     stage.pass(10 * SECOND_US);
     assert!(stage.is_locked());
@@ -148,4 +159,23 @@ fn a_stuck_lock_holds_up_no_other_key() {
     assert!(locked.starts_with("-TRYAGAIN") && other == "$-1", "{locked}, {other}");
     stage.settle();
     assert_eq!(stage.ask("GET $b"), "$1 x");
+}
+
+/// The decision stays unconfirmed while the participant hands its partition over, and a client writes to the locked key.
+#[test]
+fn a_new_primary_keeps_the_locks_of_a_prepared_transaction() {
+    catches(Mutant::ForgetLocks, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        stage.decide("MULTI; SET $a x; SET $b x; EXEC");
+        stage.cluster.network.cut(stage.a.follower, stage.a.primary);
+        stage.hand_over_b();
+        let writer: ConnectionId = stage.send(stage.b.follower, "APPEND $b y");
+        stage.pass(10 * HOP_US);
+        stage.cluster.network.heal();
+        assert!(stage.wait(writer).starts_with(':'));
+        stage.pass(SECOND_US);
+        let value: String = stage.ask("GET $b");
+        assert!(value == "$2 xy" || value == "$1 x", "{value}");
+        value == "$2 xy"
+    });
 }

@@ -47,19 +47,15 @@ struct Stage {
 }
 
 impl Stage {
-    fn new(mutation: Mutation) -> Stage {
-        Stage::prepared(mutation, |_| {})
+    fn new(seed: u64, mutation: Mutation) -> Stage {
+        Stage::configured(seed, EngineConfig { mutation, ..EngineConfig::default() }, |_| {})
     }
 
     /// Lets `prepare` change the cluster before its nodes start.
-    fn prepared(mutation: Mutation, prepare: impl FnOnce(&mut Cluster)) -> Stage {
-        Stage::configured(EngineConfig { mutation, ..EngineConfig::default() }, prepare)
-    }
-
-    fn configured(config: EngineConfig, prepare: impl FnOnce(&mut Cluster)) -> Stage {
+    fn configured(seed: u64, config: EngineConfig, prepare: impl FnOnce(&mut Cluster)) -> Stage {
         let network =
             NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
-        let mut cluster = Cluster::new(1, network, config, SETTINGS);
+        let mut cluster = Cluster::new(seed, network, config, SETTINGS);
         prepare(&mut cluster);
         let nodes: Vec<NodeId> = (0..NODES).map(|machine| cluster.start_on(node_spec(machine))).collect();
         let is_ready = |cluster: &Cluster| {
@@ -113,6 +109,17 @@ impl Stage {
         self.wait(id)
     }
 
+    /// Lets the primary of `b` hand its partitions over as if it were stopping, and waits until `b` has moved.
+    fn hand_over_b(&mut self) {
+        let Place { partition, primary, follower, .. } = self.b;
+        let has_moved: bool = (0..100).any(|_| {
+            self.cluster.input(primary, |engine, now| engine.admin(now).prepare_stop());
+            self.pass(5 * HOP_US);
+            self.cluster.engine(follower).partitions()[partition.index()].is_primary()
+        });
+        assert!(has_moved);
+    }
+
     /// Waits until all partitions are complete, and then until no transaction is left.
     fn settle(&mut self) {
         type Condition = fn(&Cluster) -> bool;
@@ -133,27 +140,4 @@ fn place_of(cluster: &Cluster, key: String) -> Place {
     let held = &cluster.agreed().expect("a table").partitions[partition.index()];
     let follower: NodeId = *held.isr.iter().find(|&&node| node != held.primary).expect("two replicas");
     Place { key, partition, primary: held.primary, follower }
-}
-
-/// Random runs detect the other mutants of transactions.
-#[cfg(any(debug_assertions, feature = "mutants"))]
-#[test]
-fn the_tests_of_transactions_catch_their_mutants() {
-    use failures::{Fault, Victim, sweep};
-    use ringdove_core::mutants::Mutant;
-    let tests: [(Mutant, fn(Mutation)); 10] = [
-        (Mutant::TrustReadLocks, edges::read_across_failover),
-        (Mutant::RepeatOvertaken, order::interrupt_pipelines),
-        (Mutant::VoteUncommitted, |mutation| sweep(mutation, Victim::Participant, Fault::KillUnreplicated)),
-        (Mutant::CommitUnconfirmed, |mutation| sweep(mutation, Victim::Coordinator, Fault::KillUnreplicated)),
-        (Mutant::AbortWithoutWrite, failures::ask_isolated_coordinator),
-        (Mutant::KeepTrialVersions, locks::compare_versions),
-        (Mutant::SweepLockedKeys, locks::expire_locked_key),
-        (Mutant::LockInAnyOrder, locks::contend),
-        (Mutant::ParkCommit, locks::contend),
-        (Mutant::AbortWakesNoPop, pops::pop_locked_key),
-    ];
-    for (mutant, test) in tests {
-        assert!(std::panic::catch_unwind(|| test(Mutation::of(mutant))).is_err(), "{mutant:?}");
-    }
 }

@@ -1,36 +1,49 @@
 //! The commands of a pipeline keep their order when they are repeated after a failover, or relayed.
 
 use super::{HOP_US, Stage};
+use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::SECOND_US;
 
+/// The primary runs both commands and replicates the write, but dies before the client's node has its replies.
 #[test]
 fn no_command_is_repeated_after_a_later_write_of_its_pipeline() {
-    interrupt_pipelines(Mutation::default());
-}
-
-/// The primary runs both commands and replicates the write, but dies before the client's node has its replies.
-pub(super) fn interrupt_pipelines(mutation: Mutation) {
     // Each pipeline with the reply that its first command would get after the second.
     let pipelines = [
         ("GET $b; SET $b new", "$3 new"),
         ("SET $b new NX; DEL $b", "+OK"),
         ("EVAL_RO return(redis.call('GET',KEYS[1])) 1 $b; SET $b new", "$3 new"),
     ];
-    for (pipeline, overtaken) in pipelines {
-        let mut stage = Stage::new(mutation);
-        let entry = stage.a.primary;
-        assert_eq!(stage.ask("SET $b old"), "+OK");
-        stage.cluster.network.cut(stage.b.primary, entry);
-        let client: ConnectionId = stage.send(entry, pipeline);
-        stage.pass(5 * HOP_US);
-        stage.cluster.crash(stage.b.primary);
-        stage.pass(15 * SECOND_US);
+    catches(Mutant::RepeatOvertaken, |seed, mutation| {
+        pipelines.into_iter().all(|(pipeline, overtaken)| {
+            let mut stage = Stage::new(seed, mutation);
+            let entry = stage.a.primary;
+            assert_eq!(stage.ask("SET $b old"), "+OK");
+            stage.cluster.network.cut(stage.b.primary, entry);
+            let client: ConnectionId = stage.send(entry, pipeline);
+            stage.pass(5 * HOP_US);
+            stage.cluster.crash(stage.b.primary);
+            stage.pass(10 * SECOND_US);
+            let replies: Vec<String> = stage.connections.take(client);
+            assert_eq!(replies.len(), 2, "{pipeline}: {replies:?}");
+            replies[0] != overtaken
+        })
+    });
+}
+
+/// The read needs one message to reach its key, and the transaction needs two.
+#[test]
+fn a_read_waits_for_the_earlier_transaction_of_its_pipeline() {
+    catches(Mutant::OvertakeTransaction, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let client: ConnectionId = stage.send(stage.entry, "MULTI; SET $a x; SET $b x; EXEC; GET $b");
+        stage.pass(30 * HOP_US);
         let replies: Vec<String> = stage.connections.take(client);
-        assert!(replies.len() == 2 && replies[0] != overtaken, "{pipeline}: {replies:?}");
-    }
+        assert_eq!(replies[3], "*2 +OK +OK");
+        replies[4] == "$1 x"
+    });
 }
 
 /// The primary or its follower is lost at each step of a pipeline, whose first script is paused for a while.
@@ -44,7 +57,7 @@ fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
     let pipeline =
         format!("APPEND $b 1; GET $b; {}; GET $b; {}; GET $b; APPEND $b 4", script(2, 40), script(3, 1));
     for (hops, variant) in (0..5).flat_map(|hops| (0..5).map(move |variant| (hops, variant))) {
-        let mut stage = Stage::new(Mutation::default());
+        let mut stage = Stage::new(1, Mutation::default());
         let (primary, follower) = (stage.b.primary, stage.b.follower);
         assert_eq!(stage.ask("SET $b 0"), "+OK");
         let client: ConnectionId = stage.send(if variant < 3 { stage.a.primary } else { primary }, &pipeline);
@@ -74,7 +87,7 @@ fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
 /// The client's node has no link to the primary, and the delay of every link varies.
 #[test]
 fn relayed_commands_keep_their_order() {
-    let mut stage = Stage::new(Mutation::default());
+    let mut stage = Stage::new(1, Mutation::default());
     let (entry, primary) = (stage.a.primary, stage.b.primary);
     stage.cluster.network.config.delay_us_max = 10 * HOP_US;
     stage.cluster.network.cut(entry, primary);
@@ -99,7 +112,7 @@ fn relayed_commands_keep_their_order() {
 /// A write waits behind an operation on a locked key, and the primary has no room for the next write.
 #[test]
 fn a_command_that_cannot_wait_does_not_overtake() {
-    let mut stage = Stage::configured(EngineConfig { waiting_max: 2, ..EngineConfig::default() }, |_| {});
+    let mut stage = Stage::configured(1, EngineConfig { waiting_max: 2, ..EngineConfig::default() }, |_| {});
     stage.hold("MULTI; INCR $a; INCR $b; EXEC");
     stage.send(stage.b.primary, "GET $b");
     let client: ConnectionId = stage.send(stage.b.follower, "APPEND {$b}log 1; APPEND {$b}log 2");

@@ -1,8 +1,9 @@
 //! Blocking pops and moves on keys of several slots.
 
 use super::{HOP_US, Stage};
+use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::testing::SECOND_US;
 
 /// Each command waits for `$b`. After it has been served, `$a` has this length.
@@ -11,7 +12,7 @@ const POPS: [(&str, &str); 2] = [("BLPOP $a $b 0", ":0"), ("BLMOVE $b $a LEFT RI
 #[test]
 fn a_pop_keeps_waiting_across_a_failover_and_takes_one_element() {
     for ((pop, moved), kills_source) in POPS.into_iter().flat_map(|pop| [(pop, false), (pop, true)]) {
-        let mut stage = Stage::new(Mutation::default());
+        let mut stage = Stage::new(1, Mutation::default());
         let client: ConnectionId = stage.send(stage.entry, pop);
         stage.pass(SECOND_US);
         stage.cluster.crash(if kills_source { stage.b.primary } else { stage.a.primary });
@@ -32,7 +33,7 @@ fn a_pop_keeps_waiting_across_a_failover_and_takes_one_element() {
 #[test]
 fn nothing_is_popped_for_a_client_that_has_gone() {
     for ((pop, _), kills_node) in POPS.into_iter().flat_map(|pop| [(pop, false), (pop, true)]) {
-        let mut stage = Stage::new(Mutation::default());
+        let mut stage = Stage::new(1, Mutation::default());
         let client: ConnectionId = stage.send(stage.entry, pop);
         stage.pass(SECOND_US);
         match kills_node {
@@ -49,13 +50,13 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
 
 #[test]
 fn a_pop_is_served_as_soon_as_its_key_is_unlocked() {
-    pop_locked_key(Mutation::default());
+    catches(Mutant::AbortWakesNoPop, pop_locked_key);
 }
 
 /// For some delay, a transaction locks the key after the push and before the pop's node has confirmed that its client
 /// still waits. The transaction has no effects, so it ends with ABORT or RELEASE.
-pub(super) fn pop_locked_key(mutation: Mutation) {
-    let mut stage = Stage::new(mutation);
+fn pop_locked_key(seed: u64, mutation: Mutation) -> bool {
+    let mut stage = Stage::new(seed, mutation);
     for (delay, command) in (0..10).flat_map(|delay| [(delay, "LPOP"), (delay, "LLEN")]) {
         let client: ConnectionId = stage.send(stage.entry, "BLPOP $b 0");
         stage.pass(SECOND_US);
@@ -63,6 +64,8 @@ pub(super) fn pop_locked_key(mutation: Mutation) {
         stage.pass(delay * HOP_US / 2);
         stage.send(stage.b.primary, "RPUSH $b x");
         stage.pass(30 * HOP_US);
-        assert!(stage.reply(client).is_some_and(|reply| reply.ends_with("$1 x")), "after {delay} half hops");
+        let Some(reply) = stage.reply(client) else { return false };
+        assert!(reply.ends_with("$1 x"), "{reply} after {delay} half hops");
     }
+    true
 }
