@@ -1,0 +1,313 @@
+//! The mutants of replication, failover, handover and snapshots.
+
+use super::catches;
+use crate::disks::node_spec;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::table::{Assignment, ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::checks::Checks;
+use ringdove_sim::cluster::{Cluster, NodeSpec, Step};
+use ringdove_sim::faults::sever;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, arrived, call, reply, submit, whole};
+
+/// A cluster with one partition, in which the key `k` has the value `old`.
+pub(super) struct Stage {
+    pub cluster: Cluster,
+    /// The Raft leader. It holds no data, so the faults of the replicas cause no election.
+    pub witness: NodeId,
+    pub primary: NodeId,
+    /// One of the followers.
+    pub follower: NodeId,
+}
+
+fn assignment(cluster: &Cluster) -> &Assignment {
+    &cluster.agreed().unwrap().partitions[0]
+}
+
+/// Sends a command, and returns its reply as one line.
+pub(super) fn ask(cluster: &mut Cluster, node: NodeId, command: &str) -> String {
+    let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+    String::from_utf8_lossy(&call(cluster, node, 0, &args)).trim().replace("\r\n", " ")
+}
+
+/// Whether `reply` begins with `right`. Its only other allowed beginning is `wrong`, which is the effect of the mutant.
+#[track_caller]
+pub(super) fn is_right(reply: &str, right: &str, wrong: &str) -> bool {
+    assert!(reply.starts_with(right) || reply.starts_with(wrong), "{reply}");
+    reply.starts_with(right)
+}
+
+impl Stage {
+    pub fn new(seed: u64, mutation: Mutation, replicas: u8, data_nodes: usize) -> Stage {
+        let settings = ClusterSettings { partitions: 1, replicas, min_copies: 2, survival: Survival::Auto };
+        let config = EngineConfig { mutation, ..EngineConfig::default() };
+        let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+        let witness = cluster.start_on(NodeSpec { weight: 0, ..node_spec(0) });
+        (0..data_nodes).for_each(|_| _ = cluster.start());
+        let is_formed = |cluster: &Cluster| whole(cluster) && cluster.latest_log().unwrap().voters.len() > 1;
+        assert!(cluster.run_until(30 * SECOND_US, is_formed));
+        cluster.run(SECOND_US);
+        let Assignment { primary, ref isr, .. } = *assignment(&cluster);
+        let follower = *isr.iter().find(|&&node| node != primary).unwrap();
+        assert_eq!(ask(&mut cluster, primary, "SET k old"), "+OK");
+        cluster.run(SECOND_US / 10);
+        Stage { cluster, witness, primary, follower }
+    }
+
+    /// Sends a command through the witness.
+    pub fn ask(&mut self, command: &str) -> String {
+        ask(&mut self.cluster, self.witness, command)
+    }
+
+    /// Runs up to the first event after which `is_done` holds.
+    #[track_caller]
+    fn step_until(&mut self, is_done: impl Fn(&Cluster) -> bool) {
+        let end_us = self.cluster.now().mono_us + 20 * SECOND_US;
+        while !is_done(&self.cluster) {
+            assert_ne!(self.cluster.step(end_us), Step::Idle, "{:?}", self.cluster.agreed());
+        }
+    }
+
+    /// Runs for `us` microseconds, and returns whether `invariant` has held. No other invariant may be violated before.
+    fn keeps(&mut self, invariant: &str, us: u64) -> bool {
+        let (mut checks, end_us) = (Checks::default(), self.cluster.now().mono_us + us);
+        while self.cluster.step(end_us) != Step::Idle {
+            let checked =
+                self.cluster.live().into_iter().try_for_each(|node| checks.after_input(&self.cluster, node));
+            if let Err(violation) = checked.and(checks.across(&self.cluster)) {
+                assert!(violation.invariant.starts_with(invariant), "{violation}");
+                return false;
+            }
+        }
+        true
+    }
+
+    pub fn isolate_primary(&mut self) {
+        let others: Vec<_> = self.cluster.live().into_iter().filter(|&node| node != self.primary).collect();
+        sever(&mut self.cluster, &[self.primary], &others);
+    }
+
+    #[track_caller]
+    pub fn await_failover(&mut self) {
+        let old = self.primary;
+        self.step_until(|cluster| assignment(cluster).primary != old);
+    }
+
+    /// Kills a node, and waits until the others have had time to take over.
+    fn lose(&mut self, node: NodeId) {
+        self.cluster.crash(node);
+        self.cluster.run(8 * SECOND_US);
+    }
+
+    fn begin_handover(&mut self) {
+        let follower = self.follower;
+        self.cluster.input(self.primary, |engine, _| {
+            let (partition, lane) = engine.partition_mut(PartitionId(0));
+            partition.begin_handover(lane, partition.epoch, follower);
+        });
+    }
+
+    /// Keeps a primary from sending chunks of snapshots, so that its learners receive only new writes.
+    fn hold_snapshots(&mut self, node: NodeId) {
+        self.cluster.input(node, |engine, now| {
+            engine.admin(now).configure(|config| config.snapshot_window_bytes = 0)
+        });
+    }
+
+    /// Cuts the follower off until it is out of sync and down.
+    fn remove_follower(&mut self) {
+        let follower = self.follower;
+        let others: Vec<_> = self.cluster.live().into_iter().filter(|&node| node != follower).collect();
+        sever(&mut self.cluster, &[follower], &others);
+        self.step_until(|cluster| {
+            !assignment(cluster).isr.contains(&follower) && !cluster.agreed().unwrap().is_live(follower)
+        });
+    }
+}
+
+#[test]
+fn a_write_is_acknowledged_only_once_it_would_survive_its_primary() {
+    catches(Mutant::AcknowledgeEarly, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 2);
+        stage.isolate_primary();
+        let at_once = submit(&mut stage.cluster, stage.primary, 1, &[b"SET", b"k", b"new"]);
+        stage.cluster.run(SECOND_US / 10);
+        let is_acknowledged = at_once.or(reply(&mut stage.cluster, 1)).is_some_and(|it| it == b"+OK\r\n");
+        stage.lose(stage.primary);
+        assert_eq!(stage.ask("GET k"), "$3 old");
+        !is_acknowledged
+    });
+}
+
+#[test]
+fn late_records_of_a_deposed_primary_overwrite_nothing() {
+    catches(Mutant::SkipEpochCheck, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 3);
+        // Without a second complete replica, the next primary cannot hand the partition over.
+        stage.hold_snapshots(stage.follower);
+        stage.cluster.network.slow_down(stage.primary, 10 * SECOND_US);
+        // The first record has the sequence number of the next primary's write, and the second continues from there.
+        for number in 1..=2 {
+            assert_eq!(submit(&mut stage.cluster, stage.primary, number, &[b"SET", b"k", b"late"]), None);
+            stage.cluster.run(SECOND_US / 100);
+        }
+        stage.cluster.pause(stage.primary, 60 * SECOND_US);
+        stage.await_failover();
+        assert_eq!(stage.ask("SET k new"), "+OK");
+        stage.cluster.run(10 * SECOND_US);
+        is_right(&stage.ask("GET k"), "$3 new", "$4 late")
+    });
+}
+
+#[test]
+fn a_deposed_primary_that_resumes_serves_no_stale_read() {
+    catches(Mutant::IgnoreLease, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 3);
+        let old = stage.primary;
+        stage.isolate_primary();
+        stage.cluster.pause(old, 10 * SECOND_US);
+        stage.await_failover();
+        assert_eq!(stage.ask("SET k new"), "+OK");
+        stage.step_until(|cluster| cluster.runs(old));
+        is_right(&ask(&mut stage.cluster, old, "GET k"), "-CLUSTERDOWN", "$3 old")
+    });
+}
+
+/// The primary comes back between the follower's promise and the commit of the failover.
+#[test]
+fn a_sealed_follower_grants_its_primary_no_lease() {
+    catches(Mutant::LeaseDespiteSeal, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 2);
+        let follower = stage.follower;
+        stage.isolate_primary();
+        stage.step_until(|cluster| {
+            let partition = &cluster.engine(follower).partitions()[0];
+            partition.promised > partition.epoch
+        });
+        stage.cluster.log_config.unavailable_until_us = stage.cluster.now().mono_us + 2 * SECOND_US;
+        stage.cluster.network.heal();
+        stage.keeps("(b) no new lease", 2 * SECOND_US)
+    });
+}
+
+/// Only one of two followers has received the last write of the primary.
+#[test]
+fn the_follower_with_the_longest_log_becomes_the_primary() {
+    catches(Mutant::PromoteLowest, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 3, 3);
+        stage.cluster.network.cut(stage.primary, stage.follower);
+        assert_eq!(submit(&mut stage.cluster, stage.primary, 1, &[b"SET", b"k", b"new"]), None);
+        stage.cluster.run(SECOND_US / 100);
+        stage.cluster.crash(stage.primary);
+        stage.await_failover();
+        stage.keeps("(e)", SECOND_US)
+    });
+}
+
+/// The record of `PERSIST` reaches the follower after the time at which the key would have expired.
+#[test]
+fn a_follower_leaves_expiry_to_its_primary() {
+    catches(Mutant::BackupsExpire, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 2);
+        assert_eq!(stage.ask("PEXPIRE k 100"), ":1");
+        stage.cluster.network.slow_down(stage.follower, 3 * SECOND_US / 2);
+        assert_eq!(submit(&mut stage.cluster, stage.primary, 1, &[b"PERSIST", b"k"]), None);
+        stage.cluster.network.heal();
+        assert_eq!(arrived(&mut stage.cluster, 1).unwrap(), b":1\r\n");
+        stage.lose(stage.primary);
+        is_right(&stage.ask("GET k"), "$3 old", "$-1")
+    });
+}
+
+#[test]
+fn a_handover_to_a_node_that_dies_loses_nothing() {
+    catches(Mutant::DropSourceEarly, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 2);
+        stage.begin_handover();
+        stage.lose(stage.follower);
+        is_right(&stage.ask("GET k"), "$3 old", "$-1")
+    });
+}
+
+#[test]
+fn all_writes_that_wait_for_a_handover_are_answered() {
+    catches(Mutant::LoseLastQueued, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 2);
+        stage.begin_handover();
+        for number in 1..=2 {
+            assert_eq!(submit(&mut stage.cluster, stage.primary, number, &[b"INCR", b"counter"]), None);
+        }
+        assert_eq!(arrived(&mut stage.cluster, 1).unwrap(), b":1\r\n");
+        arrived(&mut stage.cluster, 2).is_some_and(|reply| reply == b":2\r\n")
+    });
+}
+
+/// The primary dies when its former follower has just become a learner.
+#[test]
+fn a_learner_keeps_its_old_replica_until_the_new_one_is_complete() {
+    catches(Mutant::WipeOnReattach, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 2);
+        let follower = stage.follower;
+        stage.hold_snapshots(stage.primary);
+        stage.remove_follower();
+        stage.cluster.network.heal();
+        stage.step_until(|cluster| cluster.engine(follower).partitions()[0].staging.is_some());
+        stage.lose(stage.primary);
+        is_right(&stage.ask("GET k"), "$3 old", "-CLUSTERDOWN")
+    });
+}
+
+#[test]
+fn a_new_replica_has_all_keys() {
+    catches(Mutant::CompleteTooEarly, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 3);
+        stage.lose(stage.follower);
+        assert!(
+            assignment(&stage.cluster).isr.iter().filter(|&&node| stage.cluster.lives(node)).count() == 2
+        );
+        stage.cluster.crash(stage.primary);
+        stage.await_failover();
+        is_right(&stage.ask("GET k"), "$3 old", "$-1")
+    });
+}
+
+/// On a slow link, the record of a delete overtakes the chunk that contains the key.
+#[test]
+fn a_snapshot_brings_no_deleted_key_back() {
+    catches(Mutant::ResurrectDeleted, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 3);
+        let primary = stage.primary;
+        assert_eq!(stage.ask(&format!("SET k {}", "v".repeat(10_000))), "+OK");
+        stage.cluster.network.config.bytes_per_s = 100_000;
+        let before = stage.cluster.engine(primary).stats().snapshot_bytes_sent;
+        stage.cluster.crash(stage.follower);
+        stage.step_until(|cluster| cluster.engine(primary).stats().snapshot_bytes_sent > before + 10_000);
+        assert_eq!(stage.ask("DEL k"), ":1");
+        stage.step_until(whole);
+        stage.cluster.engine(primary).stats().snapshot_mismatches == 0
+    });
+}
+
+/// A large set is renamed while the follower is away. The learner that acknowledges the write has not received the set
+/// when the primary dies, so the partition is recovered from the follower's replica and the learner's records.
+#[test]
+fn a_learner_receives_the_elements_of_a_renamed_collection() {
+    catches(Mutant::ShareWithLearners, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation, 2, 3);
+        let follower = stage.follower;
+        let members: String = (0..200).map(|number| format!(" {number:060}")).collect();
+        assert_eq!(stage.ask(&format!("SADD from{members}")), ":200");
+        stage.hold_snapshots(stage.primary);
+        stage.remove_follower();
+        stage.cluster.run(SECOND_US);
+        assert!(!assignment(&stage.cluster).learners.is_empty());
+        assert_eq!(stage.ask("RENAME from to"), "+OK");
+        stage.cluster.network.heal();
+        stage.step_until(|cluster| cluster.agreed().unwrap().is_live(follower));
+        stage.cluster.crash(stage.primary);
+        stage.await_failover();
+        is_right(&stage.ask("SCARD to"), ":200", ":0")
+    });
+}
