@@ -15,7 +15,12 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
 fn empty(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
+    empty_with(seed, Mutation::default())
+}
+
+fn empty_with(seed: u64, mutation: Mutation) -> Cluster {
+    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
     cluster.proves_deaths = true;
     cluster
 }
@@ -119,27 +124,35 @@ fn lists_of_seeds_may_differ_and_have_mistakes() {
     }
 }
 
+/// A node restarts while it is cut off. Returns whether it waits for its cluster instead of forming another.
+pub(super) fn waits_for_its_seeds(seed: u64, mutation: Mutation) -> bool {
+    let mut cluster = empty_with(seed, mutation);
+    let nodes: Vec<NodeId> =
+        (0..3).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
+    expect_one(&mut cluster, 10, "formed");
+    assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
+    let gone = nodes[(seed % 3) as usize];
+    cluster.crash(gone);
+    cluster.run(SECOND_US * (seed % 5));
+    let again = cluster.start_seeded(node_spec((seed % 3) as u16), seeds(0..3));
+    for &other in nodes.iter().filter(|&&node| node != gone) {
+        cluster.network.cut(again, other);
+        cluster.network.cut(other, again);
+    }
+    cluster.run(12 * SECOND_US);
+    if cluster.engine(again).table().incarnation.0 != 0 {
+        return false;
+    }
+    cluster.network.heal();
+    expect_one(&mut cluster, 15, "healed");
+    assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n");
+    true
+}
+
 #[test]
 fn a_restarted_node_that_reaches_no_other_forms_no_cluster() {
     for seed in testing::seeds_at_least(5, 0..20) {
-        let mut cluster = empty(seed);
-        let nodes: Vec<NodeId> =
-            (0..3).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
-        expect_one(&mut cluster, 10, "formed");
-        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
-        let gone = nodes[(seed % 3) as usize];
-        cluster.crash(gone);
-        cluster.run(SECOND_US * (seed % 5));
-        let again = cluster.start_seeded(node_spec((seed % 3) as u16), seeds(0..3));
-        for &other in nodes.iter().filter(|&&node| node != gone) {
-            cluster.network.cut(again, other);
-            cluster.network.cut(other, again);
-        }
-        cluster.run(12 * SECOND_US);
-        assert_eq!(cluster.engine(again).table().incarnation.0, 0, "seed {seed}");
-        cluster.network.heal();
-        expect_one(&mut cluster, 15, "healed");
-        assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n");
+        assert!(waits_for_its_seeds(seed, Mutation::default()), "seed {seed}");
     }
 }
 

@@ -3,9 +3,10 @@
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::operations::lone_leaver;
-use ringdove_sim::testing::{SECOND_US, call, formed, seeds};
+use ringdove_sim::testing::{SECOND_US, call, formed, formed_with, seeds};
 
 const KEYS: u64 = 40;
 
@@ -60,23 +61,28 @@ fn the_last_of_those_that_leave_wait_for_a_replacement_but_not_long() {
     );
 }
 
+/// All nodes are asked to leave right after a write. Returns whether a node that starts a moment later gets the key.
+pub(super) fn hands_over_the_last_key(seed: u64, mutation: Mutation) -> bool {
+    let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let (mut cluster, nodes) = formed_with(200 + seed, config, settings, 3);
+    cluster.run(SECOND_US);
+    let key = format!("k{seed}");
+    assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
+    nodes.iter().for_each(|&node| cluster.leave(node));
+    cluster.run(SECOND_US / 5);
+    let heir = cluster.start();
+    let gone = |cluster: &Cluster| nodes.iter().all(|node| cluster.nodes[node].left);
+    assert!(cluster.run_until(30 * SECOND_US, gone), "seed {seed}: a node never left");
+    call(&mut cluster, heir, 2, &[b"GET", key.as_bytes()]) == b"$1\r\nv\r\n"
+}
+
 /// The key counts that members report are up to half a second old. Regression: nodes that were asked to leave right
 /// after a write considered the cluster empty.
 #[test]
 fn a_key_written_just_before_all_leave_is_handed_over() {
-    let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
     for seed in seeds(0..20) {
-        let (mut cluster, nodes) = formed(200 + seed, settings, 3);
-        cluster.run(SECOND_US);
-        let key = format!("k{seed}");
-        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
-        nodes.iter().for_each(|&node| cluster.leave(node));
-        cluster.run(SECOND_US / 5);
-        let heir = cluster.start();
-        let gone = |cluster: &Cluster| nodes.iter().all(|node| cluster.nodes[node].left);
-        assert!(cluster.run_until(30 * SECOND_US, gone), "seed {seed}: a node never left");
-        let reply = call(&mut cluster, heir, 2, &[b"GET", key.as_bytes()]);
-        assert_eq!(reply, b"$1\r\nv\r\n", "seed {seed}");
+        assert!(hands_over_the_last_key(seed, Mutation::default()), "seed {seed}");
     }
 }
 
