@@ -155,6 +155,13 @@ impl Disk {
         (self.has_lost, self.was_cut) = (true, true);
     }
 
+    /// Simulates a power cut that loses only the page in the middle of the unsynced bytes.
+    pub fn cut_out_page(&mut self) {
+        let middle = self.synced.midpoint(self.end()) - self.base;
+        self.bytes[middle..].iter_mut().take(PAGE_BYTES).for_each(|byte| *byte = 0);
+        (self.has_lost, self.was_cut) = (true, true);
+    }
+
     /// Flips a random bit in the synced part of the journal. Returns true if the next process will detect the damage
     /// and refuse to start.
     pub fn flip(&mut self, random: &mut Random) -> bool {

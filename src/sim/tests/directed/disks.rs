@@ -224,13 +224,13 @@ fn a_power_cut_takes_only_the_last_moments() {
     }
 }
 
-/// A node writes a series of keys and then loses power. Returns the number of writes that survived although an
-/// earlier write was lost.
-fn writes_behind_a_hole(seed: u64, mutation: Mutation) -> usize {
+/// A node writes a series of keys and then loses power through `cut`. Returns the number of writes that survived
+/// although an earlier write was lost.
+pub(super) fn writes_behind_a_hole(seed: u64, cut: fn(&mut Cluster, NodeId), mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 1, 2, mutation);
     cluster.run(2 * SECOND_US);
     write(&mut cluster, nodes[0], 1);
-    cluster.cut_power(nodes[0]);
+    cut(&mut cluster, nodes[0]);
     let node = cluster.start_on(node_spec(0));
     assert!(cluster.run_until(60 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
     let is_new =
@@ -241,7 +241,7 @@ fn writes_behind_a_hole(seed: u64, mutation: Mutation) -> usize {
 #[test]
 fn a_power_cut_leaves_no_write_without_those_before_it() {
     for seed in seeds(0..20) {
-        assert_eq!(writes_behind_a_hole(seed, Mutation::default()), 0, "seed {seed}");
+        assert_eq!(writes_behind_a_hole(seed, Cluster::cut_power, Mutation::default()), 0, "seed {seed}");
     }
 }
 
@@ -313,10 +313,9 @@ fn a_node_that_returns_makes_up_for_one_that_is_lost() {
     }
 }
 
-/// A node is away while the others write. Then all stop, and one of the others never returns. Returns how many of
+/// A node is away while the others write. Then all stop, and the machine `lost` never returns. Returns how many of
 /// the later writes are missing.
-fn a_directory_is_lost(seed: u64, mutation: Mutation) -> usize {
-    let lost = 1 + (seed % 2) as u16;
+fn a_directory_is_lost(seed: u64, lost: u16, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = writes_without_the_first(seed, 3, mutation);
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
     let returns = (0..3).filter(|&machine| machine != lost);
@@ -328,7 +327,7 @@ fn a_directory_is_lost(seed: u64, mutation: Mutation) -> usize {
 #[test]
 fn a_directory_that_is_lost_costs_nothing_that_others_have() {
     for seed in seeds(0..20) {
-        assert_eq!(a_directory_is_lost(seed, Mutation::default()), 0, "seed {seed}");
+        assert_eq!(a_directory_is_lost(seed, 1 + (seed % 2) as u16, Mutation::default()), 0, "seed {seed}");
     }
 }
 
@@ -456,7 +455,11 @@ fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
         call(&mut cluster, nodes[0], i, &[b"SET", format!("large{i}").as_bytes(), value.as_bytes()]);
     }
     cluster.start_on(node_spec(2));
-    cluster.run_until(30 * SECOND_US, whole);
+    // The new disk writes no replica at first.
+    for (is_behind, us_max) in [(true, 5 * SECOND_US), (false, 30 * SECOND_US)] {
+        cluster.disks.get_mut(&2).expect("a disk").is_behind = is_behind;
+        cluster.run_until(us_max, whole);
+    }
     cluster.live().into_iter().for_each(|node| cluster.crash(node));
     let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
     cluster.run(40 * SECOND_US);
@@ -700,14 +703,12 @@ fn the_data_of_a_stopped_node_is_copied_only_after_rebuild_after() {
 #[cfg(any(debug_assertions, feature = "mutants"))]
 fn the_mutants_lose_writes() {
     use ringdove_core::mutants::Mutant;
-    let loses =
-        |test: fn(u64, Mutation) -> usize, mutant| (0..5).any(|seed| test(seed, Mutation::of(mutant)) > 0);
-    assert!(loses(the_first_to_die_returns_first, Mutant::ReturnAlone));
-    assert!(loses(killed_right_after_copying, Mutant::ReportUnsaved));
-    assert!(loses(a_directory_is_lost, Mutant::ForgetReceived));
-    assert!(loses(an_old_directory_returns, Mutant::TrustReplicas));
-    // The bug also counts as detected if the replay notices the gap in the journal and fails.
-    let past_hole =
-        |seed| std::panic::catch_unwind(|| writes_behind_a_hole(seed, Mutation::of(Mutant::ReplayPastHole)));
-    assert!((0..20).any(|seed| !matches!(past_hole(seed), Ok(0))));
+    for seed in seeds(0..5) {
+        assert!(the_first_to_die_returns_first(seed, Mutation::of(Mutant::ReturnAlone)) > 0, "seed {seed}");
+        assert!(killed_right_after_copying(seed, Mutation::of(Mutant::ReportUnsaved)) > 0, "seed {seed}");
+        assert!(an_old_directory_returns(seed, Mutation::of(Mutant::TrustReplicas)) > 0, "seed {seed}");
+        // At least one of the two nodes leads partitions of which the absent node is a follower.
+        let loses = |lost| a_directory_is_lost(seed, lost, Mutation::of(Mutant::ForgetReceived)) > 0;
+        assert!(loses(1) || loses(2), "seed {seed}");
+    }
 }

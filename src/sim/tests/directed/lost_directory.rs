@@ -240,7 +240,8 @@ scenarios! {
     dead_writes_of_a_former_primary_stay_dead: a_former_primary_returns_with_dead_writes,
         [recovery_from_a_forked_log_is_noticed: RecoverFromFork "continues from"];
     the_end_of_a_resumed_log_is_replicated_before_it_is_committed: a_resumed_primary_has_a_longer_log,
-        [committing_a_resumed_log_is_noticed: CommitResumedLog "without the directory"];
+        [committing_a_resumed_log_is_noticed: CommitResumedLog "without the directory",
+         forgetting_an_absent_replica_is_noticed: ForgetAbsent "stays offline"];
     a_witness_cluster_continues_from_its_absent_replica: the_replica_of_a_witness_cluster_returns,
         [committing_alone_is_noticed: CommitAlone "was committed",
          forgetting_a_removed_replica_is_noticed: ForgetRemoved "stays offline"];

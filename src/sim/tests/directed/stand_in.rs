@@ -178,6 +178,22 @@ fn a_stand_in_keeps_its_records_over_a_new_link() {
     }
 }
 
+/// The stand-in has dropped its records when its primary is lost, so the absent node's replicas lack writes.
+#[test]
+#[cfg(any(debug_assertions, feature = "mutants"))]
+fn a_stand_in_that_drops_its_records_is_noticed() {
+    let mutation = Mutation::of(ringdove_core::mutants::Mutant::StandInForgets);
+    for seed in seeds(0..SEEDS) {
+        let mut absence = Absence::of(empty_cluster(seed, 2, mutation), 3);
+        absence.relink(absence.nodes[1], absence.nodes[2]);
+        absence.cluster.run(2 * SECOND_US);
+        absence.cluster.crash(absence.nodes[1]);
+        absence.cluster.start_on(node_spec(0));
+        absence.cluster.run(15 * SECOND_US);
+        assert!(crate::disks::missing(&mut absence.cluster, absence.nodes[2], 1) > 0, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_stand_in_keeps_its_records_when_another_primary_takes_over() {
     for seed in seeds(0..SEEDS) {

@@ -2,7 +2,7 @@
 //!
 //! A node *continues* a cluster when it puts the cluster back into service from the surviving data.
 
-use crate::disks::{KEYS, audit, cluster, empty_cluster, missing, node_spec, write};
+use crate::disks::{KEYS, audit, cluster, cluster_with, empty_cluster, missing, node_spec, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
@@ -139,23 +139,27 @@ fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
 }
 
 /// A node restarts while it is cut off. Its table lists another member as down, but that member has since continued
-/// the cluster with the third node.
+/// the cluster with the third node. Returns whether their writes survive.
+pub(super) fn returns_out_of_reach(seed: u64, mutation: Mutation) -> bool {
+    let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
+    cluster.pause(nodes[2], 100 * SECOND_US);
+    // Wait until the other two nodes have replicas of all partitions.
+    cluster.run(90 * SECOND_US);
+    cluster.crash(nodes[0]);
+    cluster.run(40 * SECOND_US);
+    write(&mut cluster, nodes[1], 1);
+    let returned = cluster.start_on(node_spec(0));
+    sever(&mut cluster, &[returned], &nodes[1..]);
+    cluster.run(20 * SECOND_US);
+    cluster.network.heal();
+    cluster.run(30 * SECOND_US);
+    missing(&mut cluster, nodes[1], 1) == 0
+}
+
 #[test]
 fn a_node_that_returns_out_of_reach_does_not_continue() {
     for seed in seeds(0..5) {
-        let (mut cluster, nodes) = cluster(seed, 3);
-        cluster.pause(nodes[2], 100 * SECOND_US);
-        // Wait until the other two nodes have replicas of all partitions.
-        cluster.run(90 * SECOND_US);
-        cluster.crash(nodes[0]);
-        cluster.run(40 * SECOND_US);
-        write(&mut cluster, nodes[1], 1);
-        let returned = cluster.start_on(node_spec(0));
-        sever(&mut cluster, &[returned], &nodes[1..]);
-        cluster.run(20 * SECOND_US);
-        cluster.network.heal();
-        cluster.run(30 * SECOND_US);
-        audit(&mut cluster, nodes[1], 1);
+        assert!(returns_out_of_reach(seed, Mutation::default()), "seed {seed}");
     }
 }
 
