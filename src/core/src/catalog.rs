@@ -20,6 +20,7 @@ pub use users::{UserChange, UserId, UsersVersion};
 use crate::acl::User;
 use crate::ids::{NodeId, TableVersion};
 use crate::script::{FunctionInfo, Library, SOURCE_BYTES_MAX, ScriptHash};
+use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -90,7 +91,7 @@ struct Header {
     next_offset: u64,
     script_flushes: u64,
     /// The outcome of each member's latest request.
-    receipts: BTreeMap<NodeId, Receipt>,
+    receipts: SmallMap<NodeId, Receipt>,
 }
 
 /// A catalog's contents. The fields after `entries` are derived from the entries.

@@ -49,6 +49,7 @@ pub mod resp;
 pub mod role;
 pub mod script;
 mod shared_bytes;
+pub mod small_map;
 pub mod table;
 pub mod text;
 pub mod time;

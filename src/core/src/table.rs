@@ -25,9 +25,9 @@ use crate::catalog::{Catalog, CatalogRequest};
 use crate::database::DatabaseMaps;
 use crate::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId};
 use crate::notifications::Classes;
+use crate::small_map::SmallMap;
 use crate::text::{Quoted, cleaned};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub struct Table {
     /// long time.
     pub ever_three: bool,
     /// All members. `Down` members stay listed until they are removed.
-    pub members: BTreeMap<NodeId, Member>,
+    pub members: SmallMap<NodeId, Member>,
     /// One assignment per partition, indexed by [`PartitionId`]. Successive tables share unchanged assignments.
     pub partitions: Vec<Arc<Assignment>>,
     /// The node that started this incarnation; `None` in a cluster's first incarnation.
@@ -77,7 +77,7 @@ pub struct Table {
     /// Which map holds the keys of each database. Exists since level 3.
     pub places: DatabaseMaps,
     /// For each member, the serial number of its last request to swap databases that was applied. Exists since level 3.
-    pub swaps: BTreeMap<NodeId, u64>,
+    pub swaps: SmallMap<NodeId, u64>,
     /// The data directories of the members. Exists since level 4.
     pub stores: Stores,
     /// The scripts and function libraries. Exists since level 4.
@@ -204,7 +204,7 @@ pub struct Assignment {
     pub learners: Vec<NodeId>,
     /// For each learner, the version of the table that added it. A node may be added as a learner several times. The
     /// version identifies the current attempt (the *attachment*), so that reports about earlier attempts are ignored.
-    pub since: BTreeMap<NodeId, TableVersion>,
+    pub since: SmallMap<NodeId, TableVersion>,
     /// The replicas that are eligible for recovery. They have left the in-sync set, but their data plus the records
     /// that the learners have received since may still cover every acknowledged write. While this list is not empty,
     /// the primary commits its writes only if a learner takes part.
@@ -483,7 +483,7 @@ impl Table {
             version: TableVersion(0),
             settings,
             ever_three: false,
-            members: BTreeMap::new(),
+            members: SmallMap::new(),
             partitions: vec![Arc::default(); usize::from(settings.partitions)],
             carried_by: None,
             maps: Vec::new(),
@@ -491,7 +491,7 @@ impl Table {
             level: Level::FIRST,
             notifications: Classes::NONE,
             places: DatabaseMaps::default(),
-            swaps: BTreeMap::new(),
+            swaps: SmallMap::new(),
             stores: Stores::default(),
             map_slots: Vec::new(),
             catalog: Catalog::default(),

@@ -46,10 +46,10 @@ use ringdove_core::database::DATABASES;
 use ringdove_core::frame::{Class, empty};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::BATCH_BYTES_MAX;
+use ringdove_core::small_map::SmallMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::ops::Bound;
 
 /// One other node.
 #[derive(Debug, Default)]
@@ -192,7 +192,7 @@ pub enum AckFault {
 #[derive(Debug, Default)]
 pub struct Peers {
     config: PeerConfig,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SmallMap<NodeId, Peer>,
     /// The builds of the nodes that have been linked. A member's build is remembered while the member is away.
     pub builds: Builds,
     /// The identity and generation of this node's cluster, which is written at the start of every frame.
@@ -270,8 +270,7 @@ impl Peers {
 
     /// The next linked node after `node` in id order, wrapping around.
     pub fn linked_after(&self, node: NodeId) -> Option<NodeId> {
-        let after = self.peers.range((Bound::Excluded(node), Bound::Unbounded));
-        let mut circle = after.chain(self.peers.range(..=node));
+        let mut circle = self.peers.iter().skip_while(|&(&other, _)| other <= node).chain(&self.peers);
         circle.find(|(_, peer)| peer.linked).map(|(&next, _)| next)
     }
 

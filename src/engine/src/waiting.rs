@@ -25,6 +25,7 @@ pub use reply_to::{ReplyTo, StepId};
 use returned::Returned;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An operation that cannot run yet.
@@ -62,7 +63,7 @@ pub(crate) struct Waiting {
     parked: BTreeMap<PartitionId, VecDeque<Parked>>,
     /// The partitions at which an operation of another node has been parked since the last [`Waiting::unpark`].
     parked_for_others: BTreeSet<PartitionId>,
-    held: BTreeMap<NodeId, VecDeque<Parked>>,
+    held: SmallMap<NodeId, VecDeque<Parked>>,
     returned: BTreeMap<PartitionId, Returned>,
     recalled: VecDeque<Parked>,
     steps: VecDeque<Parked>,

@@ -3,6 +3,7 @@
 use crate::random::Random;
 use ringdove_core::frame::{Class, RECEIVING_REPORT_US};
 use ringdove_core::ids::NodeId;
+use ringdove_core::small_map::SmallMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,14 +57,14 @@ pub struct Network {
     /// One-way cuts: nothing that the first node sends reaches the second.
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// The additional delay of everything to or from a node.
-    slow_us: BTreeMap<NodeId, u64>,
+    slow_us: SmallMap<NodeId, u64>,
     links: BTreeMap<Pair, Link>,
     /// Both orders of each pair in `links`.
     ends: BTreeSet<(NodeId, NodeId)>,
     /// The first node has not noticed that its link to the second has ended.
     half_open: BTreeSet<(NodeId, NodeId)>,
     /// The number of frames and datagrams that each node has sent.
-    pub sent: BTreeMap<NodeId, u64>,
+    pub sent: SmallMap<NodeId, u64>,
     /// When the latest frame of an ordered stream arrives.
     arrivals: BTreeMap<(NodeId, NodeId, usize), u64>,
     /// The streams from one node to another, by [`Class::index`], while the bandwidth is limited.

@@ -18,8 +18,8 @@ use crate::counts::counts;
 use crate::raft_voter::{Logged, VoterState};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::quorum::{Leadership, Voters};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Basis, Table, TableChange, TableEntry};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How the Raft log behaves; may be changed at any time.
@@ -94,9 +94,9 @@ pub struct RaftLog {
     /// A leader that is to be replaced although it is alive.
     deposed: Option<NodeId>,
     /// The term and leader that each node was last notified of.
-    notified: BTreeMap<NodeId, (u64, Option<NodeId>)>,
+    notified: SmallMap<NodeId, (u64, Option<NodeId>)>,
     /// The newest partition table sent to each voter.
-    sent: BTreeMap<NodeId, Arc<Table>>,
+    sent: SmallMap<NodeId, Arc<Table>>,
 }
 
 impl RaftLog {
@@ -116,8 +116,8 @@ impl RaftLog {
             commits_until_us: 0,
             committed_term: 0,
             deposed: None,
-            notified: BTreeMap::new(),
-            sent: BTreeMap::new(),
+            notified: SmallMap::new(),
+            sent: SmallMap::new(),
         }
     }
 

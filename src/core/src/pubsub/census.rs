@@ -2,7 +2,7 @@
 
 use super::{Publication, Topics};
 use crate::ids::NodeId;
-use std::collections::BTreeMap;
+use crate::small_map::SmallMap;
 use std::sync::Arc;
 
 /// How long a node may rely on its copy of another node's topics, from the time at which it asked for them.
@@ -26,7 +26,7 @@ pub struct Subscribers {
     /// The topics of this node.
     pub local: Topics,
     /// The topics of other nodes.
-    pub copies: BTreeMap<NodeId, TopicsCopy>,
+    pub copies: SmallMap<NodeId, TopicsCopy>,
     /// The other members that are not down.
     pub members: Vec<NodeId>,
     /// Leases that began before this time are void, because the node's clock may have stood still.

@@ -6,10 +6,10 @@
 
 use super::{Assignment, ClusterSettings, MapDefinition, Member, Past, Table};
 use crate::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
+use crate::small_map::SmallMap;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -118,7 +118,7 @@ impl<'de> Visitor<'de> for TableVisitor {
         let version: TableVersion = take(&mut fields)?;
         let settings: ClusterSettings = take(&mut fields)?;
         let ever_three: bool = take(&mut fields)?;
-        let members: BTreeMap<NodeId, Member> = take(&mut fields)?;
+        let members: SmallMap<NodeId, Member> = take(&mut fields)?;
         let mut partitions: Vec<Arc<Assignment>> = take(&mut fields)?;
         let carried_by: Option<NodeId> = take(&mut fields)?;
         let maps: Vec<MapDefinition> = take(&mut fields)?;

@@ -9,8 +9,8 @@
 
 use super::{Assignment, EligibleReplica, HOLDERS_MAX, Stores, Table, TableChange};
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
+use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What the recovery of a partition must know about the time since the partition last had enough in-sync replicas.
@@ -126,7 +126,7 @@ impl Table {
     pub(super) fn forget_replaced_copies(&mut self) {
         let (needed, may_stall) = (self.replicas_needed(), self.level >= Level::RETAINED_COPIES);
         let live = self.live_members().map(|member| member.node);
-        let needed_by: BTreeMap<NodeId, usize> =
+        let needed_by: SmallMap<NodeId, usize> =
             live.map(|node| (node, self.replicas_needed_by(node))).collect();
         for assignment in &mut self.partitions {
             let is_replaced: bool = match may_stall {

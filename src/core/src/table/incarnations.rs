@@ -3,7 +3,7 @@
 
 use super::{Assignment, Member, MemberStatus, Table, TableChange};
 use crate::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
-use std::collections::BTreeMap;
+use crate::small_map::SmallMap;
 use std::sync::Arc;
 
 impl Table {
@@ -77,7 +77,7 @@ impl Table {
     /// replicas.
     pub fn reunited_by(&self, incarnation: Incarnation, member: Member, voter: VoterId) -> Table {
         let carried_by = Some(member.node);
-        let swaps = BTreeMap::new();
+        let swaps = SmallMap::new();
         let mut table =
             Table { incarnation, version: self.version.next(), carried_by, swaps, ..self.clone() };
         table.members.values_mut().for_each(|former| former.status = MemberStatus::Down);

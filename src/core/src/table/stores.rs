@@ -4,8 +4,8 @@
 use super::apply::is_distinct;
 use super::{Member, MemberStatus, Table};
 use crate::ids::{Level, NodeId, VoterId};
+use crate::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The maximum number of voters that a table records.
 pub(super) const VOTERS_MAX: usize = 16;
@@ -15,7 +15,7 @@ pub(super) const VOTERS_MAX: usize = 16;
 pub struct Stores {
     /// The voter id of each member that has a data directory. A restarted node is a new member with the same directory,
     /// so several members may have the same voter id. At most one of them is live.
-    pub of: BTreeMap<NodeId, VoterId>,
+    pub of: SmallMap<NodeId, VoterId>,
     /// The Raft voters after their last completed change. The list is empty until a leader records it. Raft itself
     /// never reads this list.
     pub voters: Vec<VoterId>,

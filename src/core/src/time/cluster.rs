@@ -13,7 +13,7 @@
 
 use super::Now;
 use crate::ids::{Incarnation, NodeId};
-use std::collections::BTreeMap;
+use crate::small_map::SmallMap;
 
 /// Clocks that differ by at most this many milliseconds are not adjusted, because network latency would add more error
 /// than the adjustment removes.
@@ -102,8 +102,8 @@ pub struct ClusterTime {
     /// The machine's wall clock minus its boot-time clock, at the last reading.
     machine_offset_ms: Option<i64>,
     /// The nodes with an unanswered time request, and when each request was sent.
-    asked: BTreeMap<NodeId, u64>,
-    samples: BTreeMap<NodeId, ClockSample>,
+    asked: SmallMap<NodeId, u64>,
+    samples: SmallMap<NodeId, ClockSample>,
 }
 
 impl ClusterTime {

@@ -8,20 +8,21 @@
 
 use crate::config::EngineConfig;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_store::EvictionPolicy;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 /// The send windows, the state of the rate limit, and the queues of snapshots that wait for a turn.
 #[derive(Debug, Default)]
 pub struct SnapshotPace {
-    in_flight: BTreeMap<NodeId, usize>,
+    in_flight: SmallMap<NodeId, usize>,
     /// The time at which all chunks sent so far would have finished if they were sent at exactly the rate limit.
     paid_us: u64,
     /// The entries of `waiting` that are deltas.
     deltas: BTreeSet<(NodeId, PartitionId)>,
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
     /// done, so that snapshots finish one after another instead of all at the end.
-    waiting: BTreeMap<NodeId, VecDeque<PartitionId>>,
+    waiting: SmallMap<NodeId, VecDeque<PartitionId>>,
     /// The number of lanes that were sending snapshots at the last survey. They share the node's window and rate limit.
     pub(crate) sending_lanes: usize,
     /// The receiver of the last turn. Receivers are served round-robin.
@@ -188,7 +189,7 @@ mod tests {
     #[test]
     fn receivers_take_turns_and_deltas_come_before_their_snapshots() {
         let (config, mut pace) = (EngineConfig::default(), SnapshotPace::default());
-        let mut chunks_left = BTreeMap::from([((2, 10), 3), ((2, 11), 1), ((3, 12), 2), ((3, 13), 1)]);
+        let mut chunks_left = SmallMap::from([((2, 10), 3), ((2, 11), 1), ((3, 12), 2), ((3, 13), 1)]);
         for (node, partition) in [(2, 10), (2, 11), (2, 10), (3, 12)] {
             assert!(!pace.may_send(NodeId(node), PartitionId(partition)));
         }

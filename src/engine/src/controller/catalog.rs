@@ -4,9 +4,10 @@
 use super::draft::Draft;
 use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::ids::NodeId;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Table, TableChange};
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The maximum size of the requests in one entry, unless the entry consists of a single request.
 const SHARED_BYTES_MAX: usize = 256 << 10;
@@ -21,7 +22,7 @@ pub(super) struct CatalogRequests {
     /// The requests that have not been proposed yet, in the order of their arrival.
     waiting: VecDeque<(NodeId, CatalogRequest)>,
     /// The number of each member's last proposed request, and until when repetitions are ignored.
-    proposed: BTreeMap<NodeId, (u64, u64)>,
+    proposed: SmallMap<NodeId, (u64, u64)>,
 }
 
 impl CatalogRequests {

@@ -12,6 +12,7 @@ use super::resender::{Resender, Unanswered};
 use super::{ControllerConfig, ControllerOutput, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
 use ringdove_core::time::Now;
 use std::cmp::Reverse;
@@ -29,7 +30,7 @@ struct SealRound {
     /// The dead primary's epoch.
     epoch: Epoch,
     since_us: u64,
-    answers: BTreeMap<NodeId, Sequence>,
+    answers: SmallMap<NodeId, Sequence>,
 }
 
 impl SealRound {
@@ -68,7 +69,7 @@ impl Seals {
                 continue;
             }
             let epoch = assignment.epoch;
-            let fresh = || SealRound { epoch, since_us: now.mono_us, answers: BTreeMap::new() };
+            let fresh = || SealRound { epoch, since_us: now.mono_us, answers: SmallMap::new() };
             let round = self.asked.entry(partition).or_insert_with(fresh);
             if round.epoch != epoch {
                 *round = fresh();
@@ -108,7 +109,7 @@ impl Seals {
         if self.asked.is_empty() {
             return;
         }
-        let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let mut led: SmallMap<NodeId, usize> = SmallMap::new();
         for assignment in &draft.table.partitions {
             *led.entry(assignment.primary).or_default() += 1;
         }

@@ -6,8 +6,8 @@ use super::memory::weighted;
 use super::observed::Observed;
 use crate::controller::placement::{Candidate, desired};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
-use std::collections::BTreeMap;
 
 /// The desired owners of each partition. They are only recomputed when the members or the replica count change.
 /// Learners then count as placed, so that a replica being built is not started again elsewhere.
@@ -143,7 +143,7 @@ impl Goal {
 
 /// The nodes that hold a partition, the primary first. If a node has returned with an eligible replica, that node is
 /// listed instead of the learners that received writes in its absence.
-fn holders(assignment: &Assignment, returned: &BTreeMap<NodeId, NodeId>) -> Vec<NodeId> {
+fn holders(assignment: &Assignment, returned: &SmallMap<NodeId, NodeId>) -> Vec<NodeId> {
     if assignment.epoch == Epoch(0) {
         return Vec::new();
     }

@@ -17,6 +17,7 @@ use super::requests::{Pauses, Requests, Urgency};
 use super::swaps::Swaps;
 use super::{ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange, TableEntry};
 use ringdove_core::time::Now;
 use std::cell::OnceCell;
@@ -71,7 +72,7 @@ pub(super) struct LeaderState {
     /// Since when the cluster has had fewer than three members because members left on purpose ([`Table::has_shrunk`]).
     shrunk_us: Option<u64>,
     /// The status of each member, and since when this leader has seen it.
-    since_us: BTreeMap<NodeId, (MemberStatus, u64)>,
+    since_us: SmallMap<NodeId, (MemberStatus, u64)>,
     /// The time of the next decision. Events are batched until then.
     due_us: Option<u64>,
     /// The deadline of the pending proposal, if there is one. A proposal that is not applied by then is considered
@@ -105,7 +106,7 @@ impl LeaderState {
             copying: Pace::default(),
             surplus_us: BTreeMap::new(),
             shrunk_us: None,
-            since_us: BTreeMap::new(),
+            since_us: SmallMap::new(),
             due_us: None,
             proposed_until_us: None,
             alarm_us: None,

@@ -15,6 +15,7 @@ use super::goal::Goal;
 use super::placement::{Candidate, candidates};
 use super::requests::{Pauses, is_served};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
 use std::cmp::Reverse;
@@ -41,7 +42,7 @@ pub struct NodeMemory {
 }
 
 /// The memory of the members that have reported it.
-pub(super) type Memories = BTreeMap<NodeId, NodeMemory>;
+pub(super) type Memories = SmallMap<NodeId, NodeMemory>;
 
 /// The members that are given partitions, with the weights that placement uses.
 pub(super) fn weighted(table: &Table, memories: &Memories) -> Vec<Candidate> {
@@ -103,7 +104,7 @@ impl Fitting {
         now: Now,
         table: &Table,
         memories: &Memories,
-        returned: &BTreeMap<NodeId, NodeId>,
+        returned: &SmallMap<NodeId, NodeId>,
         pauses: &Pauses,
         goal: &mut Goal,
     ) {
@@ -157,9 +158,9 @@ pub(super) struct Plan<'a> {
     refusals: &'a BTreeMap<(PartitionId, NodeId), u64>,
     pauses: &'a Pauses,
     /// For each member, the sum of the sizes of its replicas.
-    held: BTreeMap<NodeId, u64>,
+    held: SmallMap<NodeId, u64>,
     /// Like `held`, for the replicas that the table does not list yet.
-    added: BTreeMap<NodeId, u64>,
+    added: SmallMap<NodeId, u64>,
 }
 
 impl<'a> Plan<'a> {
@@ -170,14 +171,14 @@ impl<'a> Plan<'a> {
         refusals: &'a BTreeMap<(PartitionId, NodeId), u64>,
         pauses: &'a Pauses,
     ) -> Plan<'a> {
-        let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut held: SmallMap<NodeId, u64> = SmallMap::new();
         for (&id, &bytes) in sizes {
             let holders = table.assignment(id).into_iter().flat_map(Assignment::ack_set);
             holders
                 .filter(|&node| !refusals.contains_key(&(id, node)))
                 .for_each(|node| *held.entry(node).or_default() += bytes);
         }
-        Plan { table, memories, sizes, refusals, pauses, held, added: BTreeMap::new() }
+        Plan { table, memories, sizes, refusals, pauses, held, added: SmallMap::new() }
     }
 
     pub(super) fn size(&self, partition: PartitionId) -> u64 {

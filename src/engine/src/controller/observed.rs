@@ -4,9 +4,10 @@
 use super::memory::Memories;
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A member whose link has been up for this long counts as alive even if gossip says that it is down, because
 /// gossip can be slow to notice that a member is back.
@@ -26,11 +27,11 @@ const MOVES_WITHIN_US: u64 = 30_000_000;
 /// This node's observations. They are kept whether or not it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
-    pub(super) gossip: BTreeMap<NodeId, bool>,
+    pub(super) gossip: SmallMap<NodeId, bool>,
     /// The time at which each live link came up.
-    links_us: BTreeMap<NodeId, u64>,
+    links_us: SmallMap<NodeId, u64>,
     /// For each member, the send time of the latest message that the member has answered.
-    pub(super) answered_us: BTreeMap<NodeId, u64>,
+    pub(super) answered_us: SmallMap<NodeId, u64>,
     /// The memory of the members.
     pub(super) memories: Memories,
     /// The Raft voters.
@@ -38,9 +39,9 @@ pub(super) struct Observed {
     /// Live nodes that belong to another cluster, or to none.
     foreign_members: BTreeSet<NodeId>,
     /// Members at whose address another process answers, and since when.
-    replaced_us: BTreeMap<NodeId, u64>,
+    replaced_us: SmallMap<NodeId, u64>,
     /// Since when each member has been down in the tables that this node has installed.
-    pub(super) down_us: BTreeMap<NodeId, u64>,
+    pub(super) down_us: SmallMap<NodeId, u64>,
     /// Nodes that have been linked, and so have had the chance to announce a data directory.
     met: BTreeSet<NodeId>,
     /// Nodes that have data directories.
@@ -49,13 +50,13 @@ pub(super) struct Observed {
     /// may return elsewhere.
     pub(super) displaced: BTreeSet<NodeId>,
     /// Maps each ended process to the node that has returned with its data directory.
-    pub(super) returned: BTreeMap<NodeId, NodeId>,
+    pub(super) returned: SmallMap<NodeId, NodeId>,
     /// The returned nodes whose directories may lack their last writes.
     shortened: BTreeSet<NodeId>,
     /// See [`Controller::expect_successors`](super::Controller::expect_successors).
     pub(super) expects_successors: bool,
     /// See [`Controller::keeps_store`](super::Controller::keeps_store).
-    pub(super) stores: BTreeMap<NodeId, VoterId>,
+    pub(super) stores: SmallMap<NodeId, VoterId>,
     /// See [`Controller::settle_voters`](super::Controller::settle_voters).
     pub(super) settled_voters: Option<Vec<VoterId>>,
     /// See [`Controller::raise_level`](super::Controller::raise_level).

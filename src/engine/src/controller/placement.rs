@@ -20,6 +20,7 @@ mod tests;
 
 use ring::Ring;
 use ringdove_core::ids::NodeId;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use share::{apportion, shares};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -208,7 +209,7 @@ impl<'a> Layout<'a> {
 
     /// Starts with the previous owners. If a partition has too many, it loses the replicas on the fullest nodes.
     fn keep(&mut self, previous: &[Vec<NodeId>]) {
-        let index: BTreeMap<NodeId, Node> =
+        let index: SmallMap<NodeId, Node> =
             self.nodes.iter().enumerate().map(|(index, member)| (member.node, index)).collect();
         for (partition, owners) in previous.iter().take(self.sets.len()).enumerate() {
             for node in owners.iter().filter_map(|owner| index.get(owner)) {

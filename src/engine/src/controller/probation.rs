@@ -6,9 +6,9 @@
 //! **Invariant:** a member that is never up for as long as its probation causes no moves for balance.
 
 use ringdove_core::ids::NodeId;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_core::time::Now;
-use std::collections::BTreeMap;
 
 /// The probation after the second return.
 const FIRST_US: u64 = 2_000_000;
@@ -36,7 +36,7 @@ impl Returns {
 
 /// The members that have returned under the current leader.
 #[derive(Debug, Default)]
-pub(super) struct Probations(BTreeMap<NodeId, Returns>);
+pub(super) struct Probations(SmallMap<NodeId, Returns>);
 
 impl Probations {
     /// Records that `node`, which was down, is up again.

@@ -10,8 +10,9 @@ use super::observed::Observed;
 use super::requests::{Pauses, is_served};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Assigns owners to partitions that have no data to lose: new ones, and those whose last holder left gracefully.
 pub(super) fn assign(goal: &Goal, draft: &mut Draft) {
@@ -80,15 +81,15 @@ pub(super) fn attach(
     config: &ControllerConfig,
     goal: &Goal,
     (pauses, fitting): (&Pauses, &Fitting),
-    returned: &BTreeMap<NodeId, NodeId>,
+    returned: &SmallMap<NodeId, NodeId>,
     awaits_return: bool,
     mut may_move: impl FnMut(&Table, &Assignment, NodeId) -> bool,
     draft: &mut Draft,
 ) {
     // The replicas that each primary needs and wants. Computing these numbers takes a pass over all members.
-    let mut counts: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    let mut receiving: BTreeMap<NodeId, usize> = BTreeMap::new();
-    let mut sending: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let mut counts: SmallMap<NodeId, (usize, usize)> = SmallMap::new();
+    let mut receiving: SmallMap<NodeId, usize> = SmallMap::new();
+    let mut sending: SmallMap<NodeId, usize> = SmallMap::new();
     let mut missing: Vec<(bool, usize, PartitionId, NodeId)> = Vec::new();
     for (partition, assignment) in draft.table.partition_ids().zip(&draft.table.partitions) {
         if !is_served(&draft.table, assignment) {
@@ -102,7 +103,8 @@ pub(super) fn attach(
             *sending.entry(assignment.primary).or_default() += 1;
         }
         let live = live_replicas(&draft.table, assignment);
-        let (needed, wanted) = *counts.entry(assignment.primary).or_insert_with_key(|&primary| {
+        let (needed, wanted) = *counts.entry(assignment.primary).or_insert_with(|| {
+            let primary: NodeId = assignment.primary;
             (draft.table.replicas_needed_by(primary), draft.table.replicas_wanted_by(primary))
         });
         if awaits_return && (needed..wanted).contains(&live) {
@@ -130,7 +132,7 @@ pub(super) fn attach(
     for (for_balance, _, partition, node) in missing {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
         let (epoch, primary) = (assignment.epoch, assignment.primary);
-        let busy = |counts: &BTreeMap<NodeId, usize>, node| {
+        let busy = |counts: &SmallMap<NodeId, usize>, node| {
             counts.get(&node).is_some_and(|&count| count >= config.migrations_per_node_max)
         };
         if for_balance

@@ -9,6 +9,7 @@ use super::reconcile::live_replicas;
 use super::removal::check_removal;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
 use ringdove_core::notifications::Classes;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{
     Assignment, CopyCounts, MapChange, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
     Table, TableChange,
@@ -23,7 +24,7 @@ const MAPS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    pub(super) joins: BTreeMap<NodeId, Member>,
+    pub(super) joins: SmallMap<NodeId, Member>,
     leaves: BTreeSet<NodeId>,
     /// The members that an operator wants removed.
     removals: BTreeSet<NodeId>,
@@ -178,7 +179,7 @@ impl Requests {
     }
 
     /// Adds new members, records the data directories that `stores` names, and marks the members that leave.
-    pub(super) fn change_members(&self, stores: &BTreeMap<NodeId, VoterId>, draft: &mut Draft) {
+    pub(super) fn change_members(&self, stores: &SmallMap<NodeId, VoterId>, draft: &mut Draft) {
         for member in self.joins.values() {
             let (known, level) = (draft.table.members.get(&member.node), draft.table.level);
             let status = known.map_or(MemberStatus::Up, |known| known.status);

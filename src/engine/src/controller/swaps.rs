@@ -10,6 +10,7 @@ use super::draft::Draft;
 use super::message::{Order, Sealed};
 use super::resender::{Resender, Unanswered};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Swap, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,7 +22,7 @@ const REPEATED_WITHIN_US: u64 = 3_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Swaps {
     /// Each member's request, with the time at which it was last repeated.
-    wanted: BTreeMap<NodeId, (Swap, u64)>,
+    wanted: SmallMap<NodeId, (Swap, u64)>,
     /// The promises received for the next swap.
     promised: BTreeMap<PartitionId, Epoch>,
     resender: Resender,

@@ -14,10 +14,11 @@ use super::Engine;
 use crate::message::{Load, Message, Offer};
 use crate::partition::Partition;
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Assignment;
 use ringdove_store::{Coldness, EvictionPolicy};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How long an offer counts after it has arrived. Offers are repeated with every slow tick.
@@ -31,9 +32,9 @@ const PATIENCE_US: u64 = 2_000_000;
 #[derive(Default)]
 pub(super) struct Offers {
     /// The nodes that are nearly full, and that have replicas of partitions of which this node is the primary.
-    needs: BTreeMap<NodeId, Need>,
+    needs: SmallMap<NodeId, Need>,
     /// The latest offers of each other primary, with the time at which they expire.
-    received: BTreeMap<NodeId, (u64, Vec<Offer>)>,
+    received: SmallMap<NodeId, (u64, Vec<Offer>)>,
 }
 
 /// A node that is nearly full.

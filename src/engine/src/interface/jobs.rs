@@ -31,9 +31,10 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// After a job that has delayed the records of other primaries, its lane starts no job for this long plus two round
@@ -58,7 +59,7 @@ pub(super) struct Jobs {
     /// No job starts before this time.
     none_until_us: u64,
     /// For each lane, its total delay when other nodes were last told about it.
-    announced_us: BTreeMap<LaneId, u64>,
+    announced_us: SmallMap<LaneId, u64>,
     /// The time of the current input, and the stopwatch when its first operation ran.
     input: (u64, u64),
 }

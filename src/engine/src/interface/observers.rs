@@ -2,7 +2,7 @@
 
 use super::{Engine, EngineView};
 use crate::lane::LaneId;
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// How often the backlogs are measured while few records are added.
 const TRIM_US: u64 = 500_000;
@@ -11,7 +11,7 @@ const TRIM_US: u64 = 500_000;
 #[derive(Debug, Default)]
 pub(super) struct ObserverLimits {
     /// The size of each lane's backlogs when they were last trimmed. A busy lane keeps its share.
-    backlog_bytes: BTreeMap<LaneId, usize>,
+    backlog_bytes: SmallMap<LaneId, usize>,
     /// The bytes that this node has sent to observers.
     sent_bytes: u64,
     /// When the rate limit will have allowed those bytes.

@@ -12,7 +12,8 @@ use crate::lane::{LaneId, LaneInput};
 use crate::message::Message;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use std::collections::{BTreeMap, BTreeSet};
+use ringdove_core::small_map::SmallMap;
+use std::collections::BTreeSet;
 
 /// A seal that is reported to the controller once a lease has run out.
 struct PendingSeal {
@@ -82,7 +83,7 @@ impl Engine {
         mut partitions: Vec<(PartitionId, Epoch)>,
         recovery: bool,
     ) {
-        let mut busy: BTreeMap<LaneId, Vec<(PartitionId, Epoch)>> = BTreeMap::new();
+        let mut busy: SmallMap<LaneId, Vec<(PartitionId, Epoch)>> = SmallMap::new();
         for sealed in partitions.extract_if(.., |(id, _)| self.lanes.is_busy(*id)) {
             if let Some(lane) = self.lanes.lane_id(sealed.0) {
                 busy.entry(lane).or_default().push(sealed);

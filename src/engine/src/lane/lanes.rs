@@ -18,9 +18,9 @@ use crate::journal::Buffer;
 use crate::partition::Partition;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_store::Arena;
 use std::cell::{Cell, OnceCell};
-use std::collections::BTreeMap;
 use std::ops::Index;
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub struct Lanes {
     touched: LaneSet,
     /// The lanes whose inboxes may have parcels.
     posted: LaneSet,
-    busy: BTreeMap<LaneId, Absence>,
+    busy: SmallMap<LaneId, Absence>,
     /// The lanes that are not busy.
     available: LaneSet,
     /// The items that the driver writes next. The buffers of the lanes are moved here.
@@ -74,7 +74,7 @@ impl Lanes {
             held: Cell::new(all),
             touched: all,
             posted: LaneSet::default(),
-            busy: BTreeMap::new(),
+            busy: SmallMap::new(),
             available: all,
             journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
         }

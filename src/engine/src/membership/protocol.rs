@@ -16,8 +16,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -90,8 +91,8 @@ pub struct Membership {
     seeds: Vec<GossipId>,
     timers: Timers<Due>,
     roster: Roster,
-    suspicions: BTreeMap<NodeId, Suspicion>,
-    links_heard_us: BTreeMap<NodeId, u64>,
+    suspicions: SmallMap<NodeId, Suspicion>,
+    links_heard_us: SmallMap<NodeId, u64>,
     health: LocalHealth,
     /// This node's SWIM incarnation number in its current generation. The number grows with each suspicion against this
     /// node that it refutes.
@@ -118,8 +119,8 @@ impl Membership {
             seeds: Vec::new(),
             timers: Timers::default(),
             roster: Roster::default(),
-            suspicions: BTreeMap::new(),
-            links_heard_us: BTreeMap::new(),
+            suspicions: SmallMap::new(),
+            links_heard_us: SmallMap::new(),
             health: LocalHealth::default(),
             refuted_up_to: 0,
             heard_us: 0,

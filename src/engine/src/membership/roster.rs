@@ -3,7 +3,7 @@
 use super::identity::GossipId;
 use foca::{Member, State};
 use ringdove_core::ids::NodeId;
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 use std::net::SocketAddr;
 
 /// A change that the roster noticed.
@@ -37,7 +37,7 @@ impl Entry {
 /// All known members except this node. Each node has one identity, because foca resolves conflicts between identities.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    entries: BTreeMap<NodeId, Entry>,
+    entries: SmallMap<NodeId, Entry>,
     update_count: u64,
 }
 

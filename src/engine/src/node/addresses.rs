@@ -3,16 +3,17 @@
 use super::queues::WorkQueues;
 use super::{Node, Output};
 use ringdove_core::ids::NodeId;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// What this node knows about the addresses of other nodes.
 #[derive(Default)]
 pub(crate) struct Addresses {
     /// The links that the driver keeps. Every change is passed to the driver as an [`Output`].
-    maintained: BTreeMap<NodeId, SocketAddr>,
+    maintained: SmallMap<NodeId, SocketAddr>,
     replaced: BTreeSet<NodeId>,
 }
 
@@ -29,8 +30,8 @@ impl Addresses {
 
     /// Keeps a link to `node` at `addr`, unless an address of that node is already known.
     pub(crate) fn maintain_if_unknown(&mut self, queues: &mut WorkQueues, node: NodeId, addr: SocketAddr) {
-        if let std::collections::btree_map::Entry::Vacant(entry) = self.maintained.entry(node) {
-            entry.insert(addr);
+        if !self.maintained.contains_key(&node) {
+            self.maintained.insert(node, addr);
             queues.emit(Output::Maintain(node, addr));
         }
     }

@@ -21,8 +21,9 @@ use crate::message::{Attestation, MemberReport, MembersDigest, Message};
 use crate::peers::Attested;
 use ringdove_core::ids::{Level, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A node that asks many members sends a heartbeat about this often, unless a lease would be too short for that.
@@ -60,7 +61,7 @@ pub(crate) struct Contact {
     /// Whether this node has ever had many links. An overloaded node may have lost them.
     was_crowd: bool,
     /// Until when this node asks each primary for which it has refused to relay.
-    wanted_us: BTreeMap<NodeId, u64>,
+    wanted_us: SmallMap<NodeId, u64>,
     /// Until when the commands that this node has refused count as waiting.
     refused_until_us: u64,
     pub(crate) strain: Strain,
@@ -194,7 +195,7 @@ impl Node {
         if self.voting.is_leader() || !(is_large || is_crowd) {
             return self.peers.set_paces(|_| Some(regular_us));
         }
-        let mut paces: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut paces: SmallMap<NodeId, u64> = SmallMap::new();
         self.list_needed_peers(|node, period_us| {
             paces
                 .entry(node)

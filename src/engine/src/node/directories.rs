@@ -19,9 +19,10 @@ use crate::message::{DirectoryMessage, Entry, Message, Returned, Store};
 use crate::peers::{Peer, Peers, Returns};
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// How often the directory is announced again while this node is rejoining its cluster after a restart, or while a
@@ -44,7 +45,7 @@ pub(crate) struct Directories {
     /// The processes that used this node's directory before. Set when the directory turns out to be stale, and these
     /// ids are no longer announced.
     disowned: Vec<NodeId>,
-    others: BTreeMap<NodeId, PeerDirectory>,
+    others: SmallMap<NodeId, PeerDirectory>,
     /// When this node last told all peers about its directory.
     announced_us: u64,
     /// When this node last repeated its announcement to the peers that haven't answered.

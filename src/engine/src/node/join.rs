@@ -17,6 +17,7 @@ use crate::node::bootstrap::{Answer, BootstrapStep, Forming, Reason, SeedAnswers
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,7 @@ pub(crate) struct Joining {
     /// The cluster that this node has asked to join, and the time until which this node asks no other cluster.
     asked: Option<(Incarnation, u64)>,
     /// The latest tables of the clusters that linked nodes are in.
-    seen: BTreeMap<Incarnation, KnownCluster>,
+    seen: SmallMap<Incarnation, KnownCluster>,
     /// Since when `should_delay_request` has delayed the join request.
     delayed_since_us: Option<u64>,
     /// The cluster that this node forms or has formed, and when.
@@ -558,7 +559,7 @@ impl Node {
     /// last, and then the one with the most linked nodes.
     fn choose_cluster(&self) -> Option<Incarnation> {
         let Node { view, peers, directories, recovery, joining, .. } = self;
-        let mut sizes: BTreeMap<Incarnation, usize> = BTreeMap::new();
+        let mut sizes: SmallMap<Incarnation, usize> = SmallMap::new();
         let clusters = directories.linked_members(peers).map(|(_, stated)| stated);
         for stated in clusters.filter(|&stated| !joining.has_recently_left(view, stated)) {
             *sizes.entry(stated).or_default() += 1;

@@ -8,7 +8,8 @@ use crate::journal::{Buffer, Item, Position};
 use crate::message::{DirectoryMessage, Message, Store};
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, VoterId};
-use std::collections::{BTreeMap, BTreeSet};
+use ringdove_core::small_map::SmallMap;
+use std::collections::BTreeSet;
 
 /// A peer that gets no records or acknowledgements is sent a report at most this often.
 const REPORT_EVERY_US: u64 = 100_000;
@@ -24,13 +25,13 @@ pub struct Marks {
     ancestry: Ancestry,
     journaling: Journaling,
     /// The peers that have checked this node's directory, each with the last report sent to it and the time of sending.
-    reported: BTreeMap<NodeId, (Progress, u64)>,
-    notes: BTreeMap<VoterId, PeerNote>,
+    reported: SmallMap<NodeId, (Progress, u64)>,
+    notes: SmallMap<VoterId, PeerNote>,
     /// The notes that are not in the journal yet.
     unwritten: BTreeSet<VoterId>,
     /// The runs of the directories in `notes`, as far as they are known. Each entry is of the same history as its note, so
     /// it is forgotten whenever the node stops relying on that history.
-    peer_ancestries: BTreeMap<VoterId, PeerAncestry>,
+    peer_ancestries: SmallMap<VoterId, PeerAncestry>,
     /// The peer ancestries that are not in the journal yet.
     unwritten_peer_ancestries: BTreeSet<VoterId>,
     /// The notes that were loaded from a directory opened with `--data-moved`. They can't prove another moved directory
@@ -58,8 +59,8 @@ impl Marks {
         &mut self,
         own: OwnNote,
         mut ancestry: Ancestry,
-        notes: BTreeMap<VoterId, PeerNote>,
-        peer_ancestries: BTreeMap<VoterId, PeerAncestry>,
+        notes: SmallMap<VoterId, PeerNote>,
+        peer_ancestries: SmallMap<VoterId, PeerAncestry>,
         is_moved: bool,
         is_journaled: bool,
     ) {

@@ -23,6 +23,7 @@ use crate::message::{Entry, Message, Rival, RivalNotice, Stance};
 use crate::peers::Peer;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -56,7 +57,7 @@ pub(crate) struct Rivals {
     /// The nodes of other clusters that have dialled this node, and when.
     refused_us: BTreeMap<SocketAddr, u64>,
     /// The latest notice of each member, and when it arrived.
-    notices: BTreeMap<NodeId, (RivalNotice, u64)>,
+    notices: SmallMap<NodeId, (RivalNotice, u64)>,
     /// This node's latest notice, and when it was sent.
     sent: (RivalNotice, u64),
     /// The rival for which this node was ready to leave, and until when that promise holds.

@@ -15,9 +15,9 @@ use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::{Leadership, Voters};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::MemberStatus;
 use ringdove_core::time::Now;
-use std::collections::BTreeMap;
 
 /// An order to change the voters is repeated after this time.
 const ORDER_AGAIN_US: u64 = 2_000_000;
@@ -41,7 +41,7 @@ pub(crate) struct Voting {
     /// The first table version in which this leader saw that the cluster has reached three members (`ever_three`).
     three_since: Option<TableVersion>,
     /// Since when each voter has not answered this leader.
-    absent_us: BTreeMap<VoterId, u64>,
+    absent_us: SmallMap<VoterId, u64>,
 }
 
 impl Voting {

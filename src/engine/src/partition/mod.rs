@@ -85,6 +85,7 @@ use ringdove_core::dedup::DedupTable;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Assignment;
 use ringdove_core::time::Now;
 use ringdove_store::record::{self, Effect};
@@ -217,7 +218,7 @@ pub struct Replica {
     pub kept: Option<Box<Kept>>,
     /// For each node that this primary stopped replicating to after it had been in sync, the last record that it
     /// acknowledged.
-    divergence: BTreeMap<NodeId, DivergencePoint>,
+    divergence: SmallMap<NodeId, DivergencePoint>,
     /// The records that this node executed as primary, from the start of its first term with this replica to the end of
     /// its last term.
     led: Option<Led>,

@@ -1,7 +1,7 @@
 //! The builds that other nodes run.
 
 use ringdove_core::ids::{Level, NodeId};
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// Maximum bytes of a build's version.
 const VERSION_BYTES_MAX: usize = 64;
@@ -19,7 +19,7 @@ pub struct Build {
 
 /// The builds of the nodes that were linked.
 #[derive(Clone, Debug, Default)]
-pub struct Builds(BTreeMap<NodeId, Build>);
+pub struct Builds(SmallMap<NodeId, Build>);
 
 impl Builds {
     /// Records a new link to `node`, whose build supports levels up to `level_max`.

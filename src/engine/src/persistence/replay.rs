@@ -19,11 +19,11 @@ use ringdove_core::ids::{
     Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId,
 };
 use ringdove_core::key::KeyRef;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_store::Shard;
 use ringdove_store::record::{self, RecordError};
-use std::collections::BTreeMap;
 
 /// The state that has been rebuilt from the journal so far.
 #[derive(Default)]
@@ -45,9 +45,9 @@ pub struct ReplayState {
     /// The process that wrote the last partition table.
     writer: NodeId,
     /// The last note about how far each peer's journal reaches.
-    pub peers: BTreeMap<VoterId, PeerNote>,
+    pub peers: SmallMap<VoterId, PeerNote>,
     /// The latest ancestry of each peer's directory.
-    pub peer_ancestries: BTreeMap<VoterId, PeerAncestry>,
+    pub peer_ancestries: SmallMap<VoterId, PeerAncestry>,
     /// The position before which segments may have been removed, if the journal says so.
     pub removed_before: Option<Position>,
     /// True if the last process shut down cleanly, after writing everything.

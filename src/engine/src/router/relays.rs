@@ -4,7 +4,7 @@
 //! and the node then sends the operation to the next member.
 
 use ringdove_core::ids::NodeId;
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// How long a member is not used as a relay after it has reported that it has no link to the primary.
 const ASK_AGAIN_US: u64 = 1_000_000;
@@ -12,7 +12,7 @@ const ASK_AGAIN_US: u64 = 1_000_000;
 /// The relay for each member to which this node has no link.
 #[derive(Debug, Default)]
 pub struct Relays {
-    routes: BTreeMap<NodeId, Route>,
+    routes: SmallMap<NodeId, Route>,
 }
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ struct Route {
     /// The member that was last chosen as the relay.
     over: Option<NodeId>,
     /// The members that had no link to the destination, each with the time until which it is skipped.
-    refused_until_us: BTreeMap<NodeId, u64>,
+    refused_until_us: SmallMap<NodeId, u64>,
     /// True if every candidate has refused to relay, and no relayed operation has been answered since.
     fails: bool,
 }

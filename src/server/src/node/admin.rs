@@ -17,6 +17,7 @@ use crate::quic::Mesh;
 use load::Load;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::role::ClusterRole;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_core::time::Now;
 use ringdove_engine::controller::pending_voters;
@@ -42,11 +43,11 @@ const REFUSED: &str = "refused_";
 struct Rates {
     at_us: u64,
     /// Operations so far and their rate, by node.
-    operations: BTreeMap<NodeId, (u64, f64)>,
+    operations: SmallMap<NodeId, (u64, f64)>,
     /// Snapshot bytes so far and their rate, by partition and learner.
     snapshots: BTreeMap<(u16, NodeId), (u64, u64)>,
     /// Snapshot bytes so far and their rate, by sending node.
-    copied: BTreeMap<NodeId, (u64, u64)>,
+    copied: SmallMap<NodeId, (u64, u64)>,
 }
 
 /// Answers admin requests until the admin server stops.
@@ -135,7 +136,7 @@ impl Rates {
         self.at_us = now.mono_us;
         let own = (engine.me(), engine.load().operations);
         let others = engine.peers().iter().map(|(node, peer)| (node, peer.load.operations));
-        let mut operations = BTreeMap::new();
+        let mut operations = SmallMap::new();
         for (node, count) in others.chain([own]) {
             let before = self.operations.get(&node).map_or(count, |&(before, _)| before);
             operations.insert(node, (count, count.saturating_sub(before) as f64 / elapsed_s.max(0.001)));
@@ -200,7 +201,7 @@ fn settings_status(settings: &ClusterSettings) -> SettingsStatus {
 fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates) -> ClusterStatus {
     let table = engine.table();
     let me = engine.me();
-    let mut held: BTreeMap<NodeId, (u32, u32, u32)> = BTreeMap::new();
+    let mut held: SmallMap<NodeId, (u32, u32, u32)> = SmallMap::new();
     let copies_wanted = table.replicas_wanted().max(1);
     // A member that gossip can't reach, or that has no link to the local node, may be down. Don't count its replicas,
     // even if the partition table still lists it as up.

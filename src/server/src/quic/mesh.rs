@@ -19,8 +19,8 @@ use ringdove_client::quic::hello::{CLUSTER_BYTES_MAX, Hello, Introduction, NAME_
 use ringdove_client::quic::transport::{self, Timeouts};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::small_map::SmallMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -198,8 +198,8 @@ pub(super) struct Shared {
     incarnation: Cell<Incarnation>,
     /// `None` once closed.
     handler: RefCell<Option<Rc<dyn Links>>>,
-    peers: RefCell<BTreeMap<NodeId, Vec<Rc<Link>>>>,
-    maintained: RefCell<BTreeMap<NodeId, Rc<Maintained>>>,
+    peers: RefCell<SmallMap<NodeId, Vec<Rc<Link>>>>,
+    maintained: RefCell<SmallMap<NodeId, Rc<Maintained>>>,
     last_serial: Cell<u64>,
     pub(super) handshakes: Cell<usize>,
     pub(super) admission: RefCell<Admission>,

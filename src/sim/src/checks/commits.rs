@@ -8,6 +8,7 @@
 use super::{Finding, Observation};
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_engine::partition::primary::Primary;
 use ringdove_engine::partition::{Replica, Role};
@@ -30,9 +31,9 @@ pub(super) struct Commits {
     /// How far each partition was committed while a node was in sync, and in which incarnation.
     shared: BTreeMap<(PartitionId, NodeId), (Incarnation, Committed)>,
     /// The incarnation that each node is in.
-    known: BTreeMap<NodeId, Incarnation>,
+    known: SmallMap<NodeId, Incarnation>,
     /// The commits that the survivor of a small cluster must have taken into a later incarnation.
-    carried: BTreeMap<Incarnation, BTreeMap<PartitionId, Committed>>,
+    carried: SmallMap<Incarnation, BTreeMap<PartitionId, Committed>>,
 }
 
 impl Commits {

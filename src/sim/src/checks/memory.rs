@@ -3,12 +3,12 @@
 use super::Finding;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_store::EvictionPolicy;
-use std::collections::BTreeMap;
 
 /// The snapshot bytes that each node had received at its last check.
 #[derive(Debug, Default)]
-pub(super) struct Memory(BTreeMap<NodeId, u64>);
+pub(super) struct Memory(SmallMap<NodeId, u64>);
 
 impl Memory {
     /// Checks a node that cannot evict, if it has just received a part of a snapshot.

@@ -33,6 +33,7 @@ pub use zones::crowded_zone;
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_engine::interface::EngineView;
 use ringdove_engine::partition::Partition;
@@ -113,7 +114,7 @@ impl PartitionSummary {
 /// All checkers of one run.
 #[derive(Default)]
 pub struct Checks {
-    known: BTreeMap<NodeId, Known>,
+    known: SmallMap<NodeId, Known>,
     /// All partition tables so far.
     tables: BTreeMap<(Incarnation, TableVersion), Arc<Table>>,
     primaries: primaries::Primaries,

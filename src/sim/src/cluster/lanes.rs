@@ -5,12 +5,12 @@ use super::{Cluster, Event, SimNode};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Engine;
 use ringdove_engine::lane::{Lane, LaneId, LaneSet, LaneStore, Parcel};
 use ringdove_engine::node::Output;
 use ringdove_engine::partition::Partition;
-use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -27,9 +27,9 @@ pub(super) struct Store(Mutex<Stored>);
 
 #[derive(Default)]
 struct Stored {
-    lanes: BTreeMap<LaneId, Box<Lane>>,
+    lanes: SmallMap<LaneId, Box<Lane>>,
     needing_node: LaneSet,
-    inboxes: BTreeMap<LaneId, Vec<Parcel>>,
+    inboxes: SmallMap<LaneId, Vec<Parcel>>,
     /// The lanes that a thread should serve.
     wanted: LaneSet,
     /// The lanes for which an [`Event::LaneTurn`] is scheduled.

@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::small_map::SmallMap;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The longest time for which a cache may be stale.
@@ -43,7 +44,7 @@ pub(crate) struct Caches {
     random: Random,
     is_active: bool,
     connections: Connections,
-    of_nodes: BTreeMap<NodeId, Clients>,
+    of_nodes: SmallMap<NodeId, Clients>,
     /// The acknowledged increments that caches may not have heard of yet, with their times.
     recent: VecDeque<(u64, String, i64)>,
     /// The lowest value of each counter that a cache may hold.

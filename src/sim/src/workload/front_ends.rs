@@ -12,9 +12,9 @@ use crate::cluster::Cluster;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::outcome::RequestId;
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
-use std::collections::BTreeMap;
 
 /// How a command is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +41,8 @@ const CLIENTS: u64 = 0;
 /// The front ends of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct FrontEnds {
-    calls: BTreeMap<NodeId, Calls>,
-    connections: BTreeMap<NodeId, RedisConnection>,
+    calls: SmallMap<NodeId, Calls>,
+    connections: SmallMap<NodeId, RedisConnection>,
     /// Operations that engines have not answered yet.
     operations: PendingRequests,
     /// Commands that front ends have not answered yet.

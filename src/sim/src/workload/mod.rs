@@ -64,6 +64,7 @@ use front_ends::{FrontEnds, Transport};
 use locks::{Locks, Token};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Slot};
+use ringdove_core::small_map::SmallMap;
 use staged_hash::StagedHash;
 use std::collections::{BTreeMap, BTreeSet};
 use uniques::Uniques;
@@ -232,7 +233,7 @@ pub struct Workload {
     /// Recorded answers that may turn out to come from an abandoned side of a split.
     marked: Vec<(lin::HistoryId, Mark)>,
     /// The number of unique keys lost in a split, for each primary that executed such writes.
-    lost: BTreeMap<NodeId, u64>,
+    lost: SmallMap<NodeId, u64>,
     /// Unavailable partitions, for which nothing is retried.
     given_up: Vec<PartitionId>,
     next_number: u64,
@@ -285,7 +286,7 @@ impl Workload {
             stored: BTreeMap::new(),
             deleted: BTreeMap::new(),
             marked: Vec::new(),
-            lost: BTreeMap::new(),
+            lost: SmallMap::new(),
             given_up: Vec::new(),
             next_number: 0,
             stopping: false,
@@ -621,7 +622,10 @@ impl Workload {
             self.lost.iter().filter(|(node, _)| cluster.lives(**node)).map(|(_, lost)| lost).sum();
         let reported: u64 = cluster.nodes.values().map(|sim| sim.engine.view().stats().divergent).sum();
         if lost > reported {
-            let detail = format!("{lost} were lost by {:?}, {reported} reported", self.lost.keys());
+            let detail = format!(
+                "{lost} were lost by {:?}, {reported} reported",
+                self.lost.keys().collect::<Vec<_>>()
+            );
             return Err(violation(cluster, "divergent writes are reported", detail));
         }
         Ok(())

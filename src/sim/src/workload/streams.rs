@@ -13,6 +13,7 @@ use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
 use ringdove_store::value::stream::StreamId;
@@ -98,7 +99,7 @@ pub(super) struct Streams {
     received: [Vec<StreamId>; 2],
     requests: BTreeMap<u64, Request>,
     next_number: u64,
-    calls: BTreeMap<NodeId, Calls>,
+    calls: SmallMap<NodeId, Calls>,
     pub operations: PendingRequests,
 }
 

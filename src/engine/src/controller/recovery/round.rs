@@ -27,9 +27,10 @@ use crate::controller::observed::Observed;
 use crate::controller::{ControllerConfig, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Basis, Table, TableChange};
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Once one in-sync replica of an offline partition has returned, how long the partition waits for the others.
 pub(super) const RETURN_US: u64 = 4_000_000;
@@ -74,7 +75,7 @@ pub(super) struct RecoveryRound {
     pub since_us: u64,
     /// True if data loss was accepted, so that the best remaining replica is used even if it is incomplete.
     pub accepted: bool,
-    pub answers: BTreeMap<NodeId, Held>,
+    pub answers: SmallMap<NodeId, Held>,
     /// The orders to extend a replica with a learner's records, and whether each is done.
     pub merges: Vec<Merge>,
     /// True once it was found, and logged, that no remaining replica is certain to be complete.

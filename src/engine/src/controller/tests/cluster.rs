@@ -5,6 +5,7 @@ use crate::controller::{
     Controller, ControllerConfig, ControllerOutput, Held, Order, Report, Sealed, SealedPartition, Taken,
 };
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{
     Assignment, ClusterSettings, Member, MemberStatus, Survival, Table, TableChange, TableEntry,
 };
@@ -51,7 +52,7 @@ pub(super) struct Cluster {
     pub(super) table: Table,
     pub(super) controller: Controller,
     pub(super) config: ControllerConfig,
-    pub(super) nodes: BTreeMap<NodeId, Fake>,
+    pub(super) nodes: SmallMap<NodeId, Fake>,
     /// Acknowledged writes of each partition.
     acked: BTreeMap<PartitionId, u64>,
     events: BTreeMap<(u64, u64), Event>,
@@ -86,7 +87,7 @@ impl Cluster {
             controller,
             config,
             table,
-            nodes: BTreeMap::new(),
+            nodes: SmallMap::new(),
             acked: BTreeMap::new(),
             events: BTreeMap::new(),
             event_count: 0,

@@ -9,8 +9,8 @@ use crate::waiting::ReplyTo;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// A subscription ends if it is not renewed for this long.
 const SUBSCRIPTION_US: u64 = 5_000_000;
@@ -77,7 +77,7 @@ impl Feed {
 
 /// The feeds to all nodes that have ever subscribed.
 #[derive(Default)]
-pub(super) struct Feeds(BTreeMap<NodeId, Feed>);
+pub(super) struct Feeds(SmallMap<NodeId, Feed>);
 
 impl Feeds {
     pub fn is_empty(&self) -> bool {

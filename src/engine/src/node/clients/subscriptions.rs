@@ -4,7 +4,7 @@ use crate::context::NodeView;
 use crate::message::{FeedHeader, Interest, Message};
 use crate::peers::Peers;
 use ringdove_core::ids::{Level, NodeId};
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// A feed that has been silent for this long counts as broken.
 pub(super) const SILENCE_US: u64 = 1_000_000;
@@ -40,7 +40,7 @@ pub(super) struct FeedArrival {
 #[derive(Default)]
 pub(super) struct Subscriptions {
     interest: Interest,
-    of_nodes: BTreeMap<NodeId, Subscription>,
+    of_nodes: SmallMap<NodeId, Subscription>,
 }
 
 impl Subscriptions {

@@ -8,6 +8,7 @@ use ringdove_core::clients::{ConnectionId, TrackingCounts, TrackingMode, Trackin
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,7 +61,7 @@ pub(super) struct Tracking {
     layout: Option<(Incarnation, DatabaseMaps)>,
     /// The local connections to which clients of other nodes redirect their invalidations. Each of those nodes is listed
     /// with the earliest time at which the node's silence empties the connection's cache.
-    targets: BTreeMap<ConnectionId, BTreeMap<NodeId, u64>>,
+    targets: BTreeMap<ConnectionId, SmallMap<NodeId, u64>>,
     invalidations: Vec<Invalidation>,
 }
 
@@ -314,7 +315,7 @@ impl Tracking {
 
     /// Forgets a target, and returns the nodes that send it invalidations.
     pub fn remove_target(&mut self, target: ConnectionId) -> impl Iterator<Item = NodeId> + use<> {
-        self.targets.remove(&target).unwrap_or_default().into_keys()
+        self.targets.remove(&target).unwrap_or_default().into_iter().map(|(node, _)| node)
     }
 
     /// Passes on an invalidation that another node has redirected.

@@ -20,7 +20,8 @@ use crate::stats::Stats;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{COPY_LEASE_US, Registry, TOPICS_BYTES_MAX, Topics, TopicsCopy, TopicsVersion};
-use std::collections::{BTreeMap, VecDeque};
+use ringdove_core::small_map::SmallMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// A holder asks for a lease at least this often, even if no heartbeat is due.
@@ -94,8 +95,8 @@ struct Unconfirmed {
 #[derive(Default)]
 pub(crate) struct TopicSharing {
     version: TopicsVersion,
-    holders: BTreeMap<NodeId, Holder>,
-    sources: BTreeMap<NodeId, Source>,
+    holders: SmallMap<NodeId, Holder>,
+    sources: SmallMap<NodeId, Source>,
     /// In the order of their versions.
     unconfirmed: VecDeque<Unconfirmed>,
     /// When this node last published a message.
@@ -267,7 +268,7 @@ impl TopicSharing {
         leases: impl Iterator<Item = (NodeId, TopicsLease)>,
     ) {
         let now_us: u64 = view.now.mono_us;
-        let copies: &mut BTreeMap<NodeId, TopicsCopy> = &mut view.edit_subscribers().copies;
+        let copies: &mut SmallMap<NodeId, TopicsCopy> = &mut view.edit_subscribers().copies;
         for (node, TopicsLease { version, left_ms }) in leases {
             let began_us: Option<u64> =
                 asked_us.checked_sub(COPY_LEASE_US.saturating_sub(u64::from(left_ms) * 1_000));
@@ -366,9 +367,13 @@ impl TopicSharing {
                 || peers.linked(node)
                 || (holder.is_behind && view.table.is_live(node))
         });
-        for (node, _) in self.sources.extract_if(.., |&node, _| peers.get(node).is_none()) {
-            view.edit_subscribers().copies.remove(&node);
-        }
+        self.sources.retain(|&node, _| {
+            let is_known: bool = peers.get(node).is_some();
+            if !is_known {
+                view.edit_subscribers().copies.remove(&node);
+            }
+            is_known
+        });
         // Without a leader, the requests of all members to all others would delay the election.
         if matches!(leasing, Leasing::Shared(false)) && !self.publishes(now_us) {
             self.sources.values_mut().for_each(|source| source.unshared_since_us = now_us);

@@ -17,10 +17,11 @@ use crate::node::succession::{Decision, Situation};
 use crate::node::{Node, Output};
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::loss::AcceptLossError;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A consent is valid for this long after the founder asked for it.
 const CONSENT_VALID_US: u64 = 1_000_000;
@@ -35,7 +36,7 @@ pub(super) struct Reunion {
     /// The incarnation that this node would begin.
     proposed: Incarnation,
     /// The nodes that have consented: when this node asked them, and the incarnation that it proposed.
-    agreed: BTreeMap<NodeId, (u64, Incarnation)>,
+    agreed: SmallMap<NodeId, (u64, Incarnation)>,
     /// The founder that this node has consented to, and when.
     founder: Option<(NodeId, u64)>,
 }

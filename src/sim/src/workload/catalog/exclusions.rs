@@ -6,12 +6,12 @@
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
-use std::collections::BTreeMap;
 
 /// For each node, the last table that was committed while the node was excluded and could serve.
 #[derive(Debug, Default)]
-pub(super) struct Exclusions(BTreeMap<NodeId, (Incarnation, TableVersion)>);
+pub(super) struct Exclusions(SmallMap<NodeId, (Incarnation, TableVersion)>);
 
 impl Exclusions {
     /// Notes the nodes that are excluded now, and can still serve.

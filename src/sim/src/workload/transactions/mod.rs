@@ -20,9 +20,10 @@ use ringdove_commands::command::distributed::{Form, RequestWriter};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Level, MapId, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The token of these clients' timer, and the sink of their calls.
 pub(super) const TOKEN: u64 = 1 << 61;
@@ -72,7 +73,7 @@ pub(crate) struct Transactions {
     random: Random,
     clients: [Client; CLIENTS],
     connections: Connections,
-    calls: BTreeMap<NodeId, Calls>,
+    calls: SmallMap<NodeId, Calls>,
     operations: PendingRequests,
     ledger: Ledger,
     /// The last number that was used for an element, a token or a call.
