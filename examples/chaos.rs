@@ -1,12 +1,13 @@
 //! Injects faults into a cluster of real processes, and checks the replies that its clients received.
 //!
 //! ```text
-//! cargo run --release --features chaos --example chaos -- --all                      # each fault once
-//! cargo run --release --features chaos --example chaos -- --fault kill --runs 20
-//! cargo run --release --features chaos --example chaos -- --random --minutes 10
-//! cargo run --release --features chaos --example chaos -- --operations --runs 20     # each scenario
-//! cargo run --release --features chaos --example chaos -- --scenario restart-each-1s
-//! cargo run --release --features chaos --example chaos -- --list
+//! cargo run --example chaos -- --fault kill --smoke                  # a first try, of about ten seconds
+//! cargo run --release --example chaos -- --all                      # each fault once
+//! cargo run --release --example chaos -- --fault kill --runs 20
+//! cargo run --release --example chaos -- --random --minutes 10
+//! cargo run --release --example chaos -- --operations --runs 20     # each scenario
+//! cargo run --release --example chaos -- --scenario restart-each-1s
+//! cargo run --release --example chaos -- --list
 //! ```
 //!
 //! Operations scenarios test what operators do, such as starting, restarting and replacing nodes. Their
@@ -124,8 +125,9 @@ fn main() -> ExitCode {
     let mut reports: Vec<Report> = Vec::new();
     for row in rows {
         for number in arguments.first..arguments.first + arguments.runs {
+            println!("{}: starting {} nodes, and clients that keep them busy", row.title, row.nodes);
             let report = run(row, number, &settings);
-            println!("{}", report.line());
+            println!("{}{}\n", report.story(), report.line());
             reports.push(report);
             // Update the summary after each run, because the whole series may take a long time.
             if let Err(error) = std::fs::write(arguments.folder.join("summary.md"), table(&reports)) {
@@ -133,7 +135,7 @@ fn main() -> ExitCode {
             }
         }
     }
-    println!("\n{}", table(&reports));
+    println!("The summary, the histories and the nodes' logs are in {}.", arguments.folder.display());
     let sound = reports.iter().all(|report| report.breaches.is_empty());
     if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -203,7 +205,10 @@ fn build() -> bool {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_package)) {
         command.env_remove(name);
     }
-    command.args(["build", "--quiet", "--features", "chaos", "--bin", "ringdove", "--example", "chaos"]);
+    command.args(["build", "--quiet", "--bin", "ringdove", "--example", "chaos"]);
+    if cfg!(feature = "chaos") {
+        command.args(["--features", "chaos"]);
+    }
     if !cfg!(debug_assertions) {
         command.arg("--release");
     }

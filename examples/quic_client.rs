@@ -1,7 +1,7 @@
 //! A tour of the QUIC client: values, options, versions, counters, locks, scans.
 //!
 //! ```text
-//! cargo run --release --example quic_client
+//! cargo run --example quic_client
 //! ```
 //!
 //! By default, the example starts its own node. With `-- --seed HOST:PORT`, it connects to the cluster at
@@ -10,7 +10,7 @@
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
 use ringdove::map::{Map, SetOptions, Text};
-use ringdove_client::pki::Secret;
+use ringdove::types::Secret;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::time::Duration;

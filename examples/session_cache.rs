@@ -11,7 +11,7 @@
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
 use ringdove::map::{Caller, Map, MapOptions};
-use ringdove_client::pki::Secret;
+use ringdove::types::Secret;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release --example simulate -- --seeds 1000
-//! cargo run --example simulate -- --seed 42 --trace
+//! cargo run --profile test --example simulate -- --seed 42 --trace
 //! ```
 //!
 //! Options:

@@ -1,8 +1,8 @@
-//! Checks that the simulator detects each mutant, which is a bug that is deliberately injected into the
-//! engine.
+//! Checks that random simulations detect mutants, which are bugs that are deliberately injected into the engine. This
+//! measures the strength of the random faults and of the checks. Each mutant also has a directed simulation.
 //!
-//! `cargo test --test mutants -- --nocapture --include-ignored` prints which seed and which check
-//! caught each.
+//! The search takes long, so it belongs to the long run. `cargo test --test mutants -- --nocapture` prints which seed and
+//! which check caught each mutant.
 #![cfg(any(debug_assertions, feature = "mutants"))]
 
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -13,33 +13,17 @@ use std::collections::BTreeSet;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Mutants that only a high seed detects, each with that seed. Trying the seed first saves minutes. If a change to the
-/// simulation makes the seed miss its mutant, the test searches all seeds, and prints the new seed for this list.
-const KNOWN_SEEDS: [(Mutant, u64); 15] = [
-    (Mutant::CommitWhileFrozen, 500),
-    (Mutant::RepeatOvertaken, 132),
-    (Mutant::DeliverUncommitted, 14),
-    (Mutant::ReplicaReadsUncommitted, 19),
-    (Mutant::ForgetDecisionEarly, 11),
-    (Mutant::CountStaleAcks, 267),
-    (Mutant::RaiseUnasked, 153),
-    (Mutant::PromoteLowest, 19),
-    (Mutant::CountMembersForVoters, 9),
-    (Mutant::RelyOnLeavers, 8),
-    (Mutant::ScriptOnOldTable, 11),
-    (Mutant::ReplyUnsynced, 29),
-    (Mutant::KeepEmptyCluster, 21),
-    (Mutant::GiveWayWithData, 13),
-    (Mutant::StandInForgets, 64),
-];
-
+/// `RINGDOVE_PART=2/4` selects the second quarter of the mutants.
 #[test]
-fn every_mutant_is_caught() {
-    all_are_caught(&Mutant::ALL, &Campaign { seeds: 2_000, ..Campaign::default() });
+fn random_seeds_catch_their_mutants() {
+    let part = std::env::var("RINGDOVE_PART").unwrap_or("1/1".to_owned());
+    let (number, count) = part.split_once('/').expect("a part such as 2/4");
+    let [number, count] = [number, count].map(|text| text.parse::<usize>().expect("a number"));
+    let mutants: Vec<Mutant> = Mutant::ALL.into_iter().skip(number - 1).step_by(count).collect();
+    all_are_caught(&mutants, &Campaign { seeds: 2_000, ..Campaign::default() });
 }
 
 #[test]
-#[ignore = "it takes several minutes; the long run of CI includes it"]
 fn random_outages_catch_their_mutants() {
     all_are_caught(
         &Mutant::OF_OUTAGES,
@@ -54,12 +38,7 @@ fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
     for &mutant in mutants {
         let mutation = Mutation::of(mutant);
         let search = Campaign { mutation, first_only: true, twice_every: 0, ..*campaign };
-        let report = KNOWN_SEEDS
-            .iter()
-            .filter(|&&(known, _)| known == mutant)
-            .map(|&(_, start)| Campaign { start, seeds: 1, ..search }.run())
-            .find(|report| !report.broken.is_empty())
-            .unwrap_or_else(|| search.run());
+        let report = search.run();
         match report.broken.first() {
             Some(broken) => {
                 let violation = broken.violation.to_string();

@@ -4,7 +4,7 @@ FROM rust:1.95-slim-trixie AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends g++
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin ringdove
+RUN cargo build --release --locked --package ringdove
 
 FROM debian:trixie-slim
 # The hook that stops a Kubernetes pod uses curl, and `ringdove import rediss://` needs the certificate authorities.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 /// The value takes at least 6 s to replicate, which is longer than a silent replica may lag.
 #[test]
-#[ignore = "CI runs it"]
 fn a_large_value_on_a_slow_link_removes_no_replica() {
     let _permits = busy_permits();
     let mut nodes = Hosts::new(3, Need::Relays, &["--standalone", "--op-timeout", "60s"]);

@@ -1,6 +1,5 @@
 //! Kills, pauses, partitions and slows down clusters of real processes, with one short run for each fault.
-//! `cargo test` runs one fault of each basic kind, and CI runs the others too. For longer runs, see
-//! `cargo run --release --features chaos --example chaos -- --help`.
+//! `cargo test-processes` runs these tests. For longer runs, see `cargo run --release --example chaos -- --help`.
 //!
 //! A violated guarantee fails the test. Missed timing targets are only reported, because a busy machine can
 //! miss them even when ringdove works correctly.
@@ -60,11 +59,11 @@ fn operate(name: &str) {
 
 /// Defines a test for each name that calls `$run` with that name, and may list the names in the constant `$names`.
 macro_rules! tests {
-    ($run:ident, $($(#[$attribute:meta])* $test:ident: $name:literal,)*) => {
-        $(#[test] $(#[$attribute])* fn $test() { $run($name); })*
+    ($run:ident, $($test:ident: $name:literal,)*) => {
+        $(#[test] fn $test() { $run($name); })*
     };
-    (const $names:ident, $run:ident, $($(#[$attribute:meta])* $test:ident: $name:literal,)*) => {
-        tests! { $run, $($(#[$attribute])* $test: $name,)* }
+    (const $names:ident, $run:ident, $($test:ident: $name:literal,)*) => {
+        tests! { $run, $($test: $name,)* }
 
         const $names: &[&str] = &[$($name),*];
     };
@@ -87,9 +86,7 @@ tests! {
     operations_restart_two_soon: "restart-two-0.5s",
     operations_accept_loss: "accept-loss",
     operations_isolated_restart: "isolated-restart",
-    #[ignore = "CI runs it"]
     operations_replace_all_after: "replace-all-after",
-    #[ignore = "CI runs it"]
     operations_memory_kill: "memory-kill",
     operations_unread_log: "unread-log",
     operations_clock_behind_stop: "clock-behind-stop",
@@ -98,44 +95,28 @@ tests! {
 
 tests! {
     const ROWS, smoke,
-    #[ignore = "CI runs it"]
     kill: "kill",
     kill_of_the_leader: "kill-leader",
     pause: "pause",
-    #[ignore = "CI runs it"]
     flicker: "flicker",
     cut: "cut",
-    #[ignore = "CI runs it"]
     deaf: "deaf",
-    #[ignore = "CI runs it"]
     mute: "mute",
-    #[ignore = "CI runs it"]
     bridge: "bridge",
-    #[ignore = "CI runs it"]
     loss: "loss",
-    #[ignore = "CI runs it"]
     zone: "zone",
-    #[ignore = "CI runs it"]
     slow: "slow",
-    #[ignore = "CI runs it"]
     clock: "clock",
-    #[ignore = "CI runs it"]
     rolling_restart: "rolling",
     upgrade_and_return: "upgrade",
     upgrade_and_return_with_directories: "upgrade-data",
     upgrade_of_a_stopped_cluster: "upgrade-stopped",
     upgrade_with_outages: "upgrade-outage",
-    #[ignore = "CI runs it"]
     grow_and_shrink: "grow",
     kill_during_migration: "migration",
-    #[ignore = "CI runs it"]
     two_of_three_copies: "two-of-three",
-    #[ignore = "CI runs it"]
     second_kill: "second-kill",
-    #[ignore = "CI runs it"]
     refill: "refill",
-    #[ignore = "CI runs it"]
     all_killed: "all-killed",
-    #[ignore = "CI runs it"]
     random: "random",
 }

@@ -1,6 +1,6 @@
 //! Clients that are configured for Redis Sentinel write to three nodes while their master fails.
 //!
-//! `cargo test --test chaos sentinel -- --ignored --nocapture` prints the pauses that `docs/standalone.md` sums up.
+//! `cargo test-processes sentinel -- --ignored --nocapture` prints the pauses that `docs/faults.md` sums up.
 
 use ringdove_core::resp::Reply;
 use ringdove_testkit::child::{Child, Lines};

@@ -42,7 +42,6 @@ fn children(parent: u32) -> Vec<u32> {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn results_are_printed_and_saved() {
     if !is_installed() {
         return;

@@ -1,6 +1,5 @@
 //! Tests how a single node restarts from its data directory, and how it reports unusable directories.
 
-use crate::outages::number;
 use crate::returning::copy;
 use ringdove_core::ids::Level;
 use ringdove_core::resp::Reply;
@@ -9,7 +8,7 @@ use ringdove_engine::journal::{Frame, SegmentHead};
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{Process, start, start_from};
 use ringdove_testkit::program::{self, ringdove};
-use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::{Resp, number};
 use ringdove_testkit::tools;
 use ringdove_testkit::wait::eventually;
 use rustix::process::Signal;

@@ -382,7 +382,6 @@ fn transactions_are_those_of_a_redis_server() {
 
 /// Compares reads that span several slots. Writes use one key each, because they must stay within a slot.
 #[test]
-#[ignore = "CI runs it"]
 fn reads_of_several_slots_are_those_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     let cluster = Cluster::start(3);

@@ -2,34 +2,16 @@
 
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::program;
-use ringdove_testkit::tools;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-/// The built example, if it is there: `cargo test` builds them all, `cargo test --test it` doesn't.
-fn built(name: &str) -> Option<PathBuf> {
-    let directory = program::build_directory().join("examples");
-    let program = directory.join(name);
-    if !program.is_file() {
-        tools::missing(&format!("example {name} is not built; `cargo build --examples` does it"));
-        return None;
-    }
-    Some(program)
-}
-
 fn run(name: &str, args: &[&str]) {
-    let Some(program) = built(name) else { return };
+    let Some(program) = program::example(name) else { return };
     let output =
         Command::new(program).args(args).env_remove("RINGDOVE_SECRET").output().expect("the example runs");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{name} {args:?}: {}\n{out}\n{err}", output.status);
     assert!(!out.is_empty(), "{name} says nothing");
-}
-
-#[test]
-fn quic_client_against_a_cluster() {
-    let cluster = Cluster::start(3);
-    run("quic_client", &["--seed", &cluster.nodes[2].quic.to_string()]);
 }
 
 #[test]
@@ -63,9 +45,9 @@ fn every_example_says_how_to_run_it_and_is_run_here() {
             text.starts_with("//!") && text.contains(&format!("--example {name}")),
             "{name} doesn't say how"
         );
-        // `tests/simulation.rs` and `tests/chaos` cover the code behind these two examples.
+        // `tests/simulation.rs` covers the code behind `simulate`, and `tests/smoke` runs the other two.
         assert!(
-            ["simulate", "chaos"].contains(&name) || here.contains(&format!("\"{name}\"")),
+            ["simulate", "chaos", "quic_client"].contains(&name) || here.contains(&format!("\"{name}\"")),
             "{name} isn't run by a test"
         );
     }

@@ -4,36 +4,13 @@ use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{ClusterStatus, MemberView};
 use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::failover::survive;
 use ringdove_testkit::http;
 use ringdove_testkit::load::{Load, touch_everything};
 use ringdove_testkit::program::ringdove;
 use ringdove_testkit::resp::encode;
 use ringdove_testkit::wait::eventually;
 use std::time::Duration;
-
-/// The target for a failover is 6 s. This limit adds a margin for unoptimised builds on a busy machine.
-const SERVED_AGAIN: Duration = Duration::from_secs(10);
-
-/// Kills one of the nodes under load, and checks that the others have every acknowledged write.
-fn survive(cluster: &mut Cluster, label: &str, victim: usize) {
-    let load = Load::start(label, &cluster.resp());
-    load.run(500);
-    let killed = cluster.nodes.remove(victim).kill();
-    touch_everything(&format!("{label}:touch"), cluster.nodes[0].resp);
-    let served = killed.elapsed();
-    println!("{label}: everything served {served:?} after the kill");
-    load.run(500);
-    let written = load.finish();
-    written.check(cluster.nodes[0].resp);
-    written.check(cluster.nodes[1].resp);
-    // Replicas must be rebuilt even when no more writes arrive.
-    let healed = cluster.settle();
-    println!("{label}: copies full again {healed:?} later");
-    assert!(served < SERVED_AGAIN, "served again after {served:?}");
-    for node in &cluster.nodes {
-        written.check(node.resp);
-    }
-}
 
 /// Only two of five nodes survive, so the cluster has no quorum. Their data becomes available again after an
 /// operator runs `accept-loss`.
@@ -90,19 +67,6 @@ fn find(cluster: &Cluster, wanted: impl Fn(&ClusterStatus, &MemberView) -> bool)
     let status = cluster.status();
     let is_wanted = |node: &str| status.members.iter().any(|it| it.node == node && wanted(&status, it));
     cluster.nodes.iter().position(|node| is_wanted(&node.node)).expect("such a member")
-}
-
-#[test]
-fn killing_the_leader_then_another_voter_loses_nothing() {
-    let mut cluster = Cluster::start(3);
-    let leader = cluster.leader();
-    survive(&mut cluster, "leader", leader);
-    // A new node replaces the dead one before the next is killed.
-    cluster.add();
-    cluster.settle();
-    let leader = cluster.nodes[cluster.leader()].node.clone();
-    let voter = find(&cluster, |_, member| member.voter && member.node != leader);
-    survive(&mut cluster, "voter", voter);
 }
 
 /// Each database other than 0 is stored in one partition, so a command can combine any of its keys, even

@@ -2,11 +2,10 @@
 //! disks that another program fills.
 
 use crate::data_directory::{mounted, serve};
-use crate::outages::number;
 use ringdove_core::resp::Reply;
 use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::process::{Process, start};
-use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::{Resp, number};
 use ringdove_testkit::wait::eventually;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -119,7 +118,6 @@ fn overwrites_never_fill_a_disk_of_the_prescribed_size() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn a_cache_never_fills_a_disk_of_the_prescribed_size() {
     let value = "x".repeat(100_000);
     sustains(&["--max-memory", "100mb", "--eviction", "allkeys-lru"], |client, count| {
@@ -128,7 +126,6 @@ fn a_cache_never_fills_a_disk_of_the_prescribed_size() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn a_queue_never_fills_a_disk_of_the_prescribed_size() {
     let item = "x".repeat(4_000);
     let push = [&["RPUSH", "queue"][..], &[item.as_str(); 50]].concat();
@@ -139,7 +136,6 @@ fn a_queue_never_fills_a_disk_of_the_prescribed_size() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn large_values_never_fill_a_disk_of_the_prescribed_size() {
     let value = "x".repeat(48 * MIB);
     sustains(&[], |client, count| {
@@ -293,7 +289,6 @@ fn scripts_are_refused_while_the_raft_log_has_no_room_to_grow() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn a_write_of_the_raft_log_that_finds_no_space_waits_for_it() {
     let _permit = permit();
     let Some(disk) = Disk::new(200) else { return };
@@ -314,7 +309,6 @@ fn a_write_of_the_raft_log_that_finds_no_space_waits_for_it() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn a_kill_during_the_compaction_of_a_single_partition_leaves_room_for_writes() {
     let _permits = busy_permits();
     let Some(disk) = Disk::new(2 * 330 + 256) else { return };

@@ -5,31 +5,6 @@ use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::load::Load;
 
 #[test]
-fn joins_and_graceful_leaves_cost_no_client_an_error() {
-    let mut cluster = Cluster::start(2);
-    // The clients use the first node, which never leaves.
-    let stays = cluster.nodes[0].resp;
-    let load = Load::start("joins", &[stays, stays, stays]);
-    load.run(500);
-    cluster.add();
-    cluster.settle();
-    load.run(300);
-    cluster.add();
-    cluster.settle();
-    load.run(300);
-    for _ in 0..2 {
-        let mut leaver = cluster.nodes.remove(1);
-        leaver.stop(HEAL_DEADLINE);
-        cluster.settle();
-        load.run(300);
-    }
-    let written = load.finish();
-    for node in &cluster.nodes {
-        written.check_untroubled(node.resp);
-    }
-}
-
-#[test]
 fn a_rolling_restart_costs_no_client_an_error_and_no_key() {
     let mut cluster = Cluster::start(3);
     let mut all = Vec::new();

@@ -80,7 +80,6 @@ fn two_clusters(root: &tempfile::TempDir, command: &str) -> [Process; 2] {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn an_empty_cluster_joins_the_cluster_of_its_seed() {
     let (_permit, root) = (permit(), tempfile::tempdir().unwrap());
     let [old, new] = two_clusters(&root, "GET kept");
@@ -92,7 +91,6 @@ fn an_empty_cluster_joins_the_cluster_of_its_seed() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn two_clusters_with_data_both_report_the_other() {
     let (_permit, root) = (permit(), tempfile::tempdir().unwrap());
     for (node, key) in two_clusters(&root, "SET own 1").iter().zip(["kept", "own"]) {

@@ -2,13 +2,13 @@
 //! down or a directory is damaged or copied.
 
 use crate::data_directory::refusal;
-use crate::outages::number;
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::{Cluster, Fault};
 use ringdove_testkit::http;
 use ringdove_testkit::process::{Process, start_with};
 use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::number;
 use ringdove_testkit::wait::eventually;
 use std::fs;
 use std::os::unix::fs::FileExt;

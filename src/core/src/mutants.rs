@@ -3,6 +3,8 @@
 //! A mutant is part of the engine's configuration, like everything else that determines the engine's behaviour. Mutants
 //! exist in builds with debug assertions, so that all tests share one build, and in builds with the feature `mutants`. In
 //! other builds no mutant can be set, and every check for one is resolved at compile time.
+//!
+//! Each mutant has a directed test that catches it with any seed.
 
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,11 +16,9 @@ pub enum Mutant {
     /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
     /// it), and does not ask for a snapshot.
     StandInForgets,
-    /// A primary that may have been deposed deletes expired entries. This mutant is for
-    /// `src/sim/tests/directed/lost_directory.rs`.
+    /// A primary that may have been deposed deletes expired entries.
     ExpireWhileDeposed,
-    /// The fast path for reads sees the changes of a paused script. This mutant, the next three and
-    /// `PublishBeforeCommit` are for `src/sim/tests/directed/script.rs`.
+    /// The fast path for reads sees the changes of a paused script.
     ReadDuringScript,
     /// A snapshot includes the changes of a paused script.
     SnapshotDuringScript,
@@ -46,8 +46,7 @@ pub enum Mutant {
     TrimIncludesHeader,
     /// A key that is invalidated while a tracking client reads it is not invalidated again after the reply.
     InvalidateBeforeReply,
-    /// A new epoch of a partition invalidates nothing in the caches of clients. This mutant and the next are for
-    /// `src/sim/tests/directed/clients.rs`.
+    /// A new epoch of a partition invalidates nothing in the caches of clients.
     KeepCacheInNewEpoch,
     /// The numbers in a feed do not reveal that messages were dropped while the link was down.
     HideDroppedWrites,
@@ -93,8 +92,6 @@ pub enum Mutant {
     /// A node that joins a cluster keeps the wall clock of its own machine.
     KeepOwnTime,
     /// The records of one multi-key operation may be split over several groups, which followers apply separately.
-    /// Random runs hardly ever catch this bug, because the groups usually travel in one frame, but
-    /// `src/sim/tests/directed/transaction.rs` does.
     SplitOperations,
     /// A node announces a new partition table before all its lanes (groups of partitions) use it.
     AnnounceTableEarly,
@@ -126,13 +123,12 @@ pub enum Mutant {
     /// The record of a renamed or copied collection refers to the source key instead of carrying the elements, even
     /// though a learner may lack that key.
     ShareWithLearners,
-    /// Operations are never relayed through a third node, so they need a direct link to the primary. This mutant and
-    /// the next are for `src/sim/src/partial.rs`.
+    /// Operations are never relayed through a third node, so they need a direct link to the primary.
     NoRelays,
     /// A follower that has no link to its primary is not treated as lagging until a write waits for that follower.
     IdleReplicasStay,
     /// A node that restarts with its data directory puts the cluster back into service, no matter which members are
-    /// missing. This mutant and the next two are for `src/sim/tests/directed/disks.rs`.
+    /// missing.
     ReturnAlone,
     /// A learner reports its replica as complete before the replica is on disk.
     ReportUnsaved,
@@ -147,16 +143,13 @@ pub enum Mutant {
     /// driver.
     ReplayPastHole,
     /// A restarted node promises a later epoch while leases that it granted before the restart may still be valid.
-    /// Random runs do not catch this bug, because those leases expire before a member is declared down, but a test in
-    /// the engine's `interface/seals.rs` does.
     ForgetEarlierLeases,
     /// Writes may fill all memory, leaving no reserve for rebuilding the replicas of a lost node.
     NoReserve,
     /// When a partition resumes after an outage, its absent in-sync replicas are not kept as eligible replicas, from
     /// which the partition could later be recovered.
     ForgetAbsent,
-    /// A partition is recovered from a replica that has records which its history lacks. This mutant and the next five
-    /// are for `src/sim/tests/directed/lost_directory.rs`.
+    /// A partition is recovered from a replica that has records which its history lacks.
     RecoverFromFork,
     /// A restarted primary commits the end of its log, although no other replica may have those records.
     CommitResumedLog,
@@ -175,7 +168,7 @@ pub enum Mutant {
     /// directory was once used at that member's address.
     CountAddresses,
     /// Peers compare only the run counter and the position of a data directory, so a restored directory looks current
-    /// after enough restarts. This mutant and the next are for `src/sim/tests/directed/succession.rs`.
+    /// after enough restarts.
     CompareRunCounters,
     /// A node that was paused continues without the absent members, although their directories may have later writes.
     TakeOverAfterPause,
@@ -209,18 +202,15 @@ pub enum Mutant {
     RepeatOvertaken,
     /// A transaction that only reads does not check that its partitions have kept its locks.
     TrustReadLocks,
-    /// A Raft leader attests a majority that it does not have. This mutant and the next are for
-    /// `src/sim/tests/directed/large_clusters.rs`.
+    /// A Raft leader attests a majority that it does not have.
     AttestWithoutMajority,
     /// A node confirms a subscription without waiting for the members that have their lease from the Raft leader.
     ShareLeaseUnrecorded,
-    /// A learner accepts a snapshot for which it has no room. This mutant is for `src/sim/tests/directed/memory.rs`.
+    /// A learner accepts a snapshot for which it has no room.
     ReserveWithoutRoom,
-    /// A learner reuses a part of a large value without comparing its digest. This mutant is for
-    /// `src/sim/tests/directed/reuse.rs`.
+    /// A learner reuses a part of a large value without comparing its digest.
     TrustOldRanges,
-    /// The engine uses a lane before the parcels in its inbox are opened. This mutant and the next six are for
-    /// `src/sim/tests/directed/inboxes.rs`.
+    /// The engine uses a lane before the parcels in its inbox are opened.
     OvertakeInbox,
     /// Records that were queued before a seal are applied after it.
     CheckWhenQueued,
@@ -259,7 +249,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// The mutants that random simulations must detect from the replies that clients receive.
+    /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
     pub const ALL: [Mutant; 53] = [
         Mutant::RepeatOvertaken,
         Mutant::InvalidateBeforeReply,

@@ -1,6 +1,7 @@
 //! Reads the machine's clocks. The engine derives the cluster's time from them
 //! ([`Engine::clocks`](ringdove_engine::interface::Engine::clocks)).
 
+use crate::test_hooks::{self, STOPPED_STOPWATCH};
 use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;
 use std::sync::atomic::Ordering::Relaxed;
@@ -78,14 +79,10 @@ impl Clock {
     }
 }
 
-/// The environment variable that stops the stopwatch of scripts, so that no script pauses under a profiler. Only builds with
-/// the feature `testing` read it.
-pub const STOPPED_STOPWATCH: &str = "STOPPED_STOPWATCH";
-
 impl Stopwatch for Clock {
     fn now_us(&self) -> u64 {
-        static IS_STOPPED: LazyLock<bool> = LazyLock::new(|| std::env::var_os(STOPPED_STOPWATCH).is_some());
-        if cfg!(feature = "testing") && *IS_STOPPED { 0 } else { boot_us() }
+        static IS_STOPPED: LazyLock<bool> = LazyLock::new(|| test_hooks::value(STOPPED_STOPWATCH).is_some());
+        if test_hooks::ENABLED && *IS_STOPPED { 0 } else { boot_us() }
     }
 }
 

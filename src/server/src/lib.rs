@@ -31,6 +31,7 @@ pub mod process;
 pub mod quic;
 pub mod raft;
 pub mod terminal;
+pub mod test_hooks;
 pub mod turn;
 
 /// The runtime of one thread of a node. Its tasks never move to another thread.

@@ -77,7 +77,10 @@ impl fmt::Display for FailedRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Scenario { seed, fault_s, .. } = self.scenario;
         writeln!(f, "seed {seed} at commit {}: {}", commit(), self.violation)?;
-        write!(f, "  replay: cargo run --example simulate -- --seed {seed} --seconds {fault_s} --trace")?;
+        write!(
+            f,
+            "  replay: cargo run --profile test --example simulate -- --seed {seed} --seconds {fault_s} --trace"
+        )?;
         match &self.trace {
             Some(path) => write!(f, "\n  trace: {}", path.display()),
             None => Ok(()),

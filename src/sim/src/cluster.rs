@@ -24,6 +24,7 @@ use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, TableChange};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
@@ -128,7 +129,7 @@ pub struct Cluster {
     /// The network between the nodes.
     pub network: Network,
     /// The nodes by id, dead ones included.
-    pub nodes: BTreeMap<NodeId, SimNode>,
+    pub nodes: SmallMap<NodeId, SimNode>,
     /// Replies that clients have not collected yet, each with the node that sent it.
     pub replies: Vec<(NodeId, RequestId, ReplyBytes)>,
     /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
@@ -187,7 +188,7 @@ pub struct Cluster {
     /// A scratch buffer for an engine's outputs. It is empty between inputs.
     outputs: Vec<Output>,
     next_event: u64,
-    pub(crate) logs: BTreeMap<Incarnation, RaftLog>,
+    pub(crate) logs: SmallMap<Incarnation, RaftLog>,
     config: EngineConfig,
     settings: ClusterSettings,
 }
@@ -209,6 +210,12 @@ pub(crate) const STOP_STEP_US: u64 = 20_000;
 /// The maximum time that a stopping node waits for its handovers.
 pub(crate) const STOP_US_MAX: u64 = 3_000_000;
 
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        crate::tally::add("simulated-events", self.events_count);
+    }
+}
+
 impl Cluster {
     /// An empty cluster.
     pub fn new(
@@ -221,7 +228,7 @@ impl Cluster {
         let mut cluster = Cluster {
             random: Random::new(seed),
             network: Network::new(network),
-            nodes: BTreeMap::new(),
+            nodes: SmallMap::new(),
             replies: Vec::new(),
             messages: Vec::new(),
             woken: Vec::new(),
@@ -252,7 +259,7 @@ impl Cluster {
             events: BinaryHeap::new(),
             outputs: Vec::new(),
             next_event: 0,
-            logs: BTreeMap::new(),
+            logs: SmallMap::new(),
             config,
             settings,
         };
@@ -870,5 +877,3 @@ mod restart;
 mod scripts;
 mod surveys;
 mod syncs;
-#[cfg(test)]
-mod tests;

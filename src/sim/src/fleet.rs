@@ -8,6 +8,7 @@
 use crate::random::Random;
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, Sequence};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::controller::{
@@ -85,7 +86,7 @@ enum Event {
 struct Fleet {
     now_us: u64,
     random: Random,
-    nodes: BTreeMap<NodeId, Membership>,
+    nodes: SmallMap<NodeId, Membership>,
     dead: BTreeSet<NodeId>,
     controller: Controller,
     table: Arc<Table>,
@@ -137,7 +138,7 @@ impl Fleet {
         let mut fleet = Fleet {
             now_us: SECOND_US,
             random: Random::new(seed),
-            nodes: BTreeMap::new(),
+            nodes: SmallMap::new(),
             dead: BTreeSet::new(),
             controller: Controller::new(ControllerConfig::new(LEADER)),
             table: Arc::new(Table::new(incarnation, settings)),
@@ -343,17 +344,5 @@ impl Fleet {
     fn is_led_without(&self, victim: NodeId) -> bool {
         !self.table.is_live(victim)
             && self.table.partitions.iter().all(|assignment| assignment.primary != victim)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_fleet_converges() {
-        let result = converge(20, 1);
-        assert_eq!((result.known_ms.len(), result.false_alarms), (19, 0), "{result}");
-        assert!(result.failed_over_ms < 8_000 && result.full_ms < 10_000, "{result}");
     }
 }

@@ -10,7 +10,7 @@
 //!   and, optionally, a [`rogue`] member that sends invalid messages. [`operations`] simulates supervisors, name
 //!   servers and operators. [`branches`] tracks which acknowledged operations each side of a split cluster must keep.
 //! - [`import`] makes a second cluster the standby of the first, and checks its cuts.
-//! - [`partial`] simulates lasting faults that affect only a part of the cluster. [`testing`] has helpers for tests.
+//! - [`testing`] has helpers for tests, and [`tally`] counts their work.
 //! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data. [`trace`] adds the
 //!   virtual time to log lines.
 //! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable, and
@@ -35,13 +35,13 @@ pub mod linearizability;
 pub mod lone_node;
 pub mod network;
 pub mod operations;
-pub mod partial;
 pub mod raft_log;
 pub mod raft_voter;
 pub mod random;
 pub mod rogue;
 pub mod scenario;
 pub mod serializability;
+pub mod tally;
 pub mod terms;
 pub mod testing;
 pub mod trace;

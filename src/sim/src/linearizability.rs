@@ -486,6 +486,3 @@ impl<'h> Search<'h> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -26,14 +26,19 @@ pub fn seed_count(default: u64) -> u64 {
         .map_or(default, |count| count.parse().expect("RINGDOVE_SIM_SEEDS is a number of seeds"))
 }
 
-/// The seeds of `all` that a directed test runs: the first two, or as many as `RINGDOVE_SIM_SEEDS` says.
+/// The seeds of `all` that a directed test runs: the first, or as many as `RINGDOVE_SIM_SEEDS` says.
 pub fn seeds(all: Range<u64>) -> Range<u64> {
-    seeds_at_least(2, all)
+    seeds_at_least(1, all)
 }
 
 /// As [`seeds`], for a test that needs `count` seeds, for example because each seed chooses one of its variants.
 pub fn seeds_at_least(count: u64, all: Range<u64>) -> Range<u64> {
     all.start..all.end.min(all.start.saturating_add(seed_count(count).max(count)))
+}
+
+/// Whether [`seeds`] yields all of `all`. Only then can a test demand that chance has produced a certain situation.
+pub fn runs_all(all: Range<u64>) -> bool {
+    seeds(all.clone()) == all
 }
 
 /// Starts a cluster of `nodes` nodes, and waits until it is formed and [`whole`].

@@ -38,7 +38,7 @@ fn the_manifest_is_generated_from_the_chart() {
     }
     assert!(
         fs::read_to_string(path).expect("a manifest") == manifest,
-        "kubernetes.yaml is out of date; `RINGDOVE_RECORD=1 cargo test --test it deploy` updates it"
+        "kubernetes.yaml is out of date; `RINGDOVE_RECORD=1 cargo test-processes deploy` updates it"
     );
 }
 
@@ -118,19 +118,16 @@ fn run_pods(scenario: &str) {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn pods_leave_only_when_the_chart_is_scaled_down() {
     run_pods("scaling");
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn pods_use_the_options_of_the_chart() {
     run_pods("all_options");
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn pods_without_volumes_survive_a_rolling_update() {
     run_pods("no_options");
 }

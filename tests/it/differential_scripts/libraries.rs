@@ -1,10 +1,10 @@
 //! Compares `cjson`, `cmsgpack`, `struct` and `bit` with those of Redis.
 
 use super::{Servers, cases};
-use crate::fuzz_smoke::{json_samples, msgpack_samples, mutate};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
+use ringdove_testkit::fuzz::samples::{json_samples, msgpack_samples, mutate};
 
 impl Servers {
     /// Compares the values or the error of Lua expressions, which may follow statements and `=>`.

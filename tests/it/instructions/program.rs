@@ -5,7 +5,7 @@
 
 use super::compare;
 use ringdove_core::ids::Slot;
-use ringdove_server::clock::STOPPED_STOPWATCH;
+use ringdove_server::test_hooks::STOPPED_STOPWATCH;
 use ringdove_testkit::cluster::HEAL_DEADLINE;
 use ringdove_testkit::permits::all_permits;
 use ringdove_testkit::process::{self, Process};
@@ -93,7 +93,6 @@ fn slots_of(node: &Process) -> Vec<u16> {
 }
 
 #[test]
-#[ignore = "it takes a minute; CI runs it"]
 fn the_hot_paths_of_a_node_are_no_longer_than_noted() {
     if !cfg!(debug_assertions) {
         return tools::missing("the counts are those of the profile of tests");

@@ -21,7 +21,7 @@ pub fn assert_current(page: &str, name: &str, text: &str) {
     let difference = old.lines().zip(new.lines()).find(|(old, new)| old != new);
     assert!(
         old == new,
-        "{page} is out of date; `{RECORD}=1 cargo test --test it manual` updates it: {difference:#?}"
+        "{page} is out of date; `{RECORD}=1 cargo test-processes manual` updates it: {difference:#?}"
     );
 }
 

@@ -46,7 +46,7 @@ struct JsonType {
 
 /// The source of the admin server, without its files of tests.
 fn source() -> String {
-    let files = crate::tidy::rust_files("src/server/src/admin_http").into_iter();
+    let files = ringdove_testkit::project::rust_files("src/server/src/admin_http").into_iter();
     files.filter(|file| !file.ends_with("tests.rs")).map(|file| read(&root().join(file))).collect()
 }
 

@@ -82,7 +82,10 @@ fn parse(exposition: &str) -> BTreeMap<&str, Metric> {
 /// string, which is the metric's description.
 fn names_in_source() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for file in crate::tidy::rust_files("src/server/src").iter().filter(|file| !file.ends_with("tests.rs")) {
+    for file in ringdove_testkit::project::rust_files("src/server/src")
+        .iter()
+        .filter(|file| !file.ends_with("tests.rs"))
+    {
         let source = read(&root().join(file));
         let source = source.split("#[cfg(test)]\nmod tests").next().expect("a part");
         for rest in source.split("\"ringdove_").skip(1) {

@@ -28,7 +28,6 @@ fn the_table_of_contents_lists_every_page() {
 }
 
 #[test]
-#[ignore = "CI runs it"]
 fn the_site_has_working_links_and_diagrams() {
     if ["mdbook", "mdbook-mermaid"].iter().any(|program| tools::find(&[program]).is_none()) {
         return;

@@ -6,7 +6,7 @@ use crate::process::{self, LISTENERS, Process};
 use crate::resp::Resp;
 use crate::wait::eventually;
 use ringdove_server::admin_http::{ClusterStatus, Health, Standing};
-use ringdove_server::journal::segment_file::UNSYNCED_IN_PROCESS;
+use ringdove_server::test_hooks::{self, UNSYNCED_IN_PROCESS};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -109,6 +109,9 @@ impl Cluster {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         process::start_with(&flags, |command| {
             if matches!(self.disks, Some((_, Fault::PowerCut))) {
+                if !test_hooks::ENABLED {
+                    panic!("a release build needs the feature `chaos` to simulate power cuts");
+                }
                 command.env(UNSYNCED_IN_PROCESS, "1");
             }
         })

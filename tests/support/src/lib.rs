@@ -8,29 +8,36 @@
 //! - A [`cluster::Cluster`] is a list of nodes on free ports of loopback, which suits most tests. [`hosts::Hosts`] gives
 //!   each node an address in a [`network`] whose links can fail.
 //!
-//! Tests run side by side, and [`permits`] limits how many of them run nodes. [`resp`], [`http`], [`tls`] and [`load`]
-//! are clients. [`faults`] and [`operations`] contain the fault runs and the operators' scenarios.
+//! Tests run side by side, and [`permits`] limits how many of them run nodes. [`resp`], [`http`], [`tls`], [`load`] and [`clients`]
+//! are clients. [`failover`] and [`outages`] kill nodes under load.
+//! [`faults`] and [`operations`] contain the fault runs and the operators' scenarios, and [`manual`] runs the
+//! commands of a page.
 //!
 //! The remaining modules start no node: [`command_stream`] generates random commands, and [`fuzz`] checks the decoders.
-//! [`mod@bench`] serves the benchmarks.
+//! [`project`] lists the project's files, and [`mod@bench`] serves the benchmarks.
 #![forbid(unsafe_code)]
 
 pub mod bench;
 pub mod child;
+pub mod clients;
 pub mod cluster;
 pub mod command_stream;
+pub mod failover;
 pub mod fake_clock;
 pub mod faults;
 pub mod fuzz;
 pub mod hosts;
 pub mod http;
 pub mod load;
+pub mod manual;
 pub mod network;
 pub mod operations;
+pub mod outages;
 pub mod permits;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod project;
 pub mod redis_server;
 pub mod resp;
 pub mod throttle;

@@ -66,6 +66,7 @@ pub fn start_from(mut command: Command, flags: &[&str], adjust: impl FnOnce(&mut
 /// Makes `command` start a node that ends with the test program. Each listener that `flags` does not name gets a
 /// [`free_port`]. With port 0, the system could assign the address of a killed node to a node of another test.
 pub fn add_node_arguments(command: &mut Command, flags: &[&str]) {
+    ringdove_sim::tally::add("nodes-started", 1);
     command.args(["node", "--exit-with-stdin"]).env("RUST_BACKTRACE", "0");
     for listener in LISTENERS.into_iter().filter(|listener| !flags.contains(listener)) {
         command.args([listener, &format!("127.0.0.1:{}", free_port())]);

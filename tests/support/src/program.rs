@@ -20,6 +20,20 @@ pub fn build_directory() -> PathBuf {
     caller.parent().and_then(Path::parent).expect("a program below the target directory").to_owned()
 }
 
+/// The path of an example. If the example is not built, reports that the test is skipped.
+///
+/// Only a plain `cargo test` builds the examples, so tests of other profiles may use those of that command.
+#[track_caller]
+pub fn example(name: &str) -> Option<PathBuf> {
+    let profiles: [PathBuf; 2] = [build_directory(), build_directory().with_file_name("debug")];
+    let found =
+        profiles.iter().map(|profile| profile.join("examples").join(name)).find(|path| path.is_file());
+    if found.is_none() {
+        tools::missing(&format!("the example {name} is not built; `cargo build --examples` builds it"));
+    }
+    found
+}
+
 /// The released program to test upgrades from. If there is none, reports that the test is skipped.
 #[track_caller]
 pub fn released() -> Option<PathBuf> {

@@ -8,6 +8,16 @@ use std::time::Duration;
 /// Longer than a command may wait inside a node.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The number that INCR returns, or that GET finds.
+pub fn number(reply: Reply) -> u64 {
+    match reply {
+        Reply::Integer(number) => number as u64,
+        Reply::Bulk(text) => String::from_utf8(text).expect("digits").parse().expect("a number"),
+        Reply::Null => 0,
+        other => panic!("{other:?}"),
+    }
+}
+
 /// A connection.
 pub struct Resp {
     stream: TcpStream,

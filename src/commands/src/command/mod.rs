@@ -27,7 +27,7 @@
 //! A command's ACL categories, and the access that it needs to each key, follow from its row. `permissions/` lists the
 //! exceptions.
 //!
-//! Add every write command to `undo_tests.rs`, which checks that the command can be undone.
+//! Add every write command to `src/commands/tests/undo.rs`, which checks that the command can be undone.
 
 mod blocking;
 mod budget;
@@ -56,8 +56,6 @@ mod stream;
 mod string;
 mod table;
 mod transaction;
-#[cfg(test)]
-mod undo_tests;
 mod work;
 
 pub use blocking::PopWait;

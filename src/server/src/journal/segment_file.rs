@@ -1,29 +1,21 @@
 //! Reserves space in a segment's file, writes to the file and syncs it.
 //!
-//! Tests can't cut the power, so they simulate it. With the `testing` feature and `UNSYNCED_IN_PROCESS` set, writes stay in
+//! Tests can't cut the power, so they simulate it. With the hook [`UNSYNCED_IN_PROCESS`], writes stay in
 //! the process's memory until the next sync. Killing the process then loses all unsynced data, as a power cut may.
 
+use crate::test_hooks::{self, UNSYNCED_IN_PROCESS};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::atomic::{AtomicU64, Ordering};
-#[cfg(feature = "testing")]
 use std::sync::{Mutex, PoisonError};
-
-/// The environment variable that makes a killed process lose what a power cut would. Only builds with the
-/// feature `testing` read it.
-pub const UNSYNCED_IN_PROCESS: &str = "UNSYNCED_IN_PROCESS";
 
 /// True if the end of a process is treated as a power cut followed by a reboot.
 pub(super) fn simulates_power_cuts() -> bool {
-    #[cfg(feature = "testing")]
-    return std::env::var_os(UNSYNCED_IN_PROCESS).is_some();
-    #[cfg(not(feature = "testing"))]
-    false
+    test_hooks::value(UNSYNCED_IN_PROCESS).is_some()
 }
 
 /// An offset, and the bytes to be written there.
-#[cfg(feature = "testing")]
 type Write = (u64, Vec<u8>);
 
 /// The file of a segment.
@@ -33,7 +25,6 @@ pub struct SegmentFile {
     /// Space is reserved up to this offset. Only one thread at a time changes it.
     reserved_bytes: AtomicU64,
     /// Writes that are held back until the next sync, to simulate power cuts.
-    #[cfg(feature = "testing")]
     held: Option<Mutex<Vec<Write>>>,
 }
 
@@ -43,8 +34,7 @@ impl SegmentFile {
         SegmentFile {
             file,
             reserved_bytes: AtomicU64::new(0),
-            #[cfg(feature = "testing")]
-            held: std::env::var_os(UNSYNCED_IN_PROCESS).map(|_| Mutex::default()),
+            held: simulates_power_cuts().then(Mutex::default),
         }
     }
 
@@ -89,7 +79,6 @@ impl SegmentFile {
     /// Any I/O error.
     pub fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         debug_assert!(offset + bytes.len() as u64 <= self.reserved_bytes(), "the space is reserved");
-        #[cfg(feature = "testing")]
         if let Some(held) = &self.held {
             held.lock().unwrap_or_else(PoisonError::into_inner).push((offset, bytes.to_vec()));
             return Ok(());
@@ -107,7 +96,6 @@ impl SegmentFile {
     /// # Errors
     /// Any I/O error, after which it is unknown which writes are on disk.
     pub fn sync(&self) -> io::Result<()> {
-        #[cfg(feature = "testing")]
         if let Some(held) = &self.held {
             let held = std::mem::take(&mut *held.lock().unwrap_or_else(PoisonError::into_inner));
             held.iter().try_for_each(|(offset, bytes)| self.file.write_all_at(bytes, *offset))?;

@@ -13,7 +13,9 @@ use crate::config::{CredentialsError, NodeConfig, UnixSocketConfig};
 use crate::journal::{Directory, DirectoryError};
 use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
 use crate::raft::{self, LogConfig, RaftLog};
+use crate::test_hooks::{self, LEVEL_AFTER_MS};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use ringdove_client::deadline::deadline_after;
 use ringdove_client::pki::Role;
 use ringdove_client::quic::{ClientConnection, DownReason, Hello};
@@ -124,15 +126,16 @@ impl Drop for Attachment {
 ///
 /// # Errors
 /// See [`StartError`]; nothing is left running then.
-pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
-    start_node(config, false).await
+pub fn start(config: NodeConfig) -> LocalBoxFuture<'static, Result<RunningNode, StartError>> {
+    // The body of an `async fn` is compiled in each crate that awaits it, and this one contains all tasks of the node.
+    Box::pin(start_node(config, false))
 }
 
 /// Like [`start`], for a node whose engine is also used by the threads of the program that embeds it.
 ///
 /// # Errors
 /// As for [`start`].
-pub async fn start_embedded(config: NodeConfig) -> Result<RunningNode, StartError> {
+pub(crate) async fn start_embedded(config: NodeConfig) -> Result<RunningNode, StartError> {
     start_node(config, true).await
 }
 
@@ -313,16 +316,10 @@ fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixS
     UnixSocket::bind(path, mode.0).map_err(|error| DirectoryError::Io { path: path.clone(), what, error })
 }
 
-/// The environment variable with which a test sets the wait before the cluster's level rises, in milliseconds. Only
-/// builds with the feature `testing` read it.
-pub const LEVEL_AFTER_MS: &str = "LEVEL_AFTER_MS";
-
 fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
     EngineConfig {
         holds_level: config.hold_level,
-        #[cfg(feature = "testing")]
-        level_after_us: std::env::var(LEVEL_AFTER_MS)
-            .ok()
+        level_after_us: test_hooks::value(LEVEL_AFTER_MS)
             .and_then(|ms| ms.parse::<u64>().ok()?.checked_mul(1_000))
             .unwrap_or(EngineConfig::default().level_after_us),
         mode: config.announce_mode,

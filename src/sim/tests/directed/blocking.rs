@@ -4,7 +4,9 @@ use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed, formed_with, reply, seeds, submit, whole};
+use ringdove_sim::testing::{
+    SECOND_US, arrived, call, formed, formed_with, reply, seeds_at_least, submit, whole,
+};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -94,7 +96,7 @@ fn whatever_frees_the_key_ends_the_wait() {
 
 #[test]
 fn the_next_primary_serves_those_who_wait() {
-    for seed in seeds(10..20) {
+    for seed in seeds_at_least(2, 10..20) {
         let (mut cluster, _) = formed(seed, SETTINGS, 4);
         let (primary, others) = roles(&cluster);
         take(&mut cluster, others[0], 1, "60000");

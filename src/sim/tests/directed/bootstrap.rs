@@ -8,7 +8,7 @@ use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed, seeds, seeds_at_least, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -87,7 +87,7 @@ fn a_node_that_has_long_been_alone_gives_nothing_up() {
 /// needed the dead old voter.
 #[test]
 fn the_first_node_dies_while_one_voter_becomes_three() {
-    for seed in seeds(0..20) {
+    for seed in seeds_at_least(2, 0..20) {
         let (mut cluster, nodes) = formed(seed, SETTINGS, 2);
         assert_eq!(call(&mut cluster, nodes[1], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
         cluster.proves_deaths = true;

@@ -1,8 +1,7 @@
 //! Tests that scripts and functions reach every node, and survive faults.
 
 use super::disks::{cluster, cluster_with, empty_cluster, node_spec, write};
-use crate::mutants::catches;
-use crate::script::panics_with;
+use crate::mutants::{catches, panics_with};
 
 use ringdove_core::ids::{Level, NodeId, Slot};
 use ringdove_core::loss::Loss;
@@ -12,7 +11,9 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, formed_with, reply, seeds, submit_call, whole};
+use ringdove_sim::testing::{
+    SECOND_US, arrived, formed, formed_with, reply, seeds, seeds_at_least, submit_call, whole,
+};
 
 const SCRIPT: &str = "return 7";
 
@@ -287,7 +288,7 @@ fn a_full_disk_refuses_only_large_catalogs() {
 fn a_node_that_wakes_from_a_pause_runs_no_replaced_function() {
     let settings = ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
     let config = EngineConfig { lanes: 2, lane_lag_us_max: 400_000, ..EngineConfig::default() };
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let (mut cluster, nodes) = formed_with(seed, config, settings, 3);
         cluster.run(5 * SECOND_US);
         let table = cluster.agreed().unwrap().clone();

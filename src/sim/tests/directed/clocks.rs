@@ -121,7 +121,6 @@ fn times_to_live_are_right_whatever_the_clocks_say() {
     }
 }
 
-#[cfg(any(debug_assertions, feature = "mutants"))]
 #[test]
 fn a_node_that_keeps_its_own_time_is_noticed() {
     use ringdove_core::mutants::{Mutant, Mutation};

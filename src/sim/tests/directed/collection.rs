@@ -6,7 +6,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds_at_least, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
@@ -86,7 +86,7 @@ impl Run {
 
 #[test]
 fn collections_survive_the_nodes_that_had_them() {
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let config = EngineConfig {
             chunk_bytes: 1_000,
             snapshot_window_bytes: 8_000,

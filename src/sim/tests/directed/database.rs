@@ -9,7 +9,7 @@ use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, reply, seeds_at_least, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, reply, runs_all, seeds_at_least, whole};
 use std::collections::BTreeMap;
 
 /// Submits a command in a database. Returns the reply if it came at once.
@@ -117,8 +117,7 @@ impl Swaps {
 fn databases_are_never_seen_half_swapped() {
     let settings = ClusterSettings { partitions: 16, replicas: 3, min_copies: 2, survival: Survival::Auto };
     let (mut swapped, mut read) = (0, 0);
-    let seeds = seeds_at_least(4, 0..40);
-    for seed in seeds.clone() {
+    for seed in seeds_at_least(4, 0..40) {
         let (lanes, lane_lag_us_max) = (1 + seed as usize % 4, seed % 3 * 20_000);
         let config = EngineConfig { lanes, lane_lag_us_max, ..EngineConfig::default() };
         let (mut cluster, nodes) = formed_with(seed, config, settings, 4);
@@ -169,5 +168,5 @@ fn databases_are_never_seen_half_swapped() {
         }
         (swapped, read) = (swapped + swaps.seen, read + swaps.reads);
     }
-    assert!(swapped > 10 * seeds.end && read > 1_250 * seeds.end, "{swapped} swaps, {read} reads");
+    assert!((swapped > 400 && read > 50_000) || !runs_all(0..40), "{swapped} swaps, {read} reads");
 }

@@ -10,7 +10,7 @@ use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::disk::Disk;
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, runs_all, seeds, seeds_at_least, submit, whole};
 use std::collections::BTreeMap;
 
 pub(super) const KEYS: u64 = 60;
@@ -326,7 +326,7 @@ fn a_directory_is_lost(seed: u64, lost: u16, mutation: Mutation) -> usize {
 
 #[test]
 fn a_directory_that_is_lost_costs_nothing_that_others_have() {
-    for seed in seeds(0..20) {
+    for seed in seeds_at_least(2, 0..20) {
         assert_eq!(a_directory_is_lost(seed, 1 + (seed % 2) as u16, Mutation::default()), 0, "seed {seed}");
     }
 }
@@ -335,7 +335,7 @@ fn a_directory_that_is_lost_costs_nothing_that_others_have() {
 /// lost, in some runs after further writes.
 #[test]
 fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
-    for seed in seeds(0..30) {
+    for seed in seeds_at_least(2, 0..30) {
         let (mut cluster, nodes) = cluster(seed, 5);
         let fields: Vec<String> = (0..20).map(|field| format!("f{field}")).collect();
         for i in 0..KEYS {
@@ -423,8 +423,8 @@ fn the_disks_of_an_earlier_build_are_read() {
 /// Two of four nodes die. The other two die soon after the cluster has begun to replace the lost replicas.
 #[test]
 fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
-    let (seeds, mut without_primary) = (seeds(0..30), 0);
-    for seed in seeds.clone() {
+    let mut without_primary = 0;
+    for seed in seeds(0..30) {
         let (mut cluster, nodes) = cluster(seed, 4);
         [0, 2].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
         cluster.run(SECOND_US + seed * 150_000);
@@ -442,7 +442,7 @@ fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, nodes[0], 0);
     }
-    assert!(without_primary >= seeds.count() / 2, "{without_primary}");
+    assert!(without_primary >= 15 || !runs_all(0..30), "{without_primary}");
 }
 
 /// With one replica per partition, all nodes are killed as soon as a third node has received its share of the
@@ -542,7 +542,7 @@ fn an_old_copy_of_a_directory_never_replaces_later_data() {
 /// that it had reported as synced.
 #[test]
 fn a_broken_disk_costs_nothing_that_others_have() {
-    for seed in seeds(0..20) {
+    for seed in seeds_at_least(2, 0..20) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(2 * SECOND_US);
         let lies = seed % 2 == 0;
@@ -603,7 +603,7 @@ fn a_full_disk_refuses_writes_and_loses_none() {
 
 #[test]
 fn a_failed_sync_ends_the_node_and_loses_nothing() {
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.run(2 * SECOND_US);
         cluster.always_syncs = seed % 2 == 0;
@@ -700,7 +700,6 @@ fn the_data_of_a_stopped_node_is_copied_only_after_rebuild_after() {
 }
 
 #[test]
-#[cfg(any(debug_assertions, feature = "mutants"))]
 fn the_mutants_lose_writes() {
     use ringdove_core::mutants::Mutant;
     for seed in seeds(0..5) {

@@ -11,7 +11,7 @@ use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Backend, ClientRequest, OpId};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, seeds, whole};
 use ringdove_store::EvictionPolicy;
 use std::collections::BTreeMap;
 
@@ -253,7 +253,7 @@ fn lfu_keeps_keys_that_are_written_often_through_a_scan() {
 #[test]
 fn keys_that_were_only_read_survive_a_failover() {
     use EvictionPolicy::{AllKeysLfu, AllKeysLru};
-    for (seed, policy) in (70..80).map(|seed| (seed, AllKeysLru)).chain([(70, AllKeysLfu)]) {
+    for (seed, policy) in seeds(70..80).map(|seed| (seed, AllKeysLru)).chain([(70, AllKeysLfu)]) {
         let mut cache = Cache::with_seed(seed, policy, 3);
         cache.write_sessions("");
         for turn in 0..20 {

@@ -13,7 +13,7 @@ use ringdove_engine::waiting::WaitReason;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{
-    SECOND_US, call, op_of, reply, seeds, submit, submit_call, submit_in_lane, whole,
+    SECOND_US, call, op_of, reply, seeds, seeds_at_least, submit, submit_call, submit_in_lane, whole,
 };
 use ringdove_store::EvictionPolicy;
 
@@ -112,7 +112,7 @@ impl Stage {
 
 #[test]
 fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_backup() {
-    for seed in seeds(0..3) {
+    for seed in seeds_at_least(2, 0..3) {
         let mut stage = Stage::with_sets(seed, 3, Mutation::default());
         let (primary, backup) = (stage.primary("t"), stage.backup("t"));
         let sender = stage.cluster.live()[seed as usize];
@@ -129,7 +129,7 @@ fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_backup() {
 
 #[test]
 fn other_lanes_serve_and_fail_over_while_a_command_runs() {
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let mut stage = Stage::with_sets(seed, 3, Mutation::default());
         let busy = stage.primary("t");
         let mut others: Vec<NodeId> = stage.cluster.live().into_iter().filter(|&node| node != busy).collect();

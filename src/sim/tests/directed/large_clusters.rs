@@ -1,5 +1,6 @@
 //! Tests of clusters whose members rely on the leader's attestations.
 
+use crate::mutants::catches;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
@@ -12,11 +13,11 @@ use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, formed_with, submit_call, whole};
 
 /// A settled cluster with two partitions for each node. Returns the leader, and the members that are no voters.
-fn settled(count: usize, mutation: Mutation) -> (Cluster, NodeId, Vec<NodeId>) {
+fn settled(seed: u64, count: usize, mutation: Mutation) -> (Cluster, NodeId, Vec<NodeId>) {
     let partitions = (2 * count as u16).next_power_of_two();
     let settings = ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, mut nodes) =
-        formed_with(1, EngineConfig { mutation, ..EngineConfig::default() }, settings, count);
+        formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, count);
     cluster.run(5 * SECOND_US);
     assert!(cluster.run_until(30 * SECOND_US, whole));
     let log = cluster.latest_log().unwrap();
@@ -39,7 +40,7 @@ fn subscribers(cluster: &Cluster, node: NodeId, channel: &str) -> u64 {
 #[test]
 fn an_idle_member_sends_the_same_in_any_cluster() {
     let sent_per_s = |count: usize| {
-        let (mut cluster, _, members) = settled(count, Mutation::default());
+        let (mut cluster, _, members) = settled(1, count, Mutation::default());
         write_keys(&mut cluster, members[0], 200);
         cluster.run(5 * SECOND_US);
         cluster.network.sent.clear();
@@ -52,7 +53,7 @@ fn an_idle_member_sends_the_same_in_any_cluster() {
 
 #[test]
 fn every_member_learns_the_load_of_every_other() {
-    let (mut cluster, _, members) = settled(20, Mutation::default());
+    let (mut cluster, _, members) = settled(1, 20, Mutation::default());
     write_keys(&mut cluster, members[0], 200);
     cluster.run(3 * SECOND_US);
     for node in members {
@@ -65,7 +66,7 @@ fn every_member_learns_the_load_of_every_other() {
 
 #[test]
 fn the_members_keep_their_majority_without_a_leader() {
-    let (mut cluster, leader, members) = settled(20, Mutation::default());
+    let (mut cluster, leader, members) = settled(1, 20, Mutation::default());
     let voters = cluster.latest_log().unwrap().voters.clone();
     voters
         .iter()
@@ -79,7 +80,7 @@ fn the_members_keep_their_majority_without_a_leader() {
 
 #[test]
 fn the_majority_keeps_serving_when_the_leader_dies_with_many_members() {
-    let (mut cluster, leader, members) = settled(40, Mutation::default());
+    let (mut cluster, leader, members) = settled(1, 40, Mutation::default());
     let (dead, alive) = members.split_at(17);
     dead.iter().chain([&leader]).for_each(|&node| cluster.pause(node, 60 * SECOND_US));
     let has_lapsed = |cluster: &Cluster| alive.iter().any(|&node| !cluster.engine(node).sees_majority());
@@ -89,21 +90,19 @@ fn the_majority_keeps_serving_when_the_leader_dies_with_many_members() {
 /// The minority has the leader and most voters, so it even keeps a working Raft group.
 #[test]
 fn the_minority_of_a_split_stops_within_a_lease() {
-    let serves_on = |mutation: Mutation| {
-        let (mut cluster, _, members) = settled(16, mutation);
+    catches(Mutant::AttestWithoutMajority, |seed, mutation| {
+        let (mut cluster, _, members) = settled(seed, 16, mutation);
         let mut minority = cluster.latest_log().unwrap().voters.clone();
         minority.push(members[0]);
         sever(&mut cluster, &minority, &members[1..]);
         cluster.run(3 * SECOND_US / 2);
-        minority.iter().any(|&node| cluster.engine(node).sees_majority())
-    };
-    assert!(!serves_on(Mutation::default()));
-    assert!(serves_on(Mutation::of(Mutant::AttestWithoutMajority)));
+        !minority.iter().any(|&node| cluster.engine(node).sees_majority())
+    });
 }
 
 #[test]
 fn a_message_goes_only_to_the_nodes_with_subscribers() {
-    let (mut cluster, _, members) = settled(16, Mutation::default());
+    let (mut cluster, _, members) = settled(1, 16, Mutation::default());
     assert!(cluster.live().into_iter().all(|node| subscribers(&cluster, node, "news") == 0));
     cluster.input(members[1], |engine, _| engine.registry_mut().subscribe(10, Kind::Channel, b"news"));
     cluster.run(2 * SECOND_US);
@@ -117,8 +116,8 @@ fn a_message_goes_only_to_the_nodes_with_subscribers() {
 /// The publisher misses the change, and still holds a lease that the leader has shared.
 #[test]
 fn a_subscription_waits_for_the_shared_leases() {
-    let is_counted = |mutation: Mutation| {
-        let (mut cluster, _, members) = settled(16, mutation);
+    catches(Mutant::ShareLeaseUnrecorded, |seed, mutation| {
+        let (mut cluster, _, members) = settled(seed, 16, mutation);
         cluster.network.cut(members[0], members[1]);
         let waits = cluster.input(members[0], |engine, now| {
             engine.registry_mut().subscribe(10, Kind::Channel, b"news");
@@ -128,14 +127,12 @@ fn a_subscription_waits_for_the_shared_leases() {
             cluster.step(u64::MAX);
         }
         subscribers(&cluster, members[1], "news") > 0
-    };
-    assert!(is_counted(Mutation::default()));
-    assert!(!is_counted(Mutation::of(Mutant::ShareLeaseUnrecorded)));
+    });
 }
 
 #[test]
 fn an_unreachable_member_delays_subscriptions_for_one_lease_only() {
-    let (mut cluster, _, members) = settled(16, Mutation::default());
+    let (mut cluster, _, members) = settled(1, 16, Mutation::default());
     sever(&mut cluster, &members[..1], &members[1..2]);
     let mut waited_us = 0;
     for (number, channel) in (1..).zip([b"a", b"b", b"c"]) {
@@ -156,7 +153,7 @@ fn an_unreachable_member_delays_subscriptions_for_one_lease_only() {
 /// Only the publisher's node notices that the link has ended.
 #[test]
 fn a_subscriber_is_warned_of_messages_that_a_resting_link_has_lost() {
-    let (mut cluster, _, members) = settled(16, Mutation::default());
+    let (mut cluster, _, members) = settled(1, 16, Mutation::default());
     cluster.input(members[1], |engine, _| engine.registry_mut().subscribe(10, Kind::Channel, b"news"));
     cluster.run(SECOND_US);
     sever(&mut cluster, &members[..1], &members[1..2]);
@@ -172,7 +169,7 @@ fn a_subscriber_is_warned_of_messages_that_a_resting_link_has_lost() {
 
 #[test]
 fn a_cluster_settles_after_all_nodes_were_slow() {
-    let (mut cluster, _, members) = settled(20, Mutation::default());
+    let (mut cluster, _, members) = settled(1, 20, Mutation::default());
     write_keys(&mut cluster, members[0], 100);
     for round in 0..10 {
         for (node, at) in cluster.live().into_iter().zip(0..) {
@@ -237,7 +234,7 @@ fn two_hundred_nodes_survive_a_join_and_a_death() {
 
 #[test]
 fn a_member_that_keeps_failing_gets_its_share_only_once_it_is_stable() {
-    let (mut cluster, leader, members) = settled(8, Mutation::default());
+    let (mut cluster, leader, members) = settled(1, 8, Mutation::default());
     let shaky = members[0];
     let is_live = |cluster: &Cluster| cluster.engine(leader).table().is_live(shaky);
     let is_primary = |cluster: &Cluster| {
@@ -268,7 +265,7 @@ fn a_member_that_keeps_failing_gets_its_share_only_once_it_is_stable() {
 #[test]
 fn only_the_members_of_a_large_cluster_are_strained_and_they_recover() {
     for (count, expected) in [(8, false), (20, true)] {
-        let (mut cluster, _, members) = settled(count, Mutation::default());
+        let (mut cluster, _, members) = settled(1, count, Mutation::default());
         for _ in 0..20 {
             cluster.pause(members[0], 400_000);
             cluster.run(401_000);

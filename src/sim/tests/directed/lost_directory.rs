@@ -4,6 +4,7 @@
 //! are slow, so partitions keep a single complete replica for a long time.
 
 use crate::disks::{KEYS, audit, empty_cluster_with, node_spec, write};
+use crate::mutants::panics_with_message;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -223,14 +224,14 @@ macro_rules! scenarios {
         #[test]
         $(#[$attribute])*
         fn $name() {
-            (0..SEEDS).for_each(|seed| $scenario(seed, Mutation::default()));
+            seeds(0..SEEDS).for_each(|seed| $scenario(seed, Mutation::default()));
         }
         $(
             #[test]
-            #[cfg(any(debug_assertions, feature = "mutants"))]
-            #[should_panic(expected = $message)]
             fn $test() {
-                $scenario(0, Mutation::of(Mutant::$mutant));
+                for seed in seeds(0..6) {
+                    assert!(panics_with_message($message, || $scenario(seed, Mutation::of(Mutant::$mutant))), "seed {seed}");
+                }
             }
         )*
     )*};

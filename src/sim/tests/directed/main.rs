@@ -1,4 +1,6 @@
 //! Directed tests: each one leads a simulated cluster into one particular situation, and checks the result.
+//!
+//! Many tests inject mutants, so a release build needs the feature `mutants`.
 
 mod blocking;
 mod bootstrap;
@@ -29,10 +31,12 @@ mod loss;
 mod lost_directory;
 mod memory;
 mod model;
+mod mutants;
 mod notifications;
 mod offline;
 mod paged_strings;
 mod pair;
+mod partial;
 mod pause;
 mod pipelines;
 mod pop;
@@ -46,6 +50,7 @@ mod reuse;
 mod script;
 mod script_jobs;
 mod sharing;
+mod simulator;
 mod slow_links;
 mod split;
 mod stale_acks;
@@ -61,3 +66,7 @@ mod transaction;
 mod users;
 mod voter;
 mod zones;
+
+/// With the system allocator, the simulations would spend a tenth of their time on allocation.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

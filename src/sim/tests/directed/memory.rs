@@ -1,7 +1,8 @@
 //! Tests the placement of replicas on nodes with limited and unequal memory.
 
+use crate::mutants::catches;
 use ringdove_core::ids::{NodeId, Slot};
-use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::crowded_zone;
@@ -14,6 +15,7 @@ const LIMIT: u64 = 4 << 20;
 
 /// Starts `count` nodes, whose limits are these percentages of `LIMIT`.
 fn started(
+    seed: u64,
     config: EngineConfig,
     replicas: u8,
     zones: &'static str,
@@ -22,7 +24,7 @@ fn started(
 ) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { partitions: 128, replicas, min_copies: 2, survival: Survival::Auto };
     let mut cluster =
-        Cluster::new(1, NetworkConfig::default(), EngineConfig { bytes_max: LIMIT, ..config }, settings);
+        Cluster::new(seed, NetworkConfig::default(), EngineConfig { bytes_max: LIMIT, ..config }, settings);
     (cluster.zones, cluster.memory_percents) = (zones, percents);
     let nodes = (0..count).map(|_| cluster.start()).collect();
     settle(&mut cluster);
@@ -66,7 +68,7 @@ fn keys(cluster: &Cluster) -> u64 {
 
 #[test]
 fn nodes_of_different_sizes_fill_evenly() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[100, 200, 100, 50, 200], 5);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[100, 200, 100, 50, 200], 5);
     assert_eq!(fill(&mut cluster, nodes[0], "k", 3_000), 3_000);
     let fills = fills(&cluster);
     assert!(fills.iter().all(|fill| (38..58).contains(fill)), "{fills:?}");
@@ -76,7 +78,7 @@ fn nodes_of_different_sizes_fill_evenly() {
 fn a_small_node_joins_without_refused_writes_or_evictions() {
     for eviction in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
         let (mut cluster, nodes) =
-            started(EngineConfig { eviction, ..EngineConfig::default() }, 2, "", &[200, 200, 200, 12], 3);
+            started(1, EngineConfig { eviction, ..EngineConfig::default() }, 2, "", &[200, 200, 200, 12], 3);
         assert_eq!(fill(&mut cluster, nodes[0], "k", 2_000), 2_000);
         let small = cluster.start();
         assert!(settle(&mut cluster) < 75);
@@ -88,7 +90,7 @@ fn a_small_node_joins_without_refused_writes_or_evictions() {
 /// The operator's weights ask for more than the node can hold.
 #[test]
 fn a_move_that_does_not_fit_is_skipped_until_memory_is_added() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[200, 200, 200, 12], 3);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[200, 200, 200, 12], 3);
     fill(&mut cluster, nodes[0], "k", 2_000);
     let small =
         cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(3) });
@@ -103,7 +105,7 @@ fn a_move_that_does_not_fit_is_skipped_until_memory_is_added() {
 
 #[test]
 fn a_death_does_not_overfill_its_zone() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 3, "aabbcc", &[100], 6);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 3, "aabbcc", &[100], 6);
     let written = fill(&mut cluster, nodes[0], "k", 10_000);
     cluster.crash(nodes[5]);
     assert!(settle(&mut cluster) <= 105, "{:?}", fills(&cluster));
@@ -116,14 +118,14 @@ fn a_death_does_not_overfill_its_zone() {
 
 #[test]
 fn a_replica_without_room_waits_and_deletes_still_work() {
-    for mutation in [Mutation::default(), Mutation::of(Mutant::ReserveWithoutRoom)] {
+    catches(Mutant::ReserveWithoutRoom, |seed, mutation| {
         let (mut cluster, nodes) =
-            started(EngineConfig { mutation, ..EngineConfig::default() }, 2, "", &[200, 200, 50], 3);
+            started(seed, EngineConfig { mutation, ..EngineConfig::default() }, 2, "", &[200, 200, 50], 3);
         let written = fill(&mut cluster, nodes[0], "k", 10_000);
         cluster.crash(nodes[1]);
         let fullest = watch(&mut cluster, 15);
-        if mutation != Mutation::default() {
-            return assert!(fullest > 200);
+        if fullest > 200 {
+            return false;
         }
         assert!(fullest <= 105 && !whole(&cluster), "{fullest}");
         assert!(cluster.engine(nodes[0]).stats().snapshots_without_room > 0);
@@ -135,12 +137,13 @@ fn a_replica_without_room_waits_and_deletes_still_work() {
         }
         settle(&mut cluster);
         assert_eq!(keys(&cluster), 300);
-    }
+        true
+    });
 }
 
 #[test]
 fn large_partitions_move_apart_and_stay_there() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[100], 6);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[100], 6);
     let table = cluster.agreed().unwrap().clone();
     let partition_of = |tag: &String| table.partition_of(Slot::of(tag.as_bytes()));
     let mut tags: Vec<String> = (0..100).map(|number| format!("{{{number}}}")).collect();
@@ -160,7 +163,7 @@ fn large_partitions_move_apart_and_stay_there() {
 
 #[test]
 fn a_new_node_takes_the_replicas_that_have_no_room() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[200, 200, 50, 400], 3);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[200, 200, 50, 400], 3);
     let written = fill(&mut cluster, nodes[0], "k", 10_000);
     cluster.crash(nodes[1]);
     cluster.run(10 * SECOND_US);
@@ -174,7 +177,7 @@ fn a_new_node_takes_the_replicas_that_have_no_room() {
 #[test]
 fn a_missing_replica_evicts_nothing_while_another_node_has_room() {
     let config = EngineConfig { eviction: EvictionPolicy::AllKeysLru, ..EngineConfig::default() };
-    let (mut cluster, nodes) = started(config, 2, "", &[200, 200, 200, 200, 25], 4);
+    let (mut cluster, nodes) = started(1, config, 2, "", &[200, 200, 200, 200, 25], 4);
     fill(&mut cluster, nodes[0], "k", 2_000);
     cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(4) });
     settle(&mut cluster);
@@ -186,7 +189,7 @@ fn a_missing_replica_evicts_nothing_while_another_node_has_room() {
 
 #[test]
 fn a_learner_without_room_forgets_deleted_keys() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 2, "", &[200, 200, 50], 3);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[200, 200, 50], 3);
     fill(&mut cluster, nodes[0], "k", 2_000);
     cluster.crash(nodes[1]);
     cluster.run(10 * SECOND_US);
@@ -213,7 +216,7 @@ fn a_learner_without_room_forgets_deleted_keys() {
 /// Every value has changed, so nothing of the old replicas can be reused.
 #[test]
 fn a_full_node_replaces_its_old_replicas_one_at_a_time() {
-    let (mut cluster, nodes) = started(EngineConfig::default(), 3, "", &[100], 3);
+    let (mut cluster, nodes) = started(1, EngineConfig::default(), 3, "", &[100], 3);
     let written = fill(&mut cluster, nodes[0], "k", 1_700);
     cluster.pause(nodes[2], 40 * SECOND_US);
     cluster.run(8 * SECOND_US);

@@ -9,7 +9,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, runs_all, seeds_at_least, submit, whole};
 use ringdove_store::EntryKind::{self, Hash, List, Set, SortedSet};
 use std::collections::BTreeSet;
 
@@ -311,7 +311,7 @@ impl Run {
 #[test]
 fn collections_behave_as_their_model_while_nodes_come_and_go() {
     let mut in_doubt = 0;
-    for seed in seeds(0..5) {
+    for seed in seeds_at_least(2, 0..5) {
         let config = EngineConfig {
             chunk_bytes: 1_000,
             snapshot_window_bytes: 4_000,
@@ -340,14 +340,14 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
         }
         in_doubt += run.in_doubt;
     }
-    assert!(in_doubt > 0, "no write was in flight when its node died");
+    assert!(in_doubt > 0 || !runs_all(0..5), "no write was in flight when its node died");
 }
 
 /// The journals are compacted continuously and their oldest files are removed, so range deletes are replayed on partial
 /// collections.
 #[test]
 fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
-    for seed in seeds(0..4) {
+    for seed in seeds_at_least(2, 0..4) {
         let (mut cluster, count) = (empty_cluster(seed, 2, Mutation::default()), 1 + seed as u16 % 2 * 2);
         (0..count).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };

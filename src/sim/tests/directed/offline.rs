@@ -1,12 +1,12 @@
 //! Tests how soon requests are refused if their partition has not been served for a while.
 
+use crate::partial::{answers, keys};
 use ringdove_core::ids::Slot;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::partial::{answers, keys};
 use ringdove_sim::testing::{SECOND_US, call, formed, seeds};
 
 const SETTINGS: ClusterSettings =

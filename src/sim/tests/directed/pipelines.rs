@@ -6,7 +6,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, seeds, seeds_at_least, whole};
 use ringdove_sim::workload::Connections;
 
 const KEYS: usize = 4;
@@ -64,7 +64,7 @@ fn pipelined_commands_keep_their_order_across_handovers() {
 /// A relay parks an operation until the failover, and then sends it back to its sender, which has become the primary.
 #[test]
 fn a_new_primary_runs_its_own_operation_when_a_relay_brings_it_back() {
-    for seed in seeds(0..4) {
+    for seed in seeds_at_least(2, 0..4) {
         let (mut cluster, nodes) = three_nodes(seed);
         let mut connections = Connections::default();
         cluster.crash(nodes[2]);

@@ -15,7 +15,7 @@ use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::OperationCounts;
 use ringdove_sim::operations::resizing::{self, forget};
-use ringdove_sim::testing::{self, SECOND_US, arrived, call, submit, submit_call, whole};
+use ringdove_sim::testing::{self, SECOND_US, arrived, call, runs_all, submit, submit_call, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -119,7 +119,7 @@ fn the_directories_of_an_empty_cluster_give_way_after_a_restart() {
 #[test]
 fn a_voter_that_misses_the_agreement_follows_after_its_restart() {
     let mut missed = 0;
-    for seed in testing::seeds(0..8) {
+    for seed in testing::seeds_at_least(2, 0..8) {
         let (mut cluster, new) = second_cluster(seed, 3, true);
         let own = incarnation(&cluster, new[0]);
         let voter = usize::from(cluster.engine(new[1]).is_leading());
@@ -137,7 +137,7 @@ fn a_voter_that_misses_the_agreement_follows_after_its_restart() {
         unite(&mut cluster);
         assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), ONE);
     }
-    assert!(missed > 0);
+    assert!(missed > 0 || !runs_all(0..8));
 }
 
 #[test]
@@ -348,9 +348,12 @@ fn a_node_catches_up_although_another_is_lost() {
 #[test]
 fn random_growth_and_shrinking_lose_nothing() {
     let mut counts = OperationCounts::default();
-    for seed in testing::seeds(0..30) {
+    for seed in testing::seeds_at_least(4, 0..30) {
         counts +=
             resizing::run(seed, Mutation::default()).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
-    assert!(counts.gave_way > 0 && counts.rivalries > 0 && counts.forgotten > 0, "{counts}");
+    assert!(
+        (counts.gave_way > 0 && counts.rivalries > 0 && counts.forgotten > 0) || !runs_all(0..30),
+        "{counts}"
+    );
 }

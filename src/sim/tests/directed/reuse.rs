@@ -1,5 +1,6 @@
 //! Tests that a learner is not sent what it already has.
 
+use crate::mutants::catches;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -29,10 +30,10 @@ fn run(cluster: &mut Cluster, node: NodeId, args: &[&str]) {
 }
 
 /// Two nodes with one partition, and a witness. Returns the primary and its follower.
-fn filled(shape: Shape, has_disks: bool, mutation: Mutation) -> (Cluster, NodeId, NodeId) {
+fn filled(seed: u64, shape: Shape, has_disks: bool, mutation: Mutation) -> (Cluster, NodeId, NodeId) {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 1, survival: Survival::Auto };
     let mut cluster = Cluster::new(
-        1,
+        seed,
         NetworkConfig::default(),
         EngineConfig { mutation, ..EngineConfig::default() },
         settings,
@@ -88,7 +89,7 @@ fn mismatches(cluster: &mut Cluster) -> u64 {
 #[test]
 fn an_interrupted_transfer_resumes() {
     for shape in [Strings, List, Hash, SortedSet, Stream] {
-        let (mut cluster, primary, learner) = filled(shape, false, Mutation::default());
+        let (mut cluster, primary, learner) = filled(1, shape, false, Mutation::default());
         for share in [3, 6] {
             assert!(
                 cluster
@@ -112,8 +113,8 @@ fn an_interrupted_transfer_resumes() {
 }
 
 /// Changes a value while the follower is away. Returns the bytes that it fetches, and the snapshots that had to be repeated.
-fn fetched_on_return(shape: Shape, restarts: bool, mutation: Mutation) -> (u64, u64) {
-    let (mut cluster, primary, mut follower) = filled(shape, restarts, mutation);
+fn fetched_on_return(seed: u64, shape: Shape, restarts: bool, mutation: Mutation) -> (u64, u64) {
+    let (mut cluster, primary, mut follower) = filled(seed, shape, restarts, mutation);
     assert_eq!(mismatches(&mut cluster), 0);
     let mut before = received(&cluster, follower);
     if restarts {
@@ -135,7 +136,7 @@ fn fetched_on_return(shape: Shape, restarts: bool, mutation: Mutation) -> (u64, 
 fn a_returning_node_fetches_only_the_changed_parts() {
     for shape in [Strings, List, Hash, SortedSet, Stream, PatchedString, WholeString] {
         for restarts in [true, false] {
-            let (bytes, mismatches) = fetched_on_return(shape, restarts, Mutation::default());
+            let (bytes, mismatches) = fetched_on_return(1, shape, restarts, Mutation::default());
             assert!(
                 (1..DATA_BYTES / 4).contains(&bytes) && mismatches == 0,
                 "{shape:?} {restarts}: {bytes} {mismatches}"
@@ -146,5 +147,5 @@ fn a_returning_node_fetches_only_the_changed_parts() {
 
 #[test]
 fn the_final_comparison_finds_a_part_that_was_wrongly_reused() {
-    assert_eq!(fetched_on_return(List, true, Mutation::of(Mutant::TrustOldRanges)).1, 1);
+    catches(Mutant::TrustOldRanges, |seed, mutation| fetched_on_return(seed, List, true, mutation).1 == 0);
 }

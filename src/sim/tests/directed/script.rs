@@ -1,7 +1,7 @@
 //! Tests of scripts that pause: what waits for them, what undoes them, and that nobody sees a part of their writes.
 
 use crate::disks::node_spec;
-use crate::mutants::catches;
+use crate::mutants::{catches, panics_with};
 use ringdove_commands::op::Submitted;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, MapId, NodeId, PartitionId, Slot};
@@ -24,16 +24,6 @@ const PAIR: &str = "redis.call('SET', '{t}a', ARGV[1]) redis.call('PUBLISH', 'ne
 const ENDLESS: &str = "1e15";
 /// The store's message when anything else uses the entries of a paused script.
 const PAUSED: &str = "the entries of a shard are used while a transaction is paused";
-
-/// Checks that a simulation passes, and that `mutant` makes a node stop with this message.
-pub(crate) fn panics_with(mutant: Mutant, expected: &str, simulate: fn(u64, Mutation)) {
-    catches(mutant, |seed, mutation| {
-        let Err(panic) = std::panic::catch_unwind(|| simulate(seed, mutation)) else { return true };
-        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-        assert!(message.is_some_and(|message| message.contains(expected)), "seed {seed}: {message:?}");
-        false
-    });
-}
 
 pub(crate) struct Stage {
     pub cluster: Cluster,

@@ -5,7 +5,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, runs_all, seeds, submit, whole};
 
 const FIELDS: usize = 200;
 
@@ -90,7 +90,7 @@ fn a_rename_while_the_backup_is_away_survives_the_primary() {
         let scores = call(&mut cluster, asked, 16, &[b"ZMSCORE", b"{t}set", b"699", b"6", b"7"]);
         assert_eq!(scores, b"*3\r\n$-1\r\n$4\r\n1000\r\n$1\r\n7\r\n", "seed {seed}");
     }
-    assert!(recovered > 0, "no partition was recovered from the backup's copy");
+    assert!(recovered > 0 || !runs_all(0..6), "no partition was recovered from the backup's copy");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! A follower may have dropped the records that it acknowledged before its replica was built again.
 
+use crate::mutants::catches;
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -8,9 +9,10 @@ use ringdove_engine::peers::Mark;
 use ringdove_sim::testing::{formed_with, reply, submit};
 
 /// Whether a write is answered after nothing but an acknowledgement from an earlier attempt to build the follower's replica.
-fn is_answered(mutation: Mutation) -> bool {
+fn is_answered(seed: u64, mutation: Mutation) -> bool {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let (mut cluster, _) = formed_with(1, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3);
+    let (mut cluster, _) =
+        formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3);
     let held = cluster.agreed().unwrap().partitions[0].clone();
     let follower = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
     assert_eq!(submit(&mut cluster, held.primary, 1, &[b"SET", b"k", b"v"]), None);
@@ -31,6 +33,5 @@ fn is_answered(mutation: Mutation) -> bool {
 
 #[test]
 fn an_acknowledgement_of_an_earlier_attempt_commits_nothing() {
-    assert!(!is_answered(Mutation::default()));
-    assert!(is_answered(Mutation::of(Mutant::CountStaleAcks)));
+    catches(Mutant::CountStaleAcks, |seed, mutation| !is_answered(seed, mutation));
 }

@@ -14,7 +14,7 @@ use ringdove_engine::journal::Position;
 use ringdove_engine::partition::Partition;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, submit, whole};
 use std::sync::Arc;
 
 const SEEDS: u64 = 3;
@@ -180,7 +180,6 @@ fn a_stand_in_keeps_its_records_over_a_new_link() {
 
 /// The stand-in has dropped its records when its primary is lost, so the absent node's replicas lack writes.
 #[test]
-#[cfg(any(debug_assertions, feature = "mutants"))]
 fn a_stand_in_that_drops_its_records_is_noticed() {
     let mutation = Mutation::of(ringdove_core::mutants::Mutant::StandInForgets);
     for seed in seeds(0..SEEDS) {
@@ -274,7 +273,7 @@ fn the_records_of_several_attempts_survive_an_outage() {
 /// The learner is attached again after it has completed its replica, and before the partition table says so.
 #[test]
 fn a_stand_in_keeps_a_complete_replica() {
-    for seed in seeds(0..SEEDS) {
+    for seed in seeds_at_least(2, 0..SEEDS) {
         let mut absence = Absence::new(seed, 3, 2);
         let (primary, learner) = (absence.nodes[1], absence.nodes[2]);
         let (id, _) = absence.short().into_iter().find(|(_, held)| held.primary == primary).expect("one");
@@ -367,7 +366,7 @@ fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
 /// A learner of an earlier build drops its records whenever it is attached.
 #[test]
 fn below_level_4_a_stand_in_that_is_attached_again_is_rebuilt_at_once() {
-    for seed in seeds(0..SEEDS) {
+    for seed in seeds_at_least(2, 0..SEEDS) {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         cluster.level_max = Level(3);
         let mut absence = Absence::of(cluster, 3);

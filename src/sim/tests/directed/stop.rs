@@ -3,7 +3,7 @@
 use crate::disks::{cluster, node_spec};
 use ringdove_core::ids::NodeId;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, submit, whole};
+use ringdove_sim::testing::{SECOND_US, seeds, submit, whole};
 
 const STEP_US: u64 = 2_000;
 
@@ -42,7 +42,7 @@ impl Writers {
 /// primaries waited for its read leases to expire.
 #[test]
 fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
-    for (seed, count) in (0..12).flat_map(|seed| [(seed, 2), (seed, 3)]) {
+    for (seed, count) in seeds(0..12).flat_map(|seed| [(seed, 2), (seed, 3)]) {
         let (mut cluster, mut nodes) = cluster(seed, count);
         cluster.network.config.delay_us_max = 10_000;
         for machine in (0..count).chain([0]) {

@@ -12,7 +12,7 @@ use ringdove_engine::node::Remedy;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::forks;
-use ringdove_sim::testing::{SECOND_US, call, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, whole};
 
 fn start(cluster: &mut Cluster, machines: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
     machines.into_iter().map(|machine| cluster.start_on(node_spec(machine))).collect()
@@ -104,9 +104,9 @@ fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
             recovers(&mut cluster, seed);
             assert_eq!(cluster.engine(paused).remedy(), None);
             audit(&mut cluster, paused, 1);
+            let (cluster, _) = resumes_alone(seed, count, survival, Mutation::of(Mutant::TakeOverAfterPause));
+            assert_eq!(cluster.committed.takeovers, 1, "seed {seed}: the mutant overrides {count} nodes");
         }
-        let (cluster, _) = resumes_alone(0, count, survival, Mutation::of(Mutant::TakeOverAfterPause));
-        assert_eq!(cluster.committed.takeovers, 1, "the mutant overrides {count} nodes");
     }
 }
 
@@ -285,7 +285,7 @@ fn a_peer_sets_its_data_aside_however_often_a_restored_node_has_restarted() {
         Meeting::ReturnsInItsAbsence,
         Meeting::ResumesFromPause,
     ];
-    for (seed, meeting) in (0..15).zip(meetings.into_iter().cycle()) {
+    for (seed, meeting) in seeds_at_least(5, 0..15).zip(meetings.into_iter().cycle()) {
         let (discards, keeps_voter) = fork(seed, seed / 5, meeting, false, Mutation::default());
         assert!(discards > 0 && !keeps_voter, "seed {seed}, {meeting:?}: {discards} {keeps_voter}");
     }
@@ -293,10 +293,13 @@ fn a_peer_sets_its_data_aside_however_often_a_restored_node_has_restarted() {
 
 #[test]
 fn a_fork_is_found_at_level_4_and_not_by_counting_runs() {
-    let (discards, keeps_voter) = fork(1, 2, Meeting::Returns, true, Mutation::default());
-    assert!(discards > 0 && !keeps_voter);
-    let (_, keeps_voter) = fork(1, 2, Meeting::Returns, false, Mutation::of(Mutant::CompareRunCounters));
-    assert!(keeps_voter, "the mutant lets the peer vote with the Raft log of the other history");
+    for seed in seeds(0..6) {
+        let (discards, keeps_voter) = fork(seed, 2, Meeting::Returns, true, Mutation::default());
+        assert!(discards > 0 && !keeps_voter);
+        let (_, keeps_voter) =
+            fork(seed, 2, Meeting::Returns, false, Mutation::of(Mutant::CompareRunCounters));
+        assert!(keeps_voter, "the mutant lets the peer vote with the Raft log of the other history");
+    }
 }
 
 /// Among these runs, the segment that a start begins becomes the oldest one, and must have the ancestry.

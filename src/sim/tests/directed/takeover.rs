@@ -8,7 +8,7 @@ use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, whole};
+use ringdove_sim::testing::{SECOND_US, call, runs_all, seeds, seeds_at_least, whole};
 use std::ops::Range;
 
 /// A cluster of three nodes with data directories and some keys, all of which were killed.
@@ -56,7 +56,7 @@ fn a_node_that_is_not_heard_does_not_continue() {
 /// restarted nodes then continue without the first.
 #[test]
 fn a_return_that_is_interrupted_loses_nothing() {
-    for seed in seeds(0..8) {
+    for seed in seeds_at_least(2, 0..8) {
         let (mut cluster, nodes) = cluster(seed, 3);
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         let mut returned = start(&mut cluster, 0..2);
@@ -333,7 +333,7 @@ fn a_witness_and_one_node_may_have_continued() {
             assert_eq!(reply, b"$2\r\nv1\r\n", "seed {seed}: {key} of {}", written.len());
         }
     }
-    assert!(continued > 0, "no majority ever remained");
+    assert!(continued > 0 || !runs_all(0..12), "no majority ever remained");
 }
 
 /// Regression: the only voter declared its peer down and served stale values, although that peer had continued with

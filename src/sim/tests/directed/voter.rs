@@ -134,7 +134,7 @@ fn a_backup_of_the_last_moment_returns(seed: u64, is_moved: bool) -> usize {
 
 #[test]
 fn peers_recognise_a_backup_of_the_last_moment() {
-    for seed in seeds(0..8) {
+    for seed in seeds_at_least(2, 0..8) {
         assert_eq!(a_backup_of_the_last_moment_returns(seed, seed % 2 == 1), 0, "seed {seed}");
     }
 }
@@ -164,7 +164,7 @@ fn a_cluster_is_restored_from_backups_of_different_moments() {
 
 #[test]
 fn a_pair_recovers_when_either_directory_is_emptied_or_restored() {
-    for seed in seeds(0..16) {
+    for seed in seeds_at_least(2, 0..16) {
         let (machine, is_restored, kills_both, has_shrunk) =
             (seed as u16 % 2, seed & 2 > 0, seed & 4 > 0, seed & 8 > 0);
         let (mut cluster, nodes) = settled(seed, 2 + u16::from(has_shrunk));
@@ -188,7 +188,7 @@ fn a_pair_recovers_when_either_directory_is_emptied_or_restored() {
 /// The table still lists the processes from before the restart, which must not count as further absent members.
 #[test]
 fn a_pair_recovers_when_a_directory_is_lost_just_after_a_restart() {
-    for seed in seeds(0..4) {
+    for seed in seeds_at_least(2, 0..4) {
         let (mut cluster, nodes) = settled(seed, 3);
         cluster.leave(nodes[2]);
         assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.lives(nodes[2])), "seed {seed}");
@@ -215,7 +215,7 @@ fn a_pair_recovers_when_a_directory_is_lost_just_after_a_restart() {
 
 #[test]
 fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
-    for seed in seeds(0..4) {
+    for seed in seeds_at_least(2, 0..4) {
         let (first, second) = (seed as u16 % 2, 1 - seed as u16 % 2);
         let (mut cluster, _) = settled(seed, 2);
         kill_all(&mut cluster);
@@ -238,7 +238,7 @@ fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
 /// if it had itself begun its incarnation (generation) of the cluster.
 #[test]
 fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let writes_alone = seed % 2 == 0;
         let (mut cluster, nodes) = settled(seed, 2);
         let voter = nodes.iter().position(|&node| cluster.engine(node).is_leading()).expect("a leader");
@@ -342,7 +342,7 @@ fn held(seed: u64) -> (Cluster, Vec<NodeId>) {
 
 #[test]
 fn below_level_4_a_cluster_waits_for_every_member_and_then_continues() {
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let (mut cluster, nodes) = held(seed);
         let dead: &[u16] = if seed % 2 == 0 { &[0, 1, 2] } else { &[0, 1] };
         dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
@@ -386,7 +386,7 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
 /// was itself. After its directory was emptied, the cluster kept waiting for the old directory to return.
 #[test]
 fn an_emptied_directory_is_given_up_after_its_node_had_moved() {
-    for seed in seeds(0..6) {
+    for seed in seeds_at_least(2, 0..6) {
         let (mut cluster, _) = settled(seed, 3);
         kill_all(&mut cluster);
         let [first, second] = [0, 1].map(|machine| cluster.disks.remove(&machine).expect("a disk"));

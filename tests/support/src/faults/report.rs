@@ -70,7 +70,27 @@ impl Report {
         }
     }
 
-    /// Formats the report for the terminal.
+    /// Describes what the run has done to the cluster, and what it has verified.
+    pub fn story(&self) -> String {
+        let mut text: String = String::new();
+        for (at_us, what) in &self.marks {
+            text += &format!("  {:>5.1} s  {what}\n", *at_us as f64 / 1e6);
+        }
+        // A run that loses data on purpose has checks of its own.
+        if self.row.keeps_all {
+            let Findings {
+                acknowledged, lost, registers, nonlinear, counters_wrong, stale, two_holders, ..
+            } = &self.findings;
+            text += &format!(
+                "  verified: {acknowledged} acknowledged writes, {lost} lost\n\
+                 \x20           {registers} keys with concurrent reads and writes, {nonlinear} not linearizable\n\
+                 \x20           {counters_wrong} wrong counters, {stale} stale reads, {two_holders} locks with two holders\n"
+            );
+        }
+        text
+    }
+
+    /// Formats the verdict and the measurements for the terminal.
     pub fn line(&self) -> String {
         let verdict = match (self.breaches.len(), self.misses.len()) {
             (0, 0) => "ok".to_owned(),

@@ -393,11 +393,7 @@ impl Stage {
         std::fs::create_dir_all(&folder)?;
         history::save(records, &folder.join("history.jsonl"))?;
         self.nodes.save_output(&folder)?;
-        let mut text = report.line() + "\n\n";
-        for (at_us, what) in &report.marks {
-            text += &format!("- {:.3} s: {what}\n", *at_us as f64 / 1e6);
-        }
-        std::fs::write(folder.join("report.md"), text)?;
+        std::fs::write(folder.join("report.txt"), report.story() + &report.line())?;
         timeline::draw(report, records, &folder.join("timeline.svg"))?;
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! One fuzz function for each decoder. Each function decodes arbitrary bytes and asserts invariants of the
-//! result. The fuzz targets and `tests/it/fuzz_smoke.rs` call these functions.
+//! result. The fuzz targets and `tests/rules/fuzz_smoke.rs` call these functions.
 
 use bytes::Bytes;
 use ringdove_client::quic::Hello;

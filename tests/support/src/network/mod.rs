@@ -41,7 +41,7 @@ impl Network {
     /// A network for up to `count` nodes.
     pub fn make(need: Need, count: usize) -> Network {
         let namespaces = Namespaces::make(count)
-            .inspect_err(|reason| eprintln!("no network namespaces ({reason}); on loopback then"))
+            .inspect_err(|reason| eprintln!("the nodes use loopback addresses, because network namespaces are not available ({reason})"))
             .ok();
         // Choose a random subnet, so that concurrent runs do not share addresses.
         let [_, a, b, _] = rand::random::<[u8; 4]>();

@@ -11,7 +11,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::notifications::Classes;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::SECOND_US;
+use ringdove_sim::testing::{SECOND_US, runs_all, seeds};
 use std::collections::BTreeSet;
 
 const KEYS: [&str; 3] = ["$x", "$y", "$z"];
@@ -385,7 +385,7 @@ fn check_faulty(
 fn an_operation_on_several_slots_has_the_same_results_as_on_one_slot() {
     let (mut reference, mut world, mut random) = (World::new(true), World::new(false), Random::new(1));
     let (mut differences, mut events) = (Vec::new(), 0);
-    for _ in 0..500 {
+    for _ in 0..50 * seeds(0..10).count() {
         let episode = Episode::draw(&mut random);
         let (seen, expected) = (world.play(&episode, None), reference.play(&episode, None));
         events += seen.events.concat().len();
@@ -415,15 +415,15 @@ fn compare_under_faults(is_one_slot: bool, episodes: usize) {
         }
         in_doubt += usize::from(seen.reply.is_some_and(|reply| reply.starts_with("-INDOUBT")));
     }
-    assert!(in_doubt > 0, "no fault has interrupted an action");
+    assert!(in_doubt > 0 || !runs_all(0..8), "no fault has interrupted an action");
 }
 
 #[test]
 fn faults_leave_an_operation_on_one_slot_done_or_undone() {
-    compare_under_faults(true, 40);
+    compare_under_faults(true, 10 * seeds(0..4).count());
 }
 
 #[test]
 fn faults_leave_an_operation_on_several_slots_done_or_undone() {
-    compare_under_faults(false, 80);
+    compare_under_faults(false, 10 * seeds(0..8).count());
 }

@@ -1,8 +1,7 @@
 //! The mutants of syncs and of restarts with data directories.
 
-use super::catches;
-use super::membership::is_caught_by;
 use super::replication::{ask, is_right};
+use super::{catches, is_caught_by};
 use crate::disks::{cluster_with, missing, node_spec, write, writes_behind_a_hole};
 use ringdove_core::mutants::Mutant;
 use ringdove_sim::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! The mutants of forming, merging and upgrading clusters.
 
-use super::catches;
 use super::replication::{Stage, ask, is_right};
+use super::{catches, is_caught_by};
 use crate::disks::node_spec;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -11,18 +11,11 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::Checks;
 use ringdove_sim::cluster::{Cluster, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, formed_with, seeds};
+use ringdove_sim::testing::{SECOND_US, formed_with};
 use std::ops::Range;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 2, replicas: 2, min_copies: 2, survival: Survival::Auto };
-
-/// The second half of [`catches`], for a simulation that another test runs without a mutant.
-pub(super) fn is_caught_by(mutant: Mutant, holds: fn(u64, Mutation) -> bool) {
-    for seed in seeds(0..6) {
-        assert!(!holds(seed, Mutation::of(mutant)), "seed {seed}: {mutant:?} is not caught");
-    }
-}
 
 fn empty(seed: u64, mutation: Mutation) -> Cluster {
     Cluster::new(

@@ -2,7 +2,6 @@
 //!
 //! Each test creates the situation in which one rule matters, so it catches its mutant with any seed. The tests of other
 //! mutants are next to the stages that they need. The test `tidy` checks that no mutant lacks a test.
-#![cfg(any(debug_assertions, feature = "mutants"))]
 
 mod disks;
 mod membership;
@@ -11,6 +10,7 @@ mod requests;
 
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::testing::seeds;
+use std::panic::UnwindSafe;
 
 /// Checks that a guarantee holds, and that `mutant` breaks it. `holds` runs a simulation with the given seed and
 /// mutation, and returns whether the guarantee has held.
@@ -19,4 +19,24 @@ pub fn catches(mutant: Mutant, holds: impl Fn(u64, Mutation) -> bool) {
         assert!(holds(seed, Mutation::default()), "seed {seed}: the guarantee is broken without a mutant");
         assert!(!holds(seed, Mutation::of(mutant)), "seed {seed}: {mutant:?} is not caught");
     }
+}
+
+/// The second half of [`catches`], for a simulation that another test runs without a mutant.
+fn is_caught_by(mutant: Mutant, holds: fn(u64, Mutation) -> bool) {
+    for seed in seeds(0..6) {
+        assert!(!holds(seed, Mutation::of(mutant)), "seed {seed}: {mutant:?} is not caught");
+    }
+}
+
+/// Checks that a simulation passes, and that `mutant` makes a node stop with this message.
+pub fn panics_with(mutant: Mutant, expected: &str, simulate: fn(u64, Mutation)) {
+    catches(mutant, |seed, mutation| !panics_with_message(expected, || simulate(seed, mutation)));
+}
+
+/// Whether `simulate` panics. A panic must have a message that contains `expected`.
+pub fn panics_with_message(expected: &str, simulate: impl FnOnce() + UnwindSafe) -> bool {
+    let Err(panic) = std::panic::catch_unwind(simulate) else { return false };
+    let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+    assert!(message.is_some_and(|message| message.contains(expected)), "{message:?}");
+    true
 }

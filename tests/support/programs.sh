@@ -3,8 +3,8 @@
 # background, and delays client commands until all nodes are ready. For programs that a test cannot run, it
 # only checks that the files in their arguments exist.
 #
-# PROGRAM is the ringdove binary, and PROJECT is the source directory. NODES is a directory with one output
-# file for each node, named after the node's process id.
+# PROGRAM is the ringdove binary, EXAMPLES is the directory of the built examples, and PROJECT is the source
+# directory. NODES is a directory with one output file for each node, named after the node's process id.
 set -euo pipefail
 
 name=$(basename "$0")
@@ -78,7 +78,14 @@ cargo)
         [ -e "$PROJECT/src/sim/$folder/$target/main.rs" ] || fail "there is no $kind $target"
     done
   done
-  if [ "${*:1:5}" = 'run --profile quick -- dev' ]; then start_cluster "${@:5}"; fi
+  case "$*" in
+  'run -- dev '*) start_cluster "${@:3}" ;;
+  'run -- '*) exec ringdove "${@:3}" ;;
+  # The README's examples. Without the variable CARGO, the example `chaos` does not build the program.
+  'run --example quic_client -- '* | 'run --example chaos -- --fault kill --smoke')
+    all_ready && exec env -u CARGO "$EXAMPLES/$3" "${@:5}"
+    ;;
+  esac
   ;;
 docker | kubectl | helm) files_exist "$@" ;;
 *) fail "is not known here" ;;

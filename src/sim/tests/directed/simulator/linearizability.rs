@@ -1,8 +1,9 @@
 //! Tests that linearizable histories are accepted and others are rejected. For small histories, the search is also
 //! compared with a brute-force check.
 
-use super::*;
+use bytes::Bytes;
 use proptest::prelude::*;
+use ringdove_sim::linearizability::*;
 
 const STEPS: u64 = 1_000_000;
 

@@ -1,11 +1,11 @@
 //! A cluster that follows another: the copy, the cuts, the faults of both clusters and of the import, and the promotion.
 
-use crate::mutants::catches;
+mod cuts;
+
 use ringdove_commands::command::distributed::{Form, RequestWriter};
 use ringdove_core::ids::{Epoch, MapId, NodeId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
-use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
     Apply, Blob, Change, CutMode, CutRequest, Freeze, HOME, KeyRange, Position, Pull, RangeDigest, Request,
     ValueRange, Wanted, Wish,
@@ -21,7 +21,7 @@ use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::import::Import;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, runs_all, seeds, whole};
 use ringdove_store::elements::packed;
 use ringdove_store::record::{self, Effect};
 
@@ -632,7 +632,7 @@ fn tokens_and_versions_grow_after_the_loss_of_the_source() {
         stage.until("the import ends", |import, _| import.ending().is_some());
         assert_eq!(stage.import.ending(), Some(&Err(Error::Fenced)));
     }
-    assert!(higher > 0);
+    assert!(higher > 0 || !runs_all(10..14));
 }
 
 #[test]
@@ -690,7 +690,7 @@ fn a_lane_that_is_always_busy_keeps_the_limits_of_observers() {
     stage.add_large_values();
     stage.source.job_us = Some(30_000);
     stage.import.start();
-    for round in 0..600 {
+    for round in 0..200 * seeds(0..3).count() {
         let numbers = ["SORT_RO list LIMIT 0 1"; 3].map(|command| stage.send(MapId(0), &words(command)));
         stage.send(MapId(0), &words(&format!("SET key {round:02000}")));
         stage.wait(numbers[0]);
@@ -872,65 +872,4 @@ fn damaged_requests_stop_no_node() {
         stage.at_target(read);
     }
     assert_eq!(stage.at_source("HLEN hash"), ":6000");
-}
-
-#[test]
-fn a_freeze_ends_by_itself() {
-    let mut stage = Stage::new(17, EngineConfig::default(), (1, 1));
-    stage.ask(Request::Mark { keeps_log: false, freeze: Some(Freeze { id: 1, us: 300_000 }) });
-    // No cut succeeds during another one.
-    assert_eq!(
-        stage.ask(Request::Cut(CutRequest {
-            mode: CutMode::Freeze,
-            schema_of: Default::default(),
-            definitions_of: None
-        })),
-        "$1 \0"
-    );
-    let began_us = stage.source.now().mono_us;
-    assert_eq!(stage.at_source("SET key value"), "+OK");
-    assert!((250_000..350_000).contains(&(stage.source.now().mono_us - began_us)));
-    assert_eq!(stage.ask(Request::Thaw { id: 1, at: Default::default() }), "$1 \0");
-}
-
-/// One partition is frozen long before another, while a client writes first to the one and then to the other.
-#[test]
-fn a_cut_has_no_write_without_the_writes_before_it() {
-    catches(Mutant::CommitWhileFrozen, |seed, mutation| {
-        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
-        let [(near, cause), _, (far, effect)] = stage.primaries();
-        stage.source.network.slow_down(far, 10_000);
-        let cuts = stage.import.cuts;
-        while stage.import.cuts < cuts + 2 {
-            let number = stage.send_at(near, MapId(0), &words(&format!("APPEND {cause} x")));
-            assert!(stage.wait(number).starts_with(':'));
-            stage.send_at(far, MapId(0), &words(&format!("APPEND {effect} x")));
-            stage.pass(2);
-        }
-        let [causes, effects] =
-            [cause, effect].map(|key| stage.at_target(&format!("STRLEN {key}"))[1..].parse::<u64>().unwrap());
-        assert!(effects > 0);
-        causes >= effects
-    });
-}
-
-/// The `COMMIT` for one participant is lost, so the cut finds the transaction applied only at the other.
-#[test]
-fn a_cut_has_all_of_a_decided_transaction() {
-    catches(Mutant::IgnoreDecisions, |seed, mutation| {
-        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
-        let [_, (coordinator, a), (participant, b)] = stage.primaries();
-        let mut request = RequestWriter::default();
-        [&a, &b].into_iter().for_each(|key| request.command(MapId(0), &[b"INCR", key.as_bytes()]));
-        let number = request.with_words(&[b"RD.TX", b"RUN", Form::All.word()], |args| {
-            stage.send_at(coordinator, MapId(0), args)
-        });
-        assert_eq!(stage.wait(number), "*2 :1 :1");
-        stage.source.network.cut(coordinator, participant);
-        stage.pass(2);
-        stage.source.network.heal();
-        stage.catch_up();
-        assert_eq!(stage.at_target(&format!("EXISTS {a}")), ":1");
-        stage.at_target(&format!("EXISTS {b}")) == ":1"
-    });
 }

@@ -1,8 +1,8 @@
 //! Runs every write command with an undo log. A rollback must leave no trace, and a commit must have the same result as
 //! running the command without an undo log.
 
-use super::{CommandSpec, Request, Route, all, execute, resolve};
-use crate::op::LargeArgs;
+use ringdove_commands::command::{CommandSpec, Flags, Request, Route, Sources, all, execute, resolve};
+use ringdove_commands::op::LargeArgs;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, PartitionId, Sequence, Slot, Version};
@@ -309,11 +309,11 @@ fn large_value(bytes: usize) -> LargeValue {
 impl Primary {
     /// Creates all of [`KEYS`] in both maps, last used five minutes ago. LONG stands for `large`.
     fn new(large: &LargeValue) -> Primary {
-        Primary::with_streams(large, |_| true)
+        Primary::with_keys(large, |_| true)
     }
 
-    /// Like [`Primary::new`], but only creates the streams that `is_needed` selects, which is faster.
-    fn with_streams(large: &LargeValue, is_needed: impl Fn(&str) -> bool) -> Primary {
+    /// Like [`Primary::new`], but only creates the keys that `is_needed` selects, which is faster.
+    fn with_keys(large: &LargeValue, is_needed: impl Fn(&str) -> bool) -> Primary {
         let defaults = MapDefaults { idle_ms: 1_000_000, ttl_ms: 5_000_000, ..MapDefaults::default() };
         let mut primary = Primary {
             shard: Shard::new(),
@@ -360,7 +360,7 @@ impl Primary {
                 &["RD.LOCK", "{t}lock", "ann", "900000"],
                 &["RD.LOCK", "{t}lost-lock", "ann", "100000"],
             ] {
-                assert!(!primary.run(map, command).starts_with('-'), "{command:?}");
+                assert!(!is_needed(command[1]) || !primary.run(map, command).starts_with('-'), "{command:?}");
             }
             let streams = [("{t}stream", &hashed[..100]), ("{t}large-stream", &large[..1_500])];
             for (key, value) in streams.into_iter().filter(|(key, _)| is_needed(key)) {
@@ -485,7 +485,7 @@ fn run(keys: &mut Keyspace<'_>, large: &LargeValue, map: MapId, words: &[&str]) 
     let mut out = Vec::new();
     execute(
         spec,
-        Request { args: &args, map, proto, key_hash, large: Some(&large), sources: super::Sources::All },
+        Request { args: &args, map, proto, key_hash, large: Some(&large), sources: Sources::All },
         keys,
         &mut out,
     );
@@ -516,7 +516,7 @@ fn writes() -> BTreeSet<&'static str> {
     let specs = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     let writes = specs.filter(|spec| spec.is_write() && !matches!(spec.route, Route::Session(_)));
     // A script only writes through the other commands.
-    writes.filter(|spec| !spec.flags.has(super::Flags::SCRIPT)).map(|spec| spec.name).collect()
+    writes.filter(|spec| !spec.flags.has(Flags::SCRIPT)).map(|spec| spec.name).collect()
 }
 
 fn spec_of(form: &str) -> &'static CommandSpec {
@@ -584,7 +584,9 @@ fn commands_change_only_the_keys_that_the_table_says() {
 fn a_committed_transaction_equals_direct_execution() {
     let large = large_value(300_000);
     each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
-        let new = || Primary::with_streams(&large, |stream| stream == key);
+        let is_needed =
+            |name: &str| name == key || name == other || form.contains(name) || !form.contains("KEY");
+        let new = || Primary::with_keys(&large, is_needed);
         let (mut plain, mut tried) = (new(), new());
         let words = words_of(&plain.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();

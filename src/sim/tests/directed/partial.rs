@@ -3,12 +3,13 @@
 //! Random runs do not cover these cases, because they heal all cuts soon, and have too few partitions to spread memory
 //! evenly.
 
-use crate::cluster::Cluster;
-use crate::testing::{SECOND_US, call, formed_with, reply, submit, whole};
+use crate::mutants::catches;
 use ringdove_core::ids::{NodeId, Slot};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, call, formed_with, reply, seeds, seeds_at_least, submit, whole};
 use ringdove_store::EvictionPolicy;
 
 const SETTINGS: ClusterSettings =
@@ -57,12 +58,7 @@ pub fn answers(cluster: &mut Cluster, node: NodeId, us: u64, args: &[&[u8]], key
 ///
 /// # Errors
 /// A request that was not served, or a member that was declared down.
-pub fn links_are_cut(
-    seed: u64,
-    count: usize,
-    cuts: &[(usize, usize)],
-    mutation: Mutation,
-) -> Result<(), String> {
+fn links_are_cut(seed: u64, count: usize, cuts: &[(usize, usize)], mutation: Mutation) -> Result<(), String> {
     let config = EngineConfig { mutation, ..EngineConfig::default() };
     let (mut cluster, nodes) = formed_with(seed, config, SETTINGS, count);
     cluster.run(5 * SECOND_US);
@@ -104,7 +100,7 @@ pub fn links_are_cut(
 ///
 /// # Errors
 /// If a limit is exceeded by more than a tenth, if the replicas are not rebuilt, or if `DEL` fails afterwards.
-pub fn a_full_node_dies(
+fn a_full_node_dies(
     seed: u64,
     count: usize,
     eviction: EvictionPolicy,
@@ -150,65 +146,66 @@ pub fn a_full_node_dies(
     Ok(most)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the cuts that break these links in both directions.
+fn both(cuts: &[(usize, usize)]) -> Vec<(usize, usize)> {
+    cuts.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect()
+}
 
-    /// Returns the cuts that break these links in both directions.
-    fn both(cuts: &[(usize, usize)]) -> Vec<(usize, usize)> {
-        cuts.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect()
-    }
-
-    #[test]
-    fn with_one_link_of_three_cut_every_node_serves_every_key() {
-        for seed in 1..4 {
-            for cut in [(0, 1), (0, 2), (1, 2)] {
-                links_are_cut(seed, 3, &both(&[cut]), Mutation::default())
-                    .unwrap_or_else(|it| panic!("seed {seed}, {cut:?}: {it}"));
-            }
+#[test]
+fn with_one_link_of_three_cut_every_node_serves_every_key() {
+    for seed in seeds(1..4) {
+        for cut in [(0, 1), (0, 2), (1, 2)] {
+            links_are_cut(seed, 3, &both(&[cut]), Mutation::default())
+                .unwrap_or_else(|it| panic!("seed {seed}, {cut:?}: {it}"));
         }
     }
+}
 
-    /// A link needs both directions.
-    #[test]
-    fn with_one_direction_of_a_link_cut_every_node_serves_every_key() {
-        for cut in [(0, 1), (2, 1)] {
-            let served = links_are_cut(4, 3, &[cut], Mutation::default());
-            served.unwrap_or_else(|it| panic!("{cut:?}: {it}"));
+/// A link needs both directions.
+#[test]
+fn with_one_direction_of_a_link_cut_every_node_serves_every_key() {
+    for cut in [(0, 1), (2, 1)] {
+        let served = links_are_cut(4, 3, &[cut], Mutation::default());
+        served.unwrap_or_else(|it| panic!("{cut:?}: {it}"));
+    }
+}
+
+#[test]
+fn with_two_links_of_five_nodes_cut_every_node_serves_every_key() {
+    for (seed, cuts) in [(1, [(0, 1), (2, 3)]), (2, [(0, 1), (0, 2)]), (3, [(3, 4), (2, 4)])] {
+        links_are_cut(seed, 5, &both(&cuts), Mutation::default())
+            .unwrap_or_else(|it| panic!("seed {seed}: {it}"));
+    }
+}
+
+#[test]
+fn the_death_of_a_full_node_leaves_the_others_within_their_bounds() {
+    for seed in seeds_at_least(2, 1..5) {
+        let count = [3, 4, 3, 5][seed as usize - 1];
+        for eviction in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru, EvictionPolicy::VolatileTtl]
+        {
+            let most = a_full_node_dies(seed, count, eviction, Mutation::default());
+            let most = most.unwrap_or_else(|it| panic!("{count} nodes, {eviction}: {it}"));
+            println!("{count} nodes, {eviction}: {most:.2}");
         }
     }
+}
 
-    #[test]
-    fn with_two_links_of_five_nodes_cut_every_node_serves_every_key() {
-        for (seed, cuts) in [(1, [(0, 1), (2, 3)]), (2, [(0, 1), (0, 2)]), (3, [(3, 4), (2, 4)])] {
-            links_are_cut(seed, 5, &both(&cuts), Mutation::default())
-                .unwrap_or_else(|it| panic!("seed {seed}: {it}"));
-        }
-    }
+#[test]
+fn a_node_without_a_link_to_the_primary_needs_a_relay() {
+    catches(Mutant::NoRelays, |seed, mutation| links_are_cut(seed, 3, &both(&[(1, 2)]), mutation).is_ok());
+}
 
-    #[test]
-    fn the_death_of_a_full_node_leaves_the_others_within_their_bounds() {
-        for (seed, count) in [(1, 3), (2, 3), (3, 4), (4, 5)] {
-            for eviction in
-                [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru, EvictionPolicy::VolatileTtl]
-            {
-                let most = a_full_node_dies(seed, count, eviction, Mutation::default());
-                let most = most.unwrap_or_else(|it| panic!("{count} nodes, {eviction}: {it}"));
-                println!("{count} nodes, {eviction}: {most:.2}");
-            }
-        }
-    }
+#[test]
+fn a_follower_without_a_link_to_its_primary_is_replaced_before_a_write_waits() {
+    catches(Mutant::IdleReplicasStay, |seed, mutation| {
+        links_are_cut(seed, 3, &both(&[(1, 2)]), mutation).is_ok()
+    });
+}
 
-    #[cfg(any(debug_assertions, feature = "mutants"))]
-    #[test]
-    fn the_mutants_are_detected() {
-        use ringdove_core::mutants::Mutant;
-        let relays = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::NoRelays));
-        assert!(relays.is_err(), "every key was served without a relay");
-        let timers = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::IdleReplicasStay));
-        assert!(timers.is_err(), "every key was served though copies without a link were not replaced");
-        let reserve = a_full_node_dies(1, 3, EvictionPolicy::NoEviction, Mutation::of(Mutant::NoReserve));
-        assert!(reserve.is_err(), "{reserve:?} times the bound without a reserve");
-        println!("{relays:?}\n{timers:?}\n{reserve:?}");
-    }
+#[test]
+fn writes_leave_room_for_the_replicas_of_a_dead_node() {
+    catches(Mutant::NoReserve, |seed, mutation| {
+        a_full_node_dies(seed, 3, EvictionPolicy::NoEviction, mutation).is_ok()
+    });
 }

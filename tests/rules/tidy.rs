@@ -1,6 +1,7 @@
 //! Rules for the source code, such as words that must not appear in some directories.
 
-use std::fs;
+use ringdove_testkit::project::{pages, read, rust_files};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Words for I/O, clocks, threads, locks or ambient randomness.
@@ -35,36 +36,6 @@ const EMPTY_NAMES: [&str; 9] =
 const LINES_MAX: usize = 900;
 /// Longer files, and why.
 const LONG: [(&str, &str); 0] = [];
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
-
-/// All Rust files below `directory`, relative to the project.
-pub fn rust_files(directory: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    let mut directories = vec![root().join(directory)];
-    while let Some(directory) = directories.pop() {
-        let Ok(entries) = fs::read_dir(&directory) else { continue };
-        for entry in entries {
-            let path = entry.expect("a directory").path();
-            if path.file_name().is_some_and(|name| name == "target" || name == "node_modules") {
-                continue;
-            } else if path.is_dir() {
-                directories.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                found.push(path.strip_prefix(root()).expect("below the project").to_owned());
-            }
-        }
-    }
-    assert!(!found.is_empty(), "{directory} has no code");
-    found.sort();
-    found
-}
-
-fn read(file: &Path) -> String {
-    fs::read_to_string(root().join(file)).expect("a text")
-}
 
 /// Removes the comment from a line. A `//` inside a string also counts as a comment, which is harmless for these tests.
 fn code(line: &str) -> &str {
@@ -179,7 +150,7 @@ fn source_files_that_are_cited_exist() {
     let sources: Vec<PathBuf> =
         ["src", "tests", "benches", "examples", ".fuzz"].into_iter().flat_map(rust_files).collect();
     let mut missing = Vec::new();
-    for file in sources.iter().chain(&crate::manual::pages()) {
+    for file in sources.iter().chain(&pages()) {
         let text = read(file);
         let is_path = |word: &&str| word.ends_with(".rs") && !word.contains(char::is_whitespace);
         for cited in text.split('`').filter(is_path) {
@@ -189,6 +160,28 @@ fn source_files_that_are_cited_exist() {
         }
     }
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// The random search of `tests/mutants.rs` does not count, because only the long run has it.
+#[test]
+fn every_mutant_has_a_directed_test() {
+    let definition = read(Path::new("src/core/src/mutants.rs"));
+    let variants = definition.split("pub enum Mutant {").nth(1).and_then(|rest| rest.split("\n}").next());
+    let mutants: Vec<&str> =
+        variants.unwrap().lines().filter_map(|line| code(line).trim().strip_suffix(',')).collect();
+    assert!(mutants.len() > 100, "{mutants:?}");
+
+    let mut tests = String::new();
+    for file in rust_files("src") {
+        let text = read(&file);
+        let is_test = file.with_extension("").iter().any(|part| part.to_str().unwrap().ends_with("tests"));
+        let part =
+            if is_test { &text } else { text.split_once("\nmod tests {").map_or("", |(_, tests)| tests) };
+        tests.extend(part.lines().flat_map(|line| [code(line), " "]));
+    }
+    let named: BTreeSet<&str> = tests.split(|c: char| !c.is_alphanumeric()).collect();
+    let untested: Vec<_> = mutants.iter().filter(|mutant| !named.contains(*mutant)).collect();
+    assert!(untested.is_empty(), "no test injects {untested:?}; see src/sim/tests/directed/mutants");
 }
 
 #[test]

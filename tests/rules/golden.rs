@@ -3,7 +3,7 @@
 //! them to the same bytes.
 //!
 //! The files of the levels in [`RELEASED`] belong to releases, and must not change.
-//! `cargo test --test it golden::record -- --ignored` writes the file of the newest level, unless that level is released.
+//! `cargo test --test rules golden::record -- --ignored` writes the file of the newest level, unless that level is released.
 //! Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to the same bytes.
 
 use ringdove_client::quic::Hello;

@@ -1,0 +1,66 @@
+//! A cut is one moment of the source.
+
+use super::*;
+use crate::mutants::catches;
+use ringdove_core::mutants::Mutant;
+
+#[test]
+fn a_freeze_ends_by_itself() {
+    let mut stage = Stage::new(17, EngineConfig::default(), (1, 1));
+    stage.ask(Request::Mark { keeps_log: false, freeze: Some(Freeze { id: 1, us: 300_000 }) });
+    // No cut succeeds during another one.
+    assert_eq!(
+        stage.ask(Request::Cut(CutRequest {
+            mode: CutMode::Freeze,
+            schema_of: Default::default(),
+            definitions_of: None
+        })),
+        "$1 \0"
+    );
+    let began_us = stage.source.now().mono_us;
+    assert_eq!(stage.at_source("SET key value"), "+OK");
+    assert!((250_000..350_000).contains(&(stage.source.now().mono_us - began_us)));
+    assert_eq!(stage.ask(Request::Thaw { id: 1, at: Default::default() }), "$1 \0");
+}
+
+/// One partition is frozen long before another, while a client writes first to the one and then to the other.
+#[test]
+fn a_cut_has_no_write_without_the_writes_before_it() {
+    catches(Mutant::CommitWhileFrozen, |seed, mutation| {
+        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
+        let [(near, cause), _, (far, effect)] = stage.primaries();
+        stage.source.network.slow_down(far, 10_000);
+        let cuts = stage.import.cuts;
+        while stage.import.cuts < cuts + 2 {
+            let number = stage.send_at(near, MapId(0), &words(&format!("APPEND {cause} x")));
+            assert!(stage.wait(number).starts_with(':'));
+            stage.send_at(far, MapId(0), &words(&format!("APPEND {effect} x")));
+            stage.pass(2);
+        }
+        let [causes, effects] =
+            [cause, effect].map(|key| stage.at_target(&format!("STRLEN {key}"))[1..].parse::<u64>().unwrap());
+        assert!(effects > 0);
+        causes >= effects
+    });
+}
+
+/// The `COMMIT` for one participant is lost, so the cut finds the transaction applied only at the other.
+#[test]
+fn a_cut_has_all_of_a_decided_transaction() {
+    catches(Mutant::IgnoreDecisions, |seed, mutation| {
+        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
+        let [_, (coordinator, a), (participant, b)] = stage.primaries();
+        let mut request = RequestWriter::default();
+        [&a, &b].into_iter().for_each(|key| request.command(MapId(0), &[b"INCR", key.as_bytes()]));
+        let number = request.with_words(&[b"RD.TX", b"RUN", Form::All.word()], |args| {
+            stage.send_at(coordinator, MapId(0), args)
+        });
+        assert_eq!(stage.wait(number), "*2 :1 :1");
+        stage.source.network.cut(coordinator, participant);
+        stage.pass(2);
+        stage.source.network.heal();
+        stage.catch_up();
+        assert_eq!(stage.at_target(&format!("EXISTS {a}")), ":1");
+        stage.at_target(&format!("EXISTS {b}")) == ":1"
+    });
+}
