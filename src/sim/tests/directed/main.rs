@@ -24,6 +24,7 @@ mod lanes;
 mod large_clusters;
 mod large_values;
 mod latency;
+mod learners;
 mod lease;
 mod leave;
 mod level;

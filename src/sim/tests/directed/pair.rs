@@ -5,6 +5,7 @@ use crate::disks::{audit, cluster, cluster_with, empty_cluster, node_spec, write
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::peers::Returns;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, seeds, whole};
 
@@ -145,4 +146,52 @@ fn a_pair_stays_a_pair_when_a_node_restarts_at_once() {
     cluster.start_on(crate::disks::node_spec(1));
     assert!(cluster.run_until(20 * SECOND_US, whole));
     assert!(!cluster.agreed().expect("a table").ever_three);
+}
+
+/// Regression: the other node took the outdated copy for the directory of a third node that had moved to the voter's
+/// address, and waited forever for the voter's own directory.
+#[test]
+fn a_pair_continues_when_its_voter_is_restored_from_a_copy_taken_at_another_address() {
+    const NEW_MACHINE: u16 = 3;
+    for seed in seeds(0..6) {
+        // In a cluster that has had three members, no node takes over merely because its peer is silent.
+        let (mut cluster, nodes) = cluster(seed, 3);
+        cluster.leave(nodes[2]);
+        let has_one_voter = |cluster: &Cluster| {
+            whole(cluster) && cluster.agreed().is_some_and(|table| table.stores.voters.len() == 1)
+        };
+        let is_pair = |cluster: &Cluster| !cluster.lives(nodes[2]) && has_one_voter(cluster);
+        assert!(cluster.run_until(30 * SECOND_US, is_pair), "seed {seed}: {:?}", cluster.agreed());
+        let machine = leader(&cluster, &nodes[..2]);
+        let other = nodes[1 - machine];
+
+        cluster.crash(nodes[machine]);
+        let copy = cluster.disks.remove(&(machine as u16)).expect("a disk");
+        cluster.disks.insert(NEW_MACHINE, copy.clone());
+        let voter = cluster.start_on(node_spec(NEW_MACHINE));
+        recovers(&mut cluster, seed);
+        write(&mut cluster, other, 1);
+        cluster.run(3 * SECOND_US);
+        let table = cluster.agreed().expect("a table").clone();
+        assert!(table.ever_three && table.stores.voters.iter().eq([&table.voter_of(voter)]), "seed {seed}");
+
+        cluster.crash(voter);
+        cluster.disks.insert(NEW_MACHINE, copy);
+        let restored = cluster.start_on(node_spec(NEW_MACHINE));
+        // The copy names another address, so its arrival alone does not make the voter's directory count as lost.
+        let mut returns = None;
+        let continues = cluster.run_until(30 * SECOND_US, |cluster| {
+            let engine = cluster.engine(other);
+            let waits = engine.table().incarnation == table.incarnation;
+            if waits {
+                returns = engine.peers().get(voter).map(|peer| peer.returns);
+            }
+            !waits
+        });
+        assert!(continues, "seed {seed}: {:?}", cluster.engine(other).remedy());
+        assert_eq!(returns, Some(Returns::Perhaps), "seed {seed}");
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, restored, 1);
+        write(&mut cluster, restored, 2);
+    }
 }

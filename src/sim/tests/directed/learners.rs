@@ -1,0 +1,128 @@
+//! Tests how a learner attaches to its primary, and how it passes its records on after that primary has died.
+
+use crate::disks::{audit, write};
+use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::partition::Role;
+use ringdove_engine::partition::primary::Follower;
+use ringdove_sim::cluster::{Cluster, Step};
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, call, formed, formed_with, op_of, seeds, whole};
+
+/// Runs until the first event after which `done` holds.
+#[track_caller]
+fn step_until(cluster: &mut Cluster, seed: u64, done: impl Fn(&Cluster) -> bool) {
+    let end_us = cluster.now().mono_us + 30 * SECOND_US;
+    while !done(cluster) {
+        assert_ne!(cluster.step(end_us), Step::Idle, "seed {seed}: {:?}", cluster.agreed());
+    }
+}
+
+/// What the primary `node` knows about the learner of a partition.
+fn learner_at(cluster: &Cluster, node: NodeId, id: PartitionId) -> Option<&Follower> {
+    let Role::Primary(primary) = &cluster.engine(node).partitions()[id.index()].role else { return None };
+    primary.followers.iter().find(|follower| !follower.is_in_sync())
+}
+
+/// Regression: the only replica of a partition commits a write before the next flush sends it. A learner whose answer
+/// arrived in between was attached at a position before the commit position.
+#[test]
+fn a_learner_does_not_attach_before_a_committed_write_that_is_not_sent_yet() {
+    const DELAY_US: u64 = 300_000;
+    for seed in seeds(0..6) {
+        let settings =
+            ClusterSettings { partitions: 2, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        let (mut cluster, nodes) = formed(seed, settings, 1);
+        let (primary, learner) = (nodes[0], cluster.start());
+        let moving = |cluster: &Cluster| {
+            (0..2).map(PartitionId).find(|&id| learner_at(cluster, primary, id).is_some())
+        };
+        // The primary holds no commits back for a learner that answers so slowly.
+        cluster.network.slow_down(learner, DELAY_US);
+        step_until(&mut cluster, seed, |cluster| moving(cluster).is_some());
+        let (id, table) = (moving(&cluster).unwrap(), cluster.engine(primary).table().clone());
+        let mut keys = (0..).map(|number: u32| format!("k{number}").into_bytes());
+        let key = keys.find(|key| table.partition_of(Slot::of(key)) == id).unwrap();
+
+        // A write makes the first attempt fail. In the second, the primary already knows that the learner has its table.
+        let first = learner_at(&cluster, primary, id).unwrap().attempt;
+        assert_eq!(call(&mut cluster, primary, 1, &[b"INCR", &key]), b":1\r\n");
+        step_until(&mut cluster, seed, |cluster| learner_at(cluster, primary, id).unwrap().attempt != first);
+        cluster.run(DELAY_US * 3 / 2);
+        let follower = learner_at(&cluster, primary, id).unwrap();
+        assert!(!follower.is_attached(), "seed {seed}: the learner's answer is on its way");
+        let (attempt, after) = (follower.attempt, follower.sent);
+
+        // A write and that answer arrive without a flush between them.
+        cluster.input(primary, |engine, now| {
+            let (args, mut reply): ([&[u8]; 2], _) = ([b"INCR", &key], Vec::new());
+            let op = op_of(engine, &args, None);
+            let _ = engine.submit(now, RequestId { sink: 1, number: 2 }, &op, &mut reply);
+            assert_eq!(reply, b":2\r\n", "seed {seed}");
+            let (partition, lane) = engine.partition_mut(id);
+            assert_eq!(partition.replica.as_ref().unwrap().commit, after.next(), "seed {seed}");
+            partition.attached(lane, learner, attempt);
+        });
+        let follower = learner_at(&cluster, primary, id).unwrap();
+        assert!(!follower.is_attached(), "seed {seed}: the learner lacks a committed write");
+        assert_ne!(
+            follower.attempt, attempt,
+            "seed {seed}: the primary has taken the answer, and begins again"
+        );
+
+        cluster.network.heal();
+        assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+        assert_eq!(cluster.agreed().unwrap().partitions[id.index()].isr, [learner], "seed {seed}");
+        assert_eq!(call(&mut cluster, learner, 3, &[b"INCR", &key]), b":3\r\n", "seed {seed}");
+    }
+}
+
+/// Regression: the unacknowledged parts of a delta that the controller no longer ordered stayed in the send window, where
+/// they blocked all snapshots to the same node.
+#[test]
+fn a_stalled_delta_releases_its_send_window() {
+    for seed in seeds(0..6) {
+        // One part fills the window, so the partition recovers only if every lost byte is released.
+        let config = EngineConfig { chunk_bytes: 128, snapshot_window_bytes: 1, ..EngineConfig::default() };
+        let settings =
+            ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let (mut cluster, nodes) = formed_with(seed, config, settings, 5);
+        step_until(&mut cluster, seed, |cluster| {
+            cluster.latest_log().is_some_and(|log| log.voters.len() == 5)
+        });
+        let held = cluster.agreed().unwrap().partitions[0].clone();
+        let primary = held.primary;
+        let eligible = *held.isr.iter().find(|&&node| node != primary).unwrap();
+        let others: Vec<NodeId> = nodes.into_iter().filter(|&node| node != eligible).collect();
+        write(&mut cluster, primary, 0);
+
+        // Only the primary and an incomplete learner receive the next writes. Then the primary dies.
+        cluster.set_snapshot_rate(1);
+        sever(&mut cluster, &[eligible], &others);
+        step_until(&mut cluster, seed, |cluster| {
+            learner_at(cluster, primary, PartitionId(0)).is_some_and(Follower::is_attached)
+        });
+        let learner = learner_at(&cluster, primary, PartitionId(0)).unwrap().node;
+        write(&mut cluster, primary, 1);
+        cluster.crash(primary);
+        cluster.network.heal();
+        let in_flight = |cluster: &Cluster| cluster.engine(learner).partitions()[0].delta_in_flight_bytes();
+        step_until(&mut cluster, seed, |cluster| in_flight(cluster) > 0);
+
+        // The first part is lost, and the controller stops its orders when it finds the receiver down.
+        sever(&mut cluster, &[eligible], &others);
+        let timeout_us = config.snapshot_timeout_us;
+        assert!(!cluster.run_until(timeout_us - SECOND_US, |cluster| in_flight(cluster) == 0), "seed {seed}");
+        assert!(cluster.run_until(3 * timeout_us, |cluster| in_flight(cluster) == 0), "seed {seed}");
+        // A new epoch or a reset would have ended the delta too.
+        let partition = &cluster.engine(learner).partitions()[0];
+        assert!(partition.epoch == held.epoch && partition.staging.is_some(), "seed {seed}");
+
+        cluster.network.heal();
+        cluster.set_snapshot_rate(0);
+        assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+        audit(&mut cluster, learner, 1);
+    }
+}
