@@ -27,8 +27,9 @@ use ringdove_testkit::faults::stage::{Effort, Settings, run};
 use ringdove_testkit::operations::results::{self, Line, Results};
 use ringdove_testkit::operations::scenarios::{self, Scenario};
 use ringdove_testkit::operations::{side_by_side, trial};
+use ringdove_testkit::program;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// Inject faults into a cluster of real processes, and check the replies that its clients received.
@@ -197,15 +198,8 @@ fn operate(arguments: &Arguments) -> ExitCode {
 /// Builds `ringdove` with the same profile as this example, because `cargo run --example` does not build it.
 /// Naming the example too gives the program the same features, so that the libraries are not compiled again.
 fn build() -> bool {
-    let Some(cargo) = std::env::var_os("CARGO") else { return true };
-    let mut command = Command::new(cargo);
-    // Cargo describes this package in the environment. Build scripts that watch those variables would run again.
-    let describes_package =
-        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_package)) {
-        command.env_remove(name);
-    }
-    command.args(["build", "--quiet", "--bin", "ringdove", "--example", "chaos"]);
+    let Some(mut command) = program::cargo_build() else { return true };
+    command.args(["--bin", "ringdove", "--example", "chaos"]);
     if cfg!(feature = "chaos") {
         command.args(["--features", "chaos"]);
     }

@@ -9,7 +9,7 @@ if dpkg -s ringdove >/dev/null 2>&1; then
   echo "ringdove is installed here already" >&2
   exit 1
 fi
-package=$(cargo deb --locked --quiet "$@")
+package=$(cargo deb --package ringdove --locked --quiet "$@")
 dpkg -i "$package"
 log=$(mktemp)
 node=

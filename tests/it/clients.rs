@@ -5,7 +5,6 @@ use ringdove::{Client, ClientConfig, Error, Node};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::clients::{content, run, scripts};
 use ringdove_testkit::cluster::Cluster;
-use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::process::Process;
 use ringdove_testkit::tools;
 use ringdove_testkit::wait::eventually;

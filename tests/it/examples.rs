@@ -6,9 +6,11 @@ use std::path::Path;
 use std::process::Command;
 
 fn run(name: &str, args: &[&str]) {
-    let Some(program) = program::example(name) else { return };
-    let output =
-        Command::new(program).args(args).env_remove("RINGDOVE_SECRET").output().expect("the example runs");
+    let output = Command::new(program::example(name))
+        .args(args)
+        .env_remove("RINGDOVE_SECRET")
+        .output()
+        .expect("the example runs");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{name} {args:?}: {}\n{out}\n{err}", output.status);
     assert!(!out.is_empty(), "{name} says nothing");

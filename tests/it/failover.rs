@@ -4,7 +4,7 @@ use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{ClusterStatus, MemberView};
 use ringdove_testkit::cluster::Cluster;
-use ringdove_testkit::failover::survive;
+use ringdove_testkit::failover::{SERVED_AGAIN, survive};
 use ringdove_testkit::http;
 use ringdove_testkit::load::{Load, touch_everything};
 use ringdove_testkit::program::ringdove;

@@ -10,6 +10,8 @@ use ringdove_testkit::ports::free_port;
 use ringdove_testkit::wait::eventually;
 use std::time::Duration;
 
+const PARTITIONS: u32 = PARTITION_COUNT_DEFAULT as u32;
+
 #[test]
 fn one_node_serves_and_says_that_it_is_alone() {
     let cluster = Cluster::start(1);

@@ -9,7 +9,7 @@ use std::process::Command;
 
 #[test]
 fn quic_client() {
-    let Some(example) = program::example("quic_client") else { return };
+    let example = program::example("quic_client");
     let cluster = Cluster::start(3);
     let said = content(
         Command::new(example)

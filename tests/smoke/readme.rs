@@ -12,7 +12,7 @@ fn the_commands_of_the_readme_show_what_it_says() {
     if !can_run(&["redis-cli"]) {
         return;
     }
-    let (Some(_), Some(chaos)) = (example("quic_client"), example("chaos")) else { return };
+    let [_, chaos] = ["quic_client", "chaos"].map(example);
     let _permits = busy_permits();
     let examples = format!("export EXAMPLES='{}'\n", chaos.parent().unwrap().display());
     let printed = run("README.md", true, [&examples, HAS_ITS_SHARE]);

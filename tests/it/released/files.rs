@@ -13,7 +13,7 @@ use crate::data_directory::serve;
 use crate::returning::copy;
 use ringdove::types::Reply;
 use ringdove_core::ids::Level;
-use ringdove_server::node::serve::LEVEL_AFTER_MS;
+use ringdove_server::test_hooks::LEVEL_AFTER_MS;
 use ringdove_testkit::child::Child;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::permits::permit;

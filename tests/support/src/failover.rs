@@ -5,7 +5,7 @@ use crate::load::{Load, touch_everything};
 use std::time::Duration;
 
 /// The target for a failover is 6 s. This limit adds a margin for unoptimised builds on a busy machine.
-const SERVED_AGAIN: Duration = Duration::from_secs(10);
+pub const SERVED_AGAIN: Duration = Duration::from_secs(10);
 
 /// Kills one of the nodes under load, and checks that the others have every acknowledged write.
 pub fn survive(cluster: &mut Cluster, label: &str, victim: usize) {

@@ -20,18 +20,31 @@ pub fn build_directory() -> PathBuf {
     caller.parent().and_then(Path::parent).expect("a program below the target directory").to_owned()
 }
 
-/// The path of an example. If the example is not built, reports that the test is skipped.
-///
-/// Only a plain `cargo test` builds the examples, so tests of other profiles may use those of that command.
-#[track_caller]
-pub fn example(name: &str) -> Option<PathBuf> {
-    let profiles: [PathBuf; 2] = [build_directory(), build_directory().with_file_name("debug")];
-    let found =
-        profiles.iter().map(|profile| profile.join("examples").join(name)).find(|path| path.is_file());
-    if found.is_none() {
-        tools::missing(&format!("the example {name} is not built; `cargo build --examples` builds it"));
+/// Returns a command that runs `cargo build` in the project, if Cargo has started the caller.
+pub fn cargo_build() -> Option<Command> {
+    let mut command = Command::new(std::env::var_os("CARGO")?);
+    // Cargo describes the caller's package in the environment. Build scripts that watch those variables would run again.
+    let describes_package =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_package)) {
+        command.env_remove(name);
     }
-    found
+    command.args(["build", "--quiet"]).current_dir(crate::project::root());
+    Some(command)
+}
+
+/// Builds an example with the profile of the running test, and returns its path. Cargo builds no examples by itself if
+/// the command names a test program.
+pub fn example(name: &str) -> PathBuf {
+    let directory: PathBuf = build_directory();
+    if let Some(mut cargo) = cargo_build() {
+        let profile = directory.file_name().filter(|&name| name != "debug").unwrap_or("test".as_ref());
+        cargo.args(["--example", name, "--profile"]).arg(profile);
+        cargo.arg("--target-dir").arg(directory.parent().expect("a target directory"));
+        let output = cargo.output().expect("cargo runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+    directory.join("examples").join(name)
 }
 
 /// The released program to test upgrades from. If there is none, reports that the test is skipped.

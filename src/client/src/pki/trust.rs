@@ -114,6 +114,7 @@ impl Trust {
 
     /// Creates node credentials for tests. `issuer` and `trusted` are the seeds of authorities. The certificate was
     /// signed `age` ago and is valid for a day, so it may have expired.
+    #[cfg(any(test, debug_assertions, feature = "testing"))]
     #[doc(hidden)]
     pub fn for_tests(issuer: u8, trusted: &[u8], age: Duration) -> Trust {
         let authority = |seed: u8| Authority::from_seed(&[seed; 32]).unwrap();

@@ -58,7 +58,7 @@ pub enum DirectoryError {
         format: u32,
     },
     /// The file that describes the directory is damaged.
-    #[error("{}: {reason}: restore the file, or the whole directory, from a backup", visible_path(path))]
+    #[error("{}: {reason}: restore the file, or the whole directory, from a copy", visible_path(path))]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -99,7 +99,7 @@ pub enum DirectoryError {
 
 /// The remedy for a damaged directory.
 pub(crate) const RESTORE: &str = "If other nodes have the data, start this node with an empty directory, and it will copy the data \
-    from them. Otherwise, restore the directory from a backup";
+    from them. Otherwise, restore the directory from a copy";
 
 /// An alternative remedy, which continues the last sentence of `RESTORE`.
 const SKIP: &str =

@@ -79,7 +79,7 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
                     .into_iter()
                     .filter_map(|voter| Some((voter, table.member_of(voter)?.quic)))
                     .collect();
-                if let Err(error) = log.set_voters(voters.into_iter().collect()) {
+                if let Err(error) = log.set_voters(voters) {
                     tracing::debug!(%error, "Raft voters not changed");
                 }
             }

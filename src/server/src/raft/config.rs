@@ -90,7 +90,7 @@ impl LogConfig {
             // A leader that restarts waits like any voter. Otherwise it would campaign at once and without a pre-vote,
             // and could depose its successor.
             enable_leader_restore: Some(false),
-            // A follower's log goes backwards if its data directory is restored from a backup. Peers refuse such a
+            // A follower's log goes backwards if its data directory is restored from a copy. Peers refuse such a
             // directory if they detect the restore. Otherwise, this option makes the leader resend the missing entries
             // instead of stopping.
             allow_log_reversion: Some(true),

@@ -15,7 +15,7 @@ use ringdove_core::ids::Level;
 use ringdove_core::resp::Reply;
 use ringdove_engine::node::recovery::StoredLog;
 use ringdove_server::raft::{FILE_NAME, Loaded};
-use ringdove_server::test_hooks::LEVEL_AFTER_MS;
+use ringdove_server::test_hooks::{self, LEVEL_AFTER_MS};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -75,9 +75,9 @@ pub fn begin_released(stage: &mut Stage) {
     }
 }
 
-/// The wait before the level rises in a smoke test. A full run keeps the real wait.
+/// The wait before the level rises in a smoke test. A full run keeps the real wait, and so does a build without the hooks.
 fn shortened_level_wait(stage: &Stage) -> Option<Duration> {
-    stage.either(Some(Duration::from_secs(1)), None)
+    stage.either(test_hooks::ENABLED.then_some(Duration::from_secs(1)), None)
 }
 
 /// Like `begin_released`, but gives each node a data directory.
