@@ -496,14 +496,14 @@ fn forms() -> impl Iterator<Item = &'static str> {
     FORMS.lines().map(str::trim).filter(|form| !form.is_empty())
 }
 
-/// Visits every form with every key, in both maps. A form with two keys is also visited with each of `others` as its
+/// Visits every form with every key, in each of `maps`. A form with two keys is also visited with each of `others` as its
 /// second key.
-fn each_case(others: &[&str], mut visit: impl FnMut(&str, MapId, &str, &str)) {
+fn each_case(maps: &[MapId], others: &[&str], mut visit: impl FnMut(&str, MapId, &str, &str)) {
     for form in forms() {
         let has = |word| form.split(' ').any(|it| it == word);
         let keys = if has("KEY") { &KEYS[..] } else { &KEYS[..1] };
         let others = if has("OTHER") { others } else { &KEYS[..1] };
-        for map in [MapId(0), SESSIONS] {
+        for &map in maps {
             for key in keys {
                 others.iter().for_each(|other| visit(form, map, key, other));
             }
@@ -531,7 +531,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
     let before = primary.state();
     assert!(before.contents.len() == 44 && before.records.is_empty());
     let mut effective = BTreeSet::new();
-    each_case(&KEYS, |form, map, key, other| {
+    each_case(&[MapId(0), SESSIONS], &KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let mut keys = primary.keyspace();
@@ -551,7 +551,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
 fn commands_change_only_the_keys_that_the_table_says() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
-    each_case(&KEYS, |form, map, key, other| {
+    each_case(&[MapId(0), SESSIONS], &KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let (args, spec) = (arguments(&large, &words), spec_of(form));
@@ -582,8 +582,17 @@ fn commands_change_only_the_keys_that_the_table_says() {
 
 #[test]
 fn a_committed_transaction_equals_direct_execution() {
+    compare_with_direct_execution(MapId(0));
+}
+
+#[test]
+fn a_committed_transaction_equals_direct_execution_in_a_map_with_defaults() {
+    compare_with_direct_execution(SESSIONS);
+}
+
+fn compare_with_direct_execution(map: MapId) {
     let large = large_value(300_000);
-    each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
+    each_case(&[map], &["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
         let is_needed =
             |name: &str| name == key || name == other || form.contains(name) || !form.contains("KEY");
         let new = || Primary::with_keys(&large, is_needed);

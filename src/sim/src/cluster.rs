@@ -453,14 +453,19 @@ impl Cluster {
     /// Passes an input to the engine of a live node, with the node's own time, and carries out the
     /// engine's outputs.
     pub fn input<R: Default>(&mut self, node: NodeId, input: impl FnOnce(&mut Engine, Now) -> R) -> R {
+        let (mut input, mut result) = (Some(input), None);
+        self.pass_input(node, &mut |engine, now| result = input.take().map(|input| input(engine, now)));
+        result.unwrap_or_default()
+    }
+
+    /// The part of [`Cluster::input`] that is compiled only once.
+    fn pass_input(&mut self, node: NodeId, input: &mut dyn FnMut(&mut Engine, Now)) {
         let true_us = self.now_us;
-        let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up && !sim.left) else {
-            return R::default();
-        };
+        let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up && !sim.left) else { return };
         trace::set_place(true_us, Some(node));
         let now = sim.engine.clocks(sim.clock.read(true_us));
         let before = sim.engine.table().incarnation;
-        let result = input(&mut sim.engine, now);
+        input(&mut sim.engine, now);
         while sim.engine.send_chunk(now) {}
         sim.engine.flush(now);
         if sim.engine.table().incarnation != before {
@@ -499,7 +504,6 @@ impl Cluster {
         self.schedule_lanes(node);
         trace::set_place(true_us, None);
         self.run_monitor(|monitor, cluster| monitor.after_input(cluster, node));
-        result
     }
 
     fn tick_at(&mut self, node: NodeId, at_us: u64) {

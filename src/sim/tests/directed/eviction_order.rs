@@ -100,7 +100,7 @@ fn hot_keys_outlive_a_cache_in_another_database_or_under_one_tag() {
     }
 }
 
-/// Regression: the node with the backup of the cache was full as well, and evicted the hot keys that it served.
+/// Regression: the node with the follower of the cache was full as well, and evicted the hot keys that it served.
 #[test]
 fn hot_keys_outlive_a_cache_whose_primary_is_another_node() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl] {
@@ -212,7 +212,7 @@ fn volatile_policies_refuse_no_write_while_every_key_expires() {
 }
 
 #[test]
-fn a_few_expiring_keys_do_not_let_a_primary_overfill_a_smaller_backup() {
+fn a_few_expiring_keys_do_not_let_a_primary_overfill_a_smaller_follower() {
     let mut cache = Cache::new(EvictionPolicy::VolatileLru, 2);
     let table = cache.cluster.engine(cache.nodes[0]).table().clone();
     let spread = Spread { map: table.places.map_of(1), partitions: table.settings.partitions };
@@ -248,7 +248,7 @@ fn lfu_keeps_keys_that_are_written_often_through_a_scan() {
     assert_eq!(cache.use_sessions(), 0);
 }
 
-/// A backup sees no reads, so the sessions look like its oldest keys when it becomes the primary. The outcome also
+/// A follower sees no reads, so the sessions look like its oldest keys when it becomes the primary. The outcome also
 /// depends on the order in which the replicas are rebuilt, so the test uses several seeds.
 #[test]
 fn keys_that_were_only_read_survive_a_failover() {

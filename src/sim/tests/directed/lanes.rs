@@ -111,7 +111,7 @@ impl Stage {
 }
 
 #[test]
-fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_backup() {
+fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_follower() {
     for seed in seeds_at_least(2, 0..3) {
         let mut stage = Stage::with_sets(seed, 3, Mutation::default());
         let (primary, backup) = (stage.primary("t"), stage.backup("t"));
@@ -157,7 +157,7 @@ fn other_lanes_serve_and_fail_over_while_a_command_runs() {
 }
 
 #[test]
-fn writes_to_a_busy_backup_continue_as_soon_as_its_job_ends() {
+fn writes_to_a_busy_follower_continue_as_soon_as_its_job_ends() {
     catches(Mutant::AcknowledgeForBusyLane, |seed, mutation| {
         let mut stage = Stage::with_sets(seed, 2, mutation);
         let busy = stage.primary("t");
@@ -204,7 +204,7 @@ fn a_lane_returns_from_its_job_with_the_functions_that_were_loaded_meanwhile() {
 }
 
 #[test]
-fn earlier_pauses_of_a_primary_do_not_delay_the_jobs_of_its_backup() {
+fn earlier_pauses_of_a_primary_do_not_delay_the_jobs_of_its_follower() {
     let mut stage = Stage::with_sets(1, 2, Mutation::default());
     let (primary, backup) = (stage.primary("t"), stage.backup("t"));
     let key = keys().into_iter().find(|key| is_in_busy_lane(key) && stage.primary(key) == backup).unwrap();

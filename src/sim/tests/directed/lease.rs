@@ -7,7 +7,7 @@ use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, call, formed, submit};
 
-/// Four nodes with distinct roles for one partition: a primary that isn't a voter, a backup that isn't the Raft
+/// Four nodes with distinct roles for one partition: a primary that isn't a voter, a follower that isn't the Raft
 /// leader, a node without a replica, and the Raft leader.
 struct Roles {
     cluster: Cluster,
@@ -32,7 +32,7 @@ fn roles(seed: u64) -> Roles {
         .find(|(_, it)| !voters.contains(&it.primary) && !it.isr.contains(&leader))
         .expect("such a partition");
     let primary = assignment.primary;
-    let backup = assignment.isr.iter().copied().find(|&node| node != primary).expect("a backup");
+    let backup = assignment.isr.iter().copied().find(|&node| node != primary).expect("a follower");
     let others: Vec<NodeId> = nodes.iter().copied().filter(|node| !assignment.isr.contains(node)).collect();
     let third = *others.iter().find(|&&node| node != leader).expect("two others");
     let mut keys = (0..).map(|number| format!("key:{number}"));
@@ -111,7 +111,7 @@ fn an_earlier_primary_serves_no_reads_once_a_later_epoch_commits() {
         let table = cluster.agreed();
         table.and_then(|it| it.assignment(partition)).is_some_and(|it| it.isr.contains(&third))
     };
-    // This wait is shorter than the lease that the old primary holds from its backup.
+    // This wait is shorter than the lease that the old primary holds from its follower.
     if roles.cluster.run_until(SECOND_US, complete) {
         roles.hand_over(third);
         assert_eq!(call(&mut roles.cluster, third, 2, &[b"SET", key, b"new"]), b"+OK\r\n");

@@ -91,10 +91,10 @@ fn writes_that_lack_a_replica_are_refused_at_once_and_reads_served() {
     }
 }
 
-/// A majority of the voters is dead, so no backup can be replaced, although most members are alive. Regression: the
+/// A majority of the voters is dead, so no follower can be replaced, although most members are alive. Regression: the
 /// primary executed one write after another, each of which was in doubt after 8 s.
 #[test]
-fn a_primary_whose_backup_is_not_replaced_begins_nothing() {
+fn a_primary_whose_follower_is_not_replaced_begins_nothing() {
     let (mut cluster, nodes) = formed(4, SETTINGS, 7);
     cluster.run(5 * SECOND_US);
     let voters = cluster.latest_log().expect("a log").voters.clone();

@@ -87,10 +87,10 @@ fn a_partition_under_constant_writes_moves() {
     panic!("{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
 }
 
-/// Regression: after a handover, the first write waited 400 ms for a backup that didn't know the new epoch
-/// yet. The backup refused the record, and the resend timer had to run out.
+/// Regression: after a handover, the first write waited 400 ms for a follower that didn't know the new epoch
+/// yet. The follower refused the record, and the resend timer had to run out.
 #[test]
-fn a_backup_that_learns_of_an_epoch_late_delays_no_write_for_long() {
+fn a_follower_that_learns_of_an_epoch_late_delays_no_write_for_long() {
     let settings = ClusterSettings { partitions: 64, replicas: 3, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(22, settings, 4);
     let settled =

@@ -18,7 +18,7 @@ struct Run {
     number: u64,
     /// The first primary.
     primary: NodeId,
-    /// The other nodes. The backup is the last.
+    /// The other nodes. The follower is the last.
     others: Vec<NodeId>,
 }
 

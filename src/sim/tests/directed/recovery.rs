@@ -205,12 +205,12 @@ fn recovers(seeds: std::ops::Range<u64>, writes: bool) -> usize {
 }
 
 #[test]
-fn a_primary_dies_while_its_backup_is_away_and_nothing_was_written_since() {
+fn a_primary_dies_while_its_follower_is_away_and_nothing_was_written_since() {
     assert!(recovers(1..5, false) > 0, "nothing died: the test tests nothing");
 }
 
 #[test]
-fn a_primary_dies_while_its_backup_is_away_and_writes_went_on() {
+fn a_primary_dies_while_its_follower_is_away_and_writes_went_on() {
     assert!(recovers(1..7, true) > 0, "nothing died: the test tests nothing");
 }
 

@@ -30,7 +30,7 @@ fn fill(cluster: &mut Cluster, node: NodeId) {
     }
 }
 
-/// A partition with its primary, its backup and a third node.
+/// A partition with its primary, its follower and a third node.
 struct Roles {
     partition: PartitionId,
     epoch: Epoch,
@@ -46,7 +46,7 @@ fn roles(cluster: &Cluster, nodes: &[NodeId]) -> Roles {
         .zip(&table.partitions)
         .find(|(_, assignment)| assignment.isr.len() == 2)
         .expect("two copies");
-    let backup = *assignment.isr.iter().find(|&&node| node != assignment.primary).expect("a backup");
+    let backup = *assignment.isr.iter().find(|&&node| node != assignment.primary).expect("a follower");
     let third = *nodes.iter().find(|node| !assignment.isr.contains(node)).expect("three nodes");
     Roles { partition, epoch: assignment.epoch, primary: assignment.primary, backup, third }
 }
@@ -312,7 +312,7 @@ fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
         .expect("a key of this partition");
     assert_eq!(call(&mut cluster, primary, 100, &[b"RD.GETFENCED", key.as_bytes()]), b"$1\r\nv\r\n");
     assert_eq!(call(&mut cluster, backup, 101, &[b"RD.GETFENCED", key.as_bytes()]), b"$1\r\nv\r\n");
-    // The backup is paused: its leases stay valid for a while, but it confirms no epoch.
+    // The follower is paused: its leases stay valid for a while, but it confirms no epoch.
     cluster.pause(backup, SECOND_US);
     let submit = ringdove_sim::testing::submit;
     assert!(submit(&mut cluster, primary, 102, &[b"GET", key.as_bytes()]).is_some());
@@ -385,7 +385,7 @@ fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
         message::append(&Message::Batch(batch), &mut frame);
         frame.extend_from_slice(rest);
         let now = cluster.now_at(backup);
-        let engine = &mut cluster.nodes.get_mut(&backup).expect("a backup").engine;
+        let engine = &mut cluster.nodes.get_mut(&backup).expect("a follower").engine;
         engine.frame(now, primary, &frame.into());
         engine.flush(now);
         let mut acks = 0;

@@ -18,11 +18,11 @@ fn is_copying(cluster: &Cluster) -> bool {
     cluster.agreed().is_some_and(|table| !table.partitions[0].learners.is_empty())
 }
 
-/// While the only backup is away, a hash is renamed and copied, and ranges are deleted from a list and a sorted set. A
+/// While the only follower is away, a hash is renamed and copied, and ranges are deleted from a list and a sorted set. A
 /// learner (a replica that is being built) acknowledges these writes, but has not received the hash when the primary
-/// dies. The partition must be recovered from the backup's replica and the learner's records.
+/// dies. The partition must be recovered from the follower's replica and the learner's records.
 #[test]
-fn a_rename_while_the_backup_is_away_survives_the_primary() {
+fn a_rename_while_the_follower_is_away_survives_the_primary() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let config = EngineConfig {
         chunk_bytes: 500,
@@ -51,7 +51,7 @@ fn a_rename_while_the_backup_is_away_survives_the_primary() {
         }
         assert!(cluster.run_until(60 * SECOND_US, whole));
         let table = cluster.agreed().expect("a table").clone();
-        let away = *table.partitions[0].isr.iter().find(|&&node| node != dies).expect("a backup");
+        let away = *table.partitions[0].isr.iter().find(|&&node| node != dies).expect("a follower");
         cluster.pause(away, 8 * SECOND_US);
         cluster.run(1_000);
         assert_eq!(submit(&mut cluster, dies, 2, &[b"RENAME", b"{t}a", b"{t}b"]), None);
@@ -90,7 +90,7 @@ fn a_rename_while_the_backup_is_away_survives_the_primary() {
         let scores = call(&mut cluster, asked, 16, &[b"ZMSCORE", b"{t}set", b"699", b"6", b"7"]);
         assert_eq!(scores, b"*3\r\n$-1\r\n$4\r\n1000\r\n$1\r\n7\r\n", "seed {seed}");
     }
-    assert!(recovered > 0 || !runs_all(0..6), "no partition was recovered from the backup's copy");
+    assert!(recovered > 0 || !runs_all(0..6), "no partition was recovered from the follower's copy");
 }
 
 #[test]

@@ -20,8 +20,8 @@ fn cluster(seed: u64) -> (Cluster, Vec<NodeId>) {
     (cluster, nodes)
 }
 
-/// Finds a partition with this primary and a backup that `wanted` accepts. Returns a key of the partition, and the
-/// backup.
+/// Finds a partition with this primary and a follower that `wanted` accepts. Returns a key of the partition, and the
+/// follower.
 fn key(cluster: &Cluster, primary: NodeId, wanted: impl Fn(NodeId) -> bool) -> Option<(String, NodeId)> {
     let table = cluster.agreed()?;
     let ids = table.partition_ids().zip(&table.partitions);
@@ -55,7 +55,7 @@ fn a_minority_answers_soon_and_the_majority_serves() {
     let (few, many) = nodes.split_at(2);
     let (key, _) = key(&cluster, few[0], |backup| many.contains(&backup)).expect("such a partition");
     cut(&mut cluster, few, many);
-    // This write is in flight when the split begins, so it may have reached the backup.
+    // This write is in flight when the split begins, so it may have reached the follower.
     assert_eq!(submit(&mut cluster, few[0], 1, &[b"SET", key.as_bytes(), b"early"]), None);
     cluster.run(SOON_US);
     let early = reply(&mut cluster, 1).expect("an answer");
@@ -127,7 +127,7 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     let (partition, assignment) =
         partitions.find(|(_, it)| it.primary != leader).expect("another's partition");
     let (primary, epoch) = (assignment.primary, assignment.epoch);
-    let to = assignment.isr.iter().copied().find(|&node| node != primary).expect("a backup");
+    let to = assignment.isr.iter().copied().find(|&node| node != primary).expect("a follower");
     let origin = nodes.iter().copied().find(|node| !assignment.isr.contains(node)).expect("five nodes");
     let (key, _) = key(&cluster, primary, |_| true).expect("such a key");
     assert_eq!(table.partition_of(Slot::of(key.as_bytes())), partition);
@@ -146,10 +146,10 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     assert!(refused.starts_with(b"-TRYAGAIN"), "{}", refused.escape_ascii());
 }
 
-/// Regression: if only the primary could not reach a backup, the partition's writes were blocked until the link was
+/// Regression: if only the primary could not reach a follower, the partition's writes were blocked until the link was
 /// restored.
 #[test]
-fn a_backup_cut_off_from_its_primary_is_replaced_but_not_marked_down() {
+fn a_follower_cut_off_from_its_primary_is_replaced_but_not_marked_down() {
     let (mut cluster, nodes) = cluster(8);
     let primary = nodes[1];
     let (key, backup) = key(&cluster, primary, |_| true).expect("such a partition");
@@ -161,9 +161,9 @@ fn a_backup_cut_off_from_its_primary_is_replaced_but_not_marked_down() {
     assert!(table.members.values().all(|member| member.status == MemberStatus::Up), "{:?}", table.members);
 }
 
-/// Regression: primaries that reached the leader only through another node never reported an unreachable backup.
+/// Regression: primaries that reached the leader only through another node never reported an unreachable follower.
 #[test]
-fn a_primary_that_the_leader_cannot_see_gets_another_backup_over_a_bridge() {
+fn a_primary_that_the_leader_cannot_see_gets_another_follower_over_a_bridge() {
     for seed in seeds(11..17) {
         let (mut cluster, mut nodes) = cluster(seed);
         let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");

@@ -147,7 +147,7 @@ fn cancel_handover(partition: PartitionId, held: &Assignment) -> TableChange {
 }
 
 fn hand_over(partition: PartitionId, held: &Assignment) -> TableChange {
-    let to = *held.isr.iter().find(|&&node| node != held.primary).expect("a backup");
+    let to = *held.isr.iter().find(|&&node| node != held.primary).expect("a follower");
     TableChange::Handover { partition, epoch: held.epoch, to }
 }
 
@@ -304,7 +304,7 @@ fn a_stand_in_that_is_ahead_of_the_next_primary_is_rebuilt_at_once() {
     for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 5, 3);
         let (id, held) = absence.short().remove(0);
-        let backup = *held.isr.iter().find(|&&node| node != held.primary).expect("a backup");
+        let backup = *held.isr.iter().find(|&&node| node != held.primary).expect("a follower");
         absence.cluster.network.cut(held.primary, backup);
         for number in 0..4 * KEYS {
             let key = format!("in-doubt{number}");

@@ -368,9 +368,9 @@ fn a_stale_member_of_a_pair_brings_its_own_partitions() {
     }
 }
 
-/// The backup is from before the pair lost its Raft logs, so it has another incarnation and another voter id.
+/// The copy is from before the pair lost its Raft logs, so it has another incarnation and another voter id.
 #[test]
-fn a_pair_recovers_from_a_backup_of_an_earlier_incarnation() {
+fn a_pair_recovers_from_a_copy_of_an_earlier_incarnation() {
     for restored in 0..2 {
         let (mut cluster, nodes) = formed(0, 2, Survival::Auto, Level::NEWEST, Mutation::default());
         nodes.iter().for_each(|&node| cluster.crash(node));
@@ -438,7 +438,7 @@ fn a_node_that_has_given_way_does_not_pass_on_the_ended_history() {
 /// All directories are restored with `--data-moved`, and that of machine 0 is one run older than the others. The nodes
 /// never sync, so they record no new ancestry of that directory before they restart again.
 #[test]
-fn moved_directories_forget_the_runs_that_a_peers_backup_lacks() {
+fn moved_directories_forget_the_runs_that_a_peers_copy_lacks() {
     let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Level::NEWEST, Mutation::default());
     cluster.crash(nodes[0]);
     let backup = cluster.disks[&0].clone();

@@ -115,7 +115,7 @@ fn stale_directories_that_return_first_override_nothing() {
     }
 }
 
-/// Restarts a node from a very recent backup whose files don't reveal that they were copied. Returns how many later
+/// Restarts a node from a very recent copy whose files don't reveal that they were copied. Returns how many later
 /// writes are missing.
 fn a_backup_of_the_last_moment_returns(seed: u64, is_moved: bool) -> usize {
     let (mut cluster, nodes) = settled(seed, 3);
@@ -133,14 +133,14 @@ fn a_backup_of_the_last_moment_returns(seed: u64, is_moved: bool) -> usize {
 }
 
 #[test]
-fn peers_recognise_a_backup_of_the_last_moment() {
+fn peers_recognise_a_copy_of_the_last_moment() {
     for seed in seeds_at_least(2, 0..8) {
         assert_eq!(a_backup_of_the_last_moment_returns(seed, seed % 2 == 1), 0, "seed {seed}");
     }
 }
 
 #[test]
-fn a_cluster_is_restored_from_backups_of_different_moments() {
+fn a_cluster_is_restored_from_copies_of_different_moments() {
     for seed in seeds(0..4) {
         let (mut cluster, nodes) = settled(seed, 3);
         let before = voters(&cluster);
@@ -257,7 +257,7 @@ fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
 }
 
 #[test]
-fn a_backup_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
+fn a_copy_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
     for seed in seeds(0..4) {
         let (mut cluster, nodes) = settled(seed, 1);
         let backup = cluster.disks[&0].clone();
