@@ -1,7 +1,7 @@
 //! Injects faults into a cluster of real processes, and checks the replies that its clients received.
 //!
 //! ```text
-//! cargo run --example chaos -- --fault kill --smoke                  # a first try, of about ten seconds
+//! cargo run --example chaos -- --fault kill --smoke                 # a short first try
 //! cargo run --release --example chaos -- --all                      # each fault once
 //! cargo run --release --example chaos -- --fault kill --runs 20
 //! cargo run --release --example chaos -- --random --minutes 10
