@@ -166,7 +166,7 @@ fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
     ];
     // The kind and the length of each item.
     let items = [(18, 24), (32, 26), (33, 16), (34, 2), (35, 2), (36, 10)];
-    // The fields of a `Status` between its role and its progress, and those of the progress before its phase.
+    // The fields of a `Status` between the role and the progress, and the progress's fields before the phase.
     let status = |role: &[u8]| variants(&[role, &[1, 2, 1, 3, 4, 5, 6, 7, 1, 8]].concat(), 0..3);
     [
         ("of-observer", requests.concat()),

@@ -10,8 +10,8 @@ use std::cmp::Ordering;
 use std::marker::PhantomData;
 use std::{fmt, iter, mem, ops, slice, vec};
 
-/// A map that keeps its entries in a vector, sorted by key. Its methods, its `Debug` output and its encoding are those of
-/// a `BTreeMap`.
+/// A map that keeps its entries in a vector, sorted by key. The map has the same methods, `Debug` output and encoding
+/// as a `BTreeMap`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SmallMap<K, V>(Vec<(K, V)>);
 

@@ -144,7 +144,7 @@ const CLUSTER: &[CommandSpec] = &[
     CommandSpec::session(K, "cluster|links", 2, STALE, Op::ClusterLinks, "7.0.0", "Describe this node's connection to each other node, with its queued bytes"),
     CommandSpec::session(K, "cluster|myid", 2, STALE, Op::ClusterMyId, "3.0.0", "Report this node's id, padded to 40 characters"),
     CommandSpec::session(K, "cluster|myshardid", 2, STALE, Op::ClusterMyId, "7.2.0", "As CLUSTER MYID, because every node is a shard of its own"),
-    CommandSpec::session(K, "cluster|nodes", 2, STALE, Op::ClusterNodes, "3.0.0", "Describe each member in one line, with its address, its state and the slots of which it is the primary"),
+    CommandSpec::session(K, "cluster|nodes", 2, STALE, Op::ClusterNodes, "3.0.0", "Describe each member in one line, with the member's address, state and slots as a primary"),
     CommandSpec::session(K, "cluster|replicas", 3, STALE, Op::ClusterReplicas, "5.0.0", "Answer with an empty list, because every member appears as a master")
         .with_categories(&["admin", "dangerous"]),
     CommandSpec::session(K, "cluster|shards", 2, STALE, Op::ClusterShards, "7.0.0", "Describe each member as a shard, with the slots of which it is the primary"),
