@@ -33,18 +33,42 @@ pub fn cargo_build() -> Option<Command> {
     Some(command)
 }
 
-/// Builds an example with the profile of the running test, and returns its path. Cargo builds no examples by itself if
-/// the command names a test program.
+/// The path of an example, in the profile of the running test.
+///
+/// A plain `cargo test` has built the examples, but Cargo builds none if the command names a test program. Only an example
+/// that is missing or stale is built here, because a nested Cargo recompiles the dependencies if its environment differs.
 pub fn example(name: &str) -> PathBuf {
     let directory: PathBuf = build_directory();
-    if let Some(mut cargo) = cargo_build() {
-        let profile = directory.file_name().filter(|&name| name != "debug").unwrap_or("test".as_ref());
-        cargo.args(["--example", name, "--profile"]).arg(profile);
-        cargo.arg("--target-dir").arg(directory.parent().expect("a target directory"));
-        let output = cargo.output().expect("cargo runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let example: PathBuf = directory.join("examples").join(name);
+    if is_fresh(&example) {
+        return example;
     }
-    directory.join("examples").join(name)
+    let profile = directory.file_name().filter(|&name| name != "debug").unwrap_or("test".as_ref());
+    let advice = format!(
+        "{} is missing or stale; run `cargo build --examples --profile {}`",
+        example.display(),
+        profile.display()
+    );
+    let Some(mut cargo) = cargo_build() else { panic!("{advice}") };
+    cargo.args(["--example", name, "--profile"]).arg(profile);
+    cargo.arg("--target-dir").arg(directory.parent().expect("a target directory"));
+    let output = cargo.output().expect("cargo runs");
+    assert!(output.status.success(), "{advice}\n{}", String::from_utf8_lossy(&output.stderr));
+    example
+}
+
+/// Whether `program` exists, and neither its sources nor the lock file have changed since it was built.
+fn is_fresh(program: &Path) -> bool {
+    let modified = |file: &Path| file.metadata().and_then(|metadata| metadata.modified()).ok();
+    let Some(built) = modified(program) else { return false };
+    // Cargo lists the sources in the form `PROGRAM: SOURCE SOURCE`, and escapes the spaces within a path.
+    let rule: String = std::fs::read_to_string(program.with_extension("d")).unwrap_or_default();
+    let Some((_, sources)) = rule.split_once(": ") else { return false };
+    let sources: String = sources.replace("\\ ", "\0");
+    sources.split_whitespace().chain(["Cargo.lock"]).all(|source| {
+        let source: PathBuf = crate::project::root().join(source.replace('\0', " "));
+        modified(&source).is_some_and(|changed| changed <= built)
+    })
 }
 
 /// The released program to test upgrades from. If there is none, reports that the test is skipped.
