@@ -1,7 +1,6 @@
 //! Rules for the source code, such as words that must not appear in some directories.
 
 use ringdove_testkit::project::{pages, read, rust_files};
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Words for I/O, clocks, threads, locks or ambient randomness.
@@ -36,6 +35,11 @@ const EMPTY_NAMES: [&str; 9] =
 const LINES_MAX: usize = 900;
 /// Longer files, and why.
 const LONG: [(&str, &str); 0] = [];
+
+/// `catches`, and the functions that pass their first argument on to it.
+const CATCHERS: [&str; 5] = ["catches", "fails_with", "panics_with", "check", "needs"];
+/// Mutants that a unit test catches, and the file of that test.
+const UNIT_TESTED: [(&str, &str); 1] = [("ForgetEarlierLeases", "src/engine/src/interface/seals.rs")];
 
 /// Removes the comment from a line. A `//` inside a string also counts as a comment, which is harmless for these tests.
 fn code(line: &str) -> &str {
@@ -172,16 +176,24 @@ fn every_mutant_has_a_directed_test() {
     assert!(mutants.len() > 100, "{mutants:?}");
 
     let mut tests = String::new();
-    for file in rust_files("src") {
-        let text = read(&file);
-        let is_test = file.with_extension("").iter().any(|part| part.to_str().unwrap().ends_with("tests"));
-        let part =
-            if is_test { &text } else { text.split_once("\nmod tests {").map_or("", |(_, tests)| tests) };
-        tests.extend(part.lines().flat_map(|line| [code(line), " "]));
+    for file in rust_files("src/sim/tests/directed") {
+        tests.extend(read(&file).lines().flat_map(|line| code(line).split_whitespace()));
     }
-    let named: BTreeSet<&str> = tests.split(|c: char| !c.is_alphanumeric()).collect();
-    let untested: Vec<_> = mutants.iter().filter(|mutant| !named.contains(*mutant)).collect();
-    assert!(untested.is_empty(), "no test injects {untested:?}; see src/sim/tests/directed/mutants");
+    // The macro `scenarios!` makes both checks of `catches` for each entry of the form `test: Mutant "message"`.
+    let scenarios: Vec<&str> =
+        tests.split("scenarios!{").skip(1).filter_map(|rest| rest.split('}').next()).collect();
+    let is_caught = |mutant: &str| {
+        CATCHERS.iter().any(|catcher| tests.contains(&format!("{catcher}(Mutant::{mutant},")))
+            || scenarios.iter().any(|entries| entries.contains(&format!(":{mutant}\"")))
+            || UNIT_TESTED.iter().any(|&(name, file)| {
+                name == mutant && read(Path::new(file)).contains(&format!("Mutation::of(Mutant::{mutant})"))
+            })
+    };
+    let untested: Vec<&str> = mutants.into_iter().filter(|&mutant| !is_caught(mutant)).collect();
+    assert!(
+        untested.is_empty(),
+        "no test passes {untested:?} to `catches`; see src/sim/tests/directed/mutants"
+    );
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests machines whose clocks are an hour apart, and a machine that its hypervisor has frozen.
 
+use crate::mutants::catches;
 use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
@@ -123,11 +125,10 @@ fn times_to_live_are_right_whatever_the_clocks_say() {
 
 #[test]
 fn a_node_that_keeps_its_own_time_is_noticed() {
-    use ringdove_core::mutants::{Mutant, Mutation};
-    let config = EngineConfig { mutation: Mutation::of(Mutant::KeepOwnTime), ..EngineConfig::default() };
-    for (seed, ahead_ms) in (0..).zip(APART_MS) {
-        assert_ne!(survive(seed, config, &ahead_ms), None, "{ahead_ms:?}");
-    }
+    catches(Mutant::KeepOwnTime, |seed, mutation| {
+        let config = EngineConfig { mutation, ..EngineConfig::default() };
+        survive(seed, config, &APART_MS[seed as usize % APART_MS.len()]).is_none()
+    });
 }
 
 #[test]

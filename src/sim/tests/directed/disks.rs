@@ -1,7 +1,8 @@
 //! Tests clusters whose nodes have data directories. The nodes are killed, and restart in any order.
 
+use crate::mutants::catches;
 use ringdove_core::ids::NodeId;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::Position;
@@ -277,9 +278,7 @@ fn the_first_to_die_returns_first(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn a_node_that_returns_first_does_not_continue_with_old_data() {
-    for seed in seeds(0..5) {
-        assert_eq!(the_first_to_die_returns_first(seed, Mutation::default()), 0, "seed {seed}");
-    }
+    catches(Mutant::ReturnAlone, |seed, mutation| the_first_to_die_returns_first(seed, mutation) == 0);
 }
 
 /// Creates a cluster that has accepted more writes after its first node died.
@@ -471,9 +470,7 @@ fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
 
 #[test]
 fn a_replica_counts_once_it_is_on_the_disk() {
-    for seed in seeds(0..5) {
-        assert_eq!(killed_right_after_copying(seed, Mutation::default()), 0, "seed {seed}");
-    }
+    catches(Mutant::ReportUnsaved, |seed, mutation| killed_right_after_copying(seed, mutation) == 0);
 }
 
 /// With one replica per partition, two nodes return at each other's addresses, one of them late.
@@ -700,14 +697,14 @@ fn the_data_of_a_stopped_node_is_copied_only_after_rebuild_after() {
 }
 
 #[test]
-fn the_mutants_lose_writes() {
-    use ringdove_core::mutants::Mutant;
-    for seed in seeds(0..5) {
-        assert!(the_first_to_die_returns_first(seed, Mutation::of(Mutant::ReturnAlone)) > 0, "seed {seed}");
-        assert!(killed_right_after_copying(seed, Mutation::of(Mutant::ReportUnsaved)) > 0, "seed {seed}");
-        assert!(an_old_directory_returns(seed, Mutation::of(Mutant::TrustReplicas)) > 0, "seed {seed}");
-        // At least one of the two nodes leads partitions of which the absent node is a follower.
-        let loses = |lost| a_directory_is_lost(seed, lost, Mutation::of(Mutant::ForgetReceived)) > 0;
-        assert!(loses(1) || loses(2), "seed {seed}");
-    }
+fn trusting_a_copy_of_a_directory_is_noticed() {
+    catches(Mutant::TrustReplicas, |seed, mutation| an_old_directory_returns(seed, mutation) == 0);
+}
+
+#[test]
+fn leaving_received_records_out_of_the_journal_is_noticed() {
+    // At least one of the two nodes leads partitions of which the absent node is a follower.
+    catches(Mutant::ForgetReceived, |seed, mutation| {
+        [1, 2].into_iter().all(|lost| a_directory_is_lost(seed, lost, mutation) == 0)
+    });
 }

@@ -3,7 +3,7 @@
 //! Random runs do not cover these cases, because they heal all cuts soon, and have too few partitions to spread memory
 //! evenly.
 
-use crate::mutants::catches;
+use crate::mutants::fails_with;
 use ringdove_core::ids::{NodeId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
@@ -23,6 +23,11 @@ const BYTES_MAX: u64 = 8 << 20;
 const VALUE_BYTES: usize = 2_000;
 /// The number of writes in flight.
 const AT_A_TIME: u64 = 20;
+
+// Parts of the errors that the mutants cause.
+const NOT_SERVED: &str = "does not serve";
+const OVER_LIMIT: &str = "times its bound";
+const NOT_REBUILT: &str = "not whole again";
 
 /// One key for each partition.
 pub fn keys(cluster: &Cluster) -> Vec<String> {
@@ -77,7 +82,7 @@ fn links_are_cut(seed: u64, count: usize, cuts: &[(usize, usize)], mutation: Mut
                 {
                     let wrong = answers.iter().filter(|answer| *answer != expected).count();
                     return Err(format!(
-                        "round {round}: {node} answers {wrong} of {}: {key} {answer:?}",
+                        "round {round}: {node} {NOT_SERVED} {wrong} of {} keys: {key} {answer:?}",
                         keys.len()
                     ));
                 }
@@ -130,10 +135,10 @@ fn a_full_node_dies(
         most = most.max(used.unwrap_or(0) as f64 / BYTES_MAX as f64);
     }
     if most > 1.1 {
-        return Err(format!("a node held {most:.2} times its bound"));
+        return Err(format!("a node held {most:.2} {OVER_LIMIT}"));
     }
     if !cluster.run_until(30 * SECOND_US, whole) {
-        return Err("not whole again".into());
+        return Err(NOT_REBUILT.into());
     }
     let survivor = if dies == nodes[0] { nodes[1] } else { nodes[0] };
     for number in 0..50 {
@@ -193,19 +198,22 @@ fn the_death_of_a_full_node_leaves_the_others_within_their_bounds() {
 
 #[test]
 fn a_node_without_a_link_to_the_primary_needs_a_relay() {
-    catches(Mutant::NoRelays, |seed, mutation| links_are_cut(seed, 3, &both(&[(1, 2)]), mutation).is_ok());
+    fails_with(Mutant::NoRelays, &[NOT_SERVED], |seed, mutation| {
+        links_are_cut(seed, 3, &both(&[(1, 2)]), mutation)
+    });
 }
 
 #[test]
 fn a_follower_without_a_link_to_its_primary_is_replaced_before_a_write_waits() {
-    catches(Mutant::IdleReplicasStay, |seed, mutation| {
-        links_are_cut(seed, 3, &both(&[(1, 2)]), mutation).is_ok()
+    fails_with(Mutant::IdleReplicasStay, &[NOT_SERVED], |seed, mutation| {
+        links_are_cut(seed, 3, &both(&[(1, 2)]), mutation)
     });
 }
 
 #[test]
 fn writes_leave_room_for_the_replicas_of_a_dead_node() {
-    catches(Mutant::NoReserve, |seed, mutation| {
-        a_full_node_dies(seed, 3, EvictionPolicy::NoEviction, mutation).is_ok()
+    // The data does not fit on two nodes, so they either exceed their limits or leave replicas missing.
+    fails_with(Mutant::NoReserve, &[OVER_LIMIT, NOT_REBUILT], |seed, mutation| {
+        a_full_node_dies(seed, 3, EvictionPolicy::NoEviction, mutation)
     });
 }

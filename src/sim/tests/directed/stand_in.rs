@@ -6,8 +6,9 @@
 //! acknowledgements, and has to attach again after a broken link or a new epoch.
 
 use crate::disks::{KEYS, audit, cluster, empty_cluster, node_spec, write};
+use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{Assignment, TableChange};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::Position;
@@ -181,16 +182,15 @@ fn a_stand_in_keeps_its_records_over_a_new_link() {
 /// The stand-in has dropped its records when its primary is lost, so the absent node's replicas lack writes.
 #[test]
 fn a_stand_in_that_drops_its_records_is_noticed() {
-    let mutation = Mutation::of(ringdove_core::mutants::Mutant::StandInForgets);
-    for seed in seeds(0..SEEDS) {
+    catches(Mutant::StandInForgets, |seed, mutation| {
         let mut absence = Absence::of(empty_cluster(seed, 2, mutation), 3);
         absence.relink(absence.nodes[1], absence.nodes[2]);
         absence.cluster.run(2 * SECOND_US);
         absence.cluster.crash(absence.nodes[1]);
         absence.cluster.start_on(node_spec(0));
         absence.cluster.run(15 * SECOND_US);
-        assert!(crate::disks::missing(&mut absence.cluster, absence.nodes[2], 1) > 0, "seed {seed}");
-    }
+        crate::disks::missing(&mut absence.cluster, absence.nodes[2], 1) == 0
+    });
 }
 
 #[test]

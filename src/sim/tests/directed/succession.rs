@@ -2,6 +2,7 @@
 //! directory has given the cluster two histories.
 
 use crate::disks::{audit, cluster, node_spec, write};
+use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -92,8 +93,11 @@ fn resumes_alone(seed: u64, count: u16, survival: Survival, mutation: Mutation) 
 #[test]
 fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
     for (count, survival) in [(2, Survival::Auto), (3, Survival::Takeover), (5, Survival::Takeover)] {
-        for seed in seeds(0..3) {
-            let (mut cluster, paused) = resumes_alone(seed, count, survival, Mutation::default());
+        catches(Mutant::TakeOverAfterPause, |seed, mutation| {
+            let (mut cluster, paused) = resumes_alone(seed, count, survival, mutation);
+            if cluster.committed.takeovers > 0 {
+                return false;
+            }
             assert_eq!(
                 cluster.engine(paused).remedy(),
                 Some(Remedy::LaterWrites),
@@ -104,9 +108,8 @@ fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
             recovers(&mut cluster, seed);
             assert_eq!(cluster.engine(paused).remedy(), None);
             audit(&mut cluster, paused, 1);
-            let (cluster, _) = resumes_alone(seed, count, survival, Mutation::of(Mutant::TakeOverAfterPause));
-            assert_eq!(cluster.committed.takeovers, 1, "seed {seed}: the mutant overrides {count} nodes");
-        }
+            true
+        });
     }
 }
 
@@ -296,10 +299,12 @@ fn a_fork_is_found_at_level_4_and_not_by_counting_runs() {
     for seed in seeds(0..6) {
         let (discards, keeps_voter) = fork(seed, 2, Meeting::Returns, true, Mutation::default());
         assert!(discards > 0 && !keeps_voter);
-        let (_, keeps_voter) =
-            fork(seed, 2, Meeting::Returns, false, Mutation::of(Mutant::CompareRunCounters));
-        assert!(keeps_voter, "the mutant lets the peer vote with the Raft log of the other history");
     }
+    // The mutant lets the peer vote with the Raft log of the other history.
+    catches(Mutant::CompareRunCounters, |seed, mutation| {
+        let (_, keeps_voter) = fork(seed, 2, Meeting::Returns, false, mutation);
+        !keeps_voter
+    });
 }
 
 /// Among these runs, the segment that a start begins becomes the oldest one, and must have the ancestry.

@@ -145,21 +145,21 @@ fn a_transaction_that_awaits_a_vote_is_not_reported_as_aborted() {
 /// The client has its reply, and reads at the participant. The coordinator repeats the `COMMIT` when their link breaks.
 #[test]
 fn a_read_sees_an_acknowledged_transaction_whose_commit_was_lost() {
-    for mutant in [Mutant::ReadLockedKeys, Mutant::ForgetDecisionEarly] {
-        catches(mutant, |seed, mutation| {
-            let mut stage = Stage::new(seed, mutation);
-            let client: ConnectionId = stage.decide(TRANSACTION);
-            stage.cluster.network.cut(stage.a.primary, stage.b.primary);
-            assert_eq!(stage.wait(client), "*2 :1 :1");
-            let reader: ConnectionId = stage.send(stage.b.primary, "GET $b");
-            stage.pass(HOPS * HOP_US);
-            stage.cluster.network.heal();
-            stage.cluster.break_link(stage.a.primary, stage.b.primary);
-            let value: String = stage.wait(reader);
-            assert!(value.starts_with('$'), "{value}");
-            value == "$1 x"
-        });
-    }
+    let sees_write = |seed: u64, mutation: Mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let client: ConnectionId = stage.decide(TRANSACTION);
+        stage.cluster.network.cut(stage.a.primary, stage.b.primary);
+        assert_eq!(stage.wait(client), "*2 :1 :1");
+        let reader: ConnectionId = stage.send(stage.b.primary, "GET $b");
+        stage.pass(HOPS * HOP_US);
+        stage.cluster.network.heal();
+        stage.cluster.break_link(stage.a.primary, stage.b.primary);
+        let value: String = stage.wait(reader);
+        assert!(value.starts_with('$'), "{value}");
+        value == "$1 x"
+    };
+    catches(Mutant::ReadLockedKeys, sees_write);
+    catches(Mutant::ForgetDecisionEarly, sees_write);
 }
 
 /// Transactions follow each other without a pause, so the handover meets a different step for each delay.

@@ -1,7 +1,7 @@
 //! The mutants of syncs and of restarts with data directories.
 
+use super::catches;
 use super::replication::{ask, is_right};
-use super::{catches, is_caught_by};
 use crate::disks::{cluster_with, missing, node_spec, write, writes_behind_a_hole};
 use ringdove_core::mutants::Mutant;
 use ringdove_sim::cluster::Cluster;
@@ -44,7 +44,7 @@ fn a_directory_at_the_address_of_another_member_does_not_stand_for_that_member()
 
 #[test]
 fn continuing_without_a_live_member_is_noticed() {
-    is_caught_by(Mutant::ContinueWithoutOne, crate::takeover::returns_out_of_reach);
+    catches(Mutant::ContinueWithoutOne, crate::takeover::returns_out_of_reach);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The mutants of forming, merging and upgrading clusters.
 
+use super::catches;
 use super::replication::{Stage, ask, is_right};
-use super::{catches, is_caught_by};
 use crate::disks::node_spec;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -93,12 +93,12 @@ fn a_leader_raises_no_level_that_a_member_lacks() {
 
 #[test]
 fn forming_a_cluster_without_the_seeds_is_noticed() {
-    is_caught_by(Mutant::FormUnanswered, crate::join::waits_for_its_seeds);
+    catches(Mutant::FormUnanswered, crate::join::waits_for_its_seeds);
 }
 
 #[test]
 fn relying_on_other_leaving_nodes_is_noticed() {
-    is_caught_by(Mutant::RelyOnLeavers, crate::leave::hands_over_the_last_key);
+    catches(Mutant::RelyOnLeavers, crate::leave::hands_over_the_last_key);
 }
 
 /// Four of seven members survive, but only two of five voters.

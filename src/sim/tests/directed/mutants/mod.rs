@@ -21,11 +21,17 @@ pub fn catches(mutant: Mutant, holds: impl Fn(u64, Mutation) -> bool) {
     }
 }
 
-/// The second half of [`catches`], for a simulation that another test runs without a mutant.
-fn is_caught_by(mutant: Mutant, holds: fn(u64, Mutation) -> bool) {
-    for seed in seeds(0..6) {
-        assert!(!holds(seed, Mutation::of(mutant)), "seed {seed}: {mutant:?} is not caught");
-    }
+/// Checks that a simulation succeeds, and that `mutant` makes it return an error that contains one of the `expected` texts.
+pub fn fails_with<T>(
+    mutant: Mutant,
+    expected: &[&str],
+    simulate: impl Fn(u64, Mutation) -> Result<T, String>,
+) {
+    catches(mutant, |seed, mutation| {
+        let Err(error) = simulate(seed, mutation) else { return true };
+        assert!(expected.iter().any(|&text| error.contains(text)), "seed {seed}: {error}");
+        false
+    });
 }
 
 /// Checks that a simulation passes, and that `mutant` makes a node stop with this message.
