@@ -2,7 +2,6 @@
 
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
-use ringdove_server::admin_http::{ClusterStatus, MemberView};
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::failover::{SERVED_AGAIN, survive};
 use ringdove_testkit::http;
@@ -62,13 +61,6 @@ fn surviving_data_is_served_after_accept_loss() {
     }
 }
 
-fn find(cluster: &Cluster, wanted: impl Fn(&ClusterStatus, &MemberView) -> bool) -> usize {
-    // A killed node may still be listed as a voter for a moment.
-    let status = cluster.status();
-    let is_wanted = |node: &str| status.members.iter().any(|it| it.node == node && wanted(&status, it));
-    cluster.nodes.iter().position(|node| is_wanted(&node.node)).expect("such a member")
-}
-
 /// Each database other than 0 is stored in one partition, so a command can combine any of its keys, even
 /// after a failover. A blocked client either still receives its item, or is disconnected and blocks again.
 #[test]
@@ -120,7 +112,7 @@ fn databases_and_blocked_clients_survive_a_node_failure() {
 #[test]
 fn killing_a_member_without_a_vote_loses_nothing() {
     let mut cluster = Cluster::start(4);
-    let silent = find(&cluster, |_, member| !member.voter);
+    let silent = cluster.find(|member| !member.voter);
     survive(&mut cluster, "voteless", silent);
 }
 

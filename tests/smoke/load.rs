@@ -4,7 +4,6 @@ use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::failover::survive;
 use ringdove_testkit::load::Load;
 use ringdove_testkit::outages::{KILLED, Outages};
-use ringdove_testkit::process::Process;
 
 #[test]
 fn joins_and_graceful_leaves_cost_no_client_an_error() {
@@ -40,9 +39,7 @@ fn killing_the_leader_then_another_voter_loses_nothing() {
     cluster.add();
     cluster.settle();
     let leader = cluster.nodes[cluster.leader()].node.clone();
-    let is_voter =
-        |node: &Process| cluster.status().members.iter().any(|it| it.voter && it.node == node.node);
-    let voter = cluster.nodes.iter().position(|node| node.node != leader && is_voter(node)).expect("a voter");
+    let voter = cluster.find(|member| member.voter && member.node != leader);
     survive(&mut cluster, "voter", voter);
 }
 

@@ -5,7 +5,7 @@ use crate::permits::{Permits, permit};
 use crate::process::{self, LISTENERS, Process};
 use crate::resp::Resp;
 use crate::wait::eventually;
-use ringdove_server::admin_http::{ClusterStatus, Health, Standing};
+use ringdove_server::admin_http::{ClusterStatus, Health, MemberView, Standing};
 use ringdove_server::test_hooks::{self, UNSYNCED_IN_PROCESS};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -176,6 +176,14 @@ impl Cluster {
     /// The status that the first node reports.
     pub fn status(&self) -> ClusterStatus {
         self.nodes[0].status().expect("the first node answers")
+    }
+
+    /// The index of the first node whose entry in the cluster's status is `wanted`.
+    pub fn find(&self, wanted: impl Fn(&MemberView) -> bool) -> usize {
+        // The search goes through the running nodes, because the status may still list a killed node as a voter.
+        let status = self.status();
+        let is_wanted = |node: &str| status.members.iter().any(|it| it.node == node && wanted(it));
+        self.nodes.iter().position(|node| is_wanted(&node.node)).expect("such a member")
     }
 
     /// The index of the Raft leader.
