@@ -20,6 +20,7 @@ fn a_power_cut_loses_no_more_than_the_sync_setting_allows() {
     POWER_CUT.run();
 }
 
+/// Each of the three rounds restarts another node first. `tests/smoke/load.rs` runs only the first round.
 #[test]
 fn a_cluster_returns_with_every_acknowledged_write_in_any_order() {
     Outages { nodes: 3, ..KILLED }.run();
