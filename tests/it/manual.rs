@@ -7,7 +7,7 @@ mod metrics;
 mod settings;
 mod site;
 
-use ringdove_testkit::manual::{blocks, can_run, run};
+use ringdove_testkit::manual::{blocks, can_run, run, script};
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::project::{anchor, links, pages, read, root};
 
@@ -31,7 +31,7 @@ fn commands_run() {
         let is_skipped =
             page == "README.md" || page.starts_with("examples/queue_failover/") || page.starts_with("tests/");
         if !is_skipped && !blocks(&read(&root().join(page))).is_empty() {
-            run(page, on_a_cluster.contains(&page), ["", ""]);
+            run(page, &script(page, on_a_cluster.contains(&page)));
         }
     }
 }

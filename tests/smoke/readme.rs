@@ -1,9 +1,12 @@
 //! The commands of the README.
 
-use ringdove_testkit::manual::{can_run, run};
+use ringdove_testkit::manual::{can_run, run, script};
 use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::program::example;
 
+/// Waits until the survivors have taken over from the killed node, as the reader has seen before the first example.
+const HAVE_TAKEN_OVER: &str = "until grep -q '^dev-2  *down' <<<\"$(ringdove status)\"; do sleep 0.2; done\n\
+    curl --fail 'http://127.0.0.1:9379/readyz?cluster=1'\n";
 /// Waits until the node that has joined is the primary of a third of the partitions. One of the four members is dead.
 const HAS_ITS_SHARE: &str = "until ringdove status | awk '$1 == \"dev-4\" && $4 >= 85 { has = 1 } END { exit !has }'; do sleep 1; done\n";
 
@@ -12,10 +15,13 @@ fn the_commands_of_the_readme_show_what_it_says() {
     if !can_run(&["redis-cli"]) {
         return;
     }
-    let [_, chaos] = ["quic_client", "chaos"].map(example);
+    for name in ["quic_client", "chaos"] {
+        example(name);
+    }
     let _permits = busy_permits();
-    let examples = format!("export EXAMPLES='{}'\n", chaos.parent().unwrap().display());
-    let printed = run("README.md", true, [&examples, HAS_ITS_SHARE]);
+    let commands: String = script("README.md", true);
+    let (before, examples) = commands.split_at(commands.find("cargo run --example").expect("an example"));
+    let printed = run("README.md", &[before, HAVE_TAKEN_OVER, examples, HAS_ITS_SHARE].concat());
     for part in ["members, 256 partitions", "SIGKILL of node 1", "acknowledged writes, 0 lost"] {
         assert!(printed.contains(part), "no `{part}` in:\n{printed}");
     }

@@ -81,10 +81,8 @@ cargo)
   case "$*" in
   'run -- dev '*) start_cluster "${@:3}" ;;
   'run -- '*) exec ringdove "${@:3}" ;;
-  # The README's examples. The reader has seen by then that the survivors have taken over from the killed node.
+  # The README's examples.
   'run --example quic_client -- '* | 'run --example chaos -- --fault kill --smoke')
-    until grep -q '^dev-2  *down' <<<"$(ringdove status)"; do sleep 0.2; done
-    curl --fail 'http://127.0.0.1:9379/readyz?cluster=1'
     # Without the variable CARGO, the example `chaos` does not build the program.
     exec env -u CARGO "$EXAMPLES/$3" "${@:5}"
     ;;

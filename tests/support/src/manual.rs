@@ -51,26 +51,19 @@ fn checked(line: &str) -> String {
     }
 }
 
-/// Runs all commands of a page in one shell, in its own network namespace. If `cluster` is true, the commands run against
-/// the three nodes that the README starts. Otherwise, the nodes that a block starts are killed after that block.
-///
-/// `prologue` and `epilogue` are further commands, which run before and after those of the page. Returns what all commands
-/// have printed.
-pub fn run(page: &str, cluster: bool, [prologue, epilogue]: [&str; 2]) -> String {
+/// The commands of a page, as a script for [`run`]. If `cluster` is true, the commands run against the three nodes that
+/// the README starts. Otherwise, the nodes that a block starts are killed after that block.
+pub fn script(page: &str, cluster: bool) -> String {
     let text: String = read(Path::new(page));
     let blocks = blocks(&text);
     assert!(!blocks.is_empty(), "{page} has no commands");
-    let mut script = String::from("set -euo pipefail\nip link set lo up\n");
-    for host in 1..=3 {
-        let _infallible = writeln!(script, "ip address add 10.0.0.{host}/32 dev lo");
-    }
+    let mut script = String::new();
     if cluster && page != "README.md" {
         let readme = read(&root().join("README.md"));
         let start = readme.lines().find(|line| line.contains(" dev --nodes "));
         script += start.expect("the README starts a cluster");
         script += "\n";
     }
-    script += prologue;
     for block in blocks {
         // This test runs in CI, so it must not start CI again. Another test builds the site.
         for line in block.lines().filter(|line| !line.contains(".ci/") && !line.contains("docs/site/")) {
@@ -81,7 +74,16 @@ pub fn run(page: &str, cluster: bool, [prologue, epilogue]: [&str; 2]) -> String
             script += "for node in $(ls \"$NODES\"); do kill -9 $node 2>/dev/null || true; done; rm -f \"$NODES\"/*\n";
         }
     }
-    script += epilogue;
+    script
+}
+
+/// Runs the `commands` of a page in one shell, in its own network namespace. Returns what they have printed.
+pub fn run(page: &str, commands: &str) -> String {
+    let mut script = String::from("set -euo pipefail\nip link set lo up\n");
+    for host in 1..=3 {
+        let _infallible = writeln!(script, "ip address add 10.0.0.{host}/32 dev lo");
+    }
+    script += commands;
 
     let directory = tempfile::tempdir().expect("a directory");
     let at = |name: &str| directory.path().join(name);
@@ -112,6 +114,7 @@ pub fn run(page: &str, cluster: bool, [prologue, epilogue]: [&str; 2]) -> String
         .current_dir(at("work"))
         .env("PATH", format!("{}:{path}", at("bin").display()))
         .env("PROGRAM", program::current())
+        .env("EXAMPLES", program::build_directory().join("examples"))
         .env("PROJECT", root())
         .env("NODES", at("nodes"))
         .output()
