@@ -1,4 +1,5 @@
-//! Checks the Promela models of recovery, distributed transactions and reads at followers in `tests/model` with Spin.
+//! Checks the Promela models of recovery, distributed transactions, reads at followers and repeated commands in
+//! `tests/model` with Spin.
 //!
 //! Each test searches all states within some bounds and expects no violation. It then replaces single
 //! rules by broken ones, and expects a violation within the same bounds. `settings.pml` and
@@ -257,5 +258,20 @@ fn a_follower_never_reads_after_a_commit_without_it() {
     for rule in 1..=5 {
         let report = toolchain.search("reads.pml", &format!("BROKEN={rule}"), "-O0").report;
         assert!(report.contains("assertion violated"), "rule {rule} should cause a stale read:\n{report}");
+    }
+}
+
+#[test]
+fn repeated_commands_take_effect_once_and_in_order() {
+    let Some(toolchain) = Toolchain::find() else { return };
+    let _permit = busy_permits();
+    let search = toolchain.search("retries.pml", "", "-O1");
+    assert!(search.is_complete_and_clean(), "{}", search.report);
+    println!("retries: {} states", search.states());
+    let properties = ["keeps_order", "is_answered", "keeps_order", "is_answered", "is_truthful"];
+    for (rule, property) in (1..).zip(properties) {
+        let report = toolchain.search("retries.pml", &format!("BROKEN={rule}"), "-O0").report;
+        let is_caught = report.contains(&format!("assertion violated {property} "));
+        assert!(is_caught, "rule {rule} should violate {property}:\n{report}");
     }
 }

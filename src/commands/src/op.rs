@@ -24,7 +24,8 @@ pub struct Op<'a> {
     pub spec: &'static CommandSpec,
     /// The partition in which the operation runs.
     pub partition: PartitionId,
-    /// The map (a database or a named map) that contains the command's keys.
+    /// The map (a database or a named map) that contains the command's keys. A front end fills in this field, `partition`
+    /// and `key_hash` as if no databases had been swapped, and the engine [resolves](Op::resolve) them.
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
@@ -39,6 +40,9 @@ pub struct Op<'a> {
     /// True if a follower on the client's node may answer a read, because it overtakes no earlier command of the client
     /// that way. This is not kept when the operation waits or is forwarded.
     pub may_use_replica: bool,
+    /// True if the client expects no order among the commands that it has in progress. This is not kept when the operation
+    /// waits.
+    pub is_unordered: bool,
     /// When the client connected. A follower only answers if it has all writes that were executed before then, because the
     /// client may have lost an earlier connection in the middle of a write.
     pub connected_us: u64,
@@ -130,11 +134,26 @@ impl<'a> Op<'a> {
             no_touch: false,
             is_cancellable: false,
             may_use_replica: false,
+            is_unordered: false,
             connected_us: 0,
             key_hash,
             args,
             large,
         }
+    }
+
+    /// The operation of a front end, with the map and the partition that store its database according to `table`. Call
+    /// this under the lock that runs the operation, because the next table may swap that database.
+    pub fn resolve(&self, table: &Table) -> Op<'a> {
+        let map: MapId = table.places.named(self.map);
+        let key_hash: Option<u64> = self.key_hash.filter(|_| map == self.map);
+        Op { map, partition: self.resolved_partition(table), key_hash, ..*self }
+    }
+
+    /// The partition of [`Op::resolve`].
+    #[inline(always)]
+    pub fn resolved_partition(&self, table: &Table) -> PartitionId {
+        table.partition_of_database(self.map).unwrap_or(self.partition)
     }
 
     /// How long the operation may block, in microseconds; 0 if its command is not a blocking command.
@@ -356,24 +375,31 @@ impl OwnedOp {
     /// Encodes an operation. The encoding names the client's database instead of the map that currently stores that
     /// database, because SWAPDB may change the map before the operation runs.
     pub fn new(op: &Op<'_>, places: &DatabaseMaps) -> OwnedOp {
+        OwnedOp::with_tag(op, op.exactly_once, places)
+    }
+
+    /// Like [`OwnedOp::new`], with `tag` in the place of the operation's own tag.
+    pub fn with_tag(op: &Op<'_>, tag: Option<RequestTag>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
         let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body);
         encoded.extend_from_slice(&op.partition.0.to_le_bytes());
         encoded.extend_from_slice(&places.name_of(op.map).0.to_le_bytes());
         let mut flags = 0;
         flags |= if op.proto == Proto::Resp3 { FLAG_RESP3 } else { 0 };
-        flags |= if op.exactly_once.is_some() { FLAG_EXACTLY_ONCE } else { 0 };
+        flags |= if tag.is_some() { FLAG_EXACTLY_ONCE } else { 0 };
         flags |= if op.spec.is_write() { FLAG_WRITES } else { 0 };
         flags |= if op.may_have_run { FLAG_MAY_HAVE_RUN } else { 0 };
         flags |= if op.is_cancellable || op.wait_us() > 0 { FLAG_WAITS } else { 0 };
         flags |= if op.spec.flags.has(Flags::REPEATABLE) { FLAG_REPEATABLE } else { 0 };
         flags |= if op.no_touch { FLAG_NO_TOUCH } else { 0 };
         encoded.push(flags);
-        if let Some(id) = op.exactly_once {
-            encoded.extend_from_slice(&id.client.0.to_le_bytes());
-            encoded.extend_from_slice(&id.request.to_le_bytes());
-            encoded.extend_from_slice(&id.acknowledged_below.to_le_bytes());
-            encoded.extend_from_slice(&id.age_ms.to_le_bytes());
+        if let Some(id) = tag {
+            let mut tag = [0; TAG];
+            tag[..8].copy_from_slice(&id.client.0.to_le_bytes());
+            tag[8..16].copy_from_slice(&id.request.to_le_bytes());
+            tag[16..24].copy_from_slice(&id.acknowledged_below.to_le_bytes());
+            tag[24..].copy_from_slice(&id.age_ms.to_le_bytes());
+            encoded.extend_from_slice(&tag);
         }
         encoded.extend_from_slice(&(op.args.len() as u32).to_le_bytes());
         for arg in op.args {
@@ -391,6 +417,14 @@ impl OwnedOp {
     /// Records that the operation was sent to a node that never reported its outcome.
     pub fn set_may_have_run(&mut self) {
         self.encoded[FLAGS_AT] |= FLAG_MAY_HAVE_RUN;
+    }
+
+    /// Removes the exactly-once tag, and the record of earlier attempts. No such attempt may have run.
+    pub fn clear_tag(&mut self) {
+        if self.encoded().has(FLAG_EXACTLY_ONCE) {
+            self.encoded.drain(HEAD..HEAD + TAG);
+        }
+        self.encoded[FLAGS_AT] &= !(FLAG_EXACTLY_ONCE | FLAG_MAY_HAVE_RUN);
     }
 
     /// Lets the operation's reads count as uses, for a receiver that may not know `CLIENT NO-TOUCH`.
@@ -445,11 +479,16 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_RELAY)
     }
 
-    /// The client and the request number of an exactly-once write.
+    /// The tag of an exactly-once write.
     #[inline]
-    pub fn request(self) -> Option<(ClientId, u64)> {
-        let mut rest = Reader(self.0.get(HEAD..).filter(|_| self.has(FLAG_EXACTLY_ONCE))?);
-        Some((ClientId(rest.u64()?), rest.u64()?))
+    pub fn tag(self) -> Option<RequestTag> {
+        Reader(self.0.get(HEAD..).filter(|_| self.has(FLAG_EXACTLY_ONCE))?).tag()
+    }
+
+    /// The operation's map, by the name that SWAPDB does not change.
+    #[inline]
+    pub fn map_name(self) -> MapId {
+        self.0.get(2..4).map_or(MapId(0), |bytes| MapId(u16::from_le_bytes([bytes[0], bytes[1]])))
     }
 
     /// Whether the operation is a step that helps to end a distributed transaction, and so must not queue behind the
@@ -486,13 +525,7 @@ impl<'a> EncodedOp<'a> {
     /// only happens to databases that are stored in a single partition.
     #[inline]
     pub fn moved_to(self, table: &Table) -> Option<PartitionId> {
-        let name = self.0.get(2..4).map_or(MapId(0), |bytes| MapId(u16::from_le_bytes([bytes[0], bytes[1]])));
-        if name == MapId(0) {
-            return None;
-        }
-        let spread = Spread { map: table.places.named(name), partitions: table.settings.partitions };
-        let partition = spread.together()?.partition(spread.partitions);
-        (partition != self.partition()).then_some(partition)
+        table.partition_of_database(self.map_name()).filter(|&partition| partition != self.partition())
     }
 
     /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.
@@ -517,16 +550,7 @@ impl<'a> EncodedOp<'a> {
         let partition = PartitionId(rest.u16()?);
         let map = places.named(MapId(rest.u16()?));
         let flags = rest.u8()?;
-        let exactly_once = if flags & FLAG_EXACTLY_ONCE != 0 {
-            Some(RequestTag {
-                client: ClientId(rest.u64()?),
-                request: rest.u64()?,
-                acknowledged_below: rest.u64()?,
-                age_ms: rest.u32()?,
-            })
-        } else {
-            None
-        };
+        let exactly_once = if flags & FLAG_EXACTLY_ONCE != 0 { Some(rest.tag()?) } else { None };
         let count = rest.u32()? as usize;
         // Each argument takes at least four bytes. This check keeps a wrong count from reserving more memory than was
         // sent.
@@ -578,6 +602,12 @@ impl<'a> Reader<'a> {
     }
     fn u64(&mut self) -> Option<u64> {
         Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
+    }
+    #[inline]
+    fn tag(&mut self) -> Option<RequestTag> {
+        let mut tag = Reader(self.take(TAG)?);
+        let client = ClientId(tag.u64()?);
+        Some(RequestTag { client, request: tag.u64()?, acknowledged_below: tag.u64()?, age_ms: tag.u32()? })
     }
 }
 

@@ -29,6 +29,12 @@ impl MapId {
         if number == 0 { MapId(0) } else { MapId(BEFORE_FIRST + number) }
     }
 
+    /// Whether this id stands for one of the databases 1 to 15, whose maps SWAPDB can exchange.
+    #[inline(always)]
+    pub fn is_swappable(self) -> bool {
+        self.0 > BEFORE_FIRST
+    }
+
     /// The database number that this map id stands for, ignoring SWAPDB; `None` for a named map.
     #[inline]
     pub fn database(self) -> Option<u16> {
@@ -65,13 +71,13 @@ impl DatabaseMaps {
     /// logical id is the map id that the database has if nothing is swapped. Other map ids are returned unchanged.
     #[inline]
     pub fn name_of(&self, map: MapId) -> MapId {
-        if map.0 <= BEFORE_FIRST { map } else { self.number_of(map).map_or(map, MapId::of_database) }
+        if map.is_swappable() { self.number_of(map).map_or(map, MapId::of_database) } else { map }
     }
 
     /// The inverse of `name_of`: converts a logical map id to the map that currently stores its keys.
     #[inline]
     pub fn named(&self, name: MapId) -> MapId {
-        if name.0 <= BEFORE_FIRST { name } else { name.database().map_or(name, |number| self.map_of(number)) }
+        if name.is_swappable() { name.database().map_or(name, |number| self.map_of(number)) } else { name }
     }
 
     /// Whether the assignment is valid: each database has its own map, and database 0 has the unnamed map.

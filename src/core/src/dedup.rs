@@ -25,27 +25,25 @@
 //! make its old requests look newer than the forgetting time.
 //!
 //! A forgotten request is answered as in doubt, and is never executed again.
+//!
+//! From level 6 on, nodes tag all writes that they forward. A table keeps their requests apart from those of clients, with
+//! a limit and a forgetting time of their own, so that neither kind of traffic makes the table forget the other.
+
+mod ledger;
 
 use crate::ids::ClientId;
-use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
+use ledger::Ledger;
 
 /// Maximum number of writes of one client to one partition whose replies are kept.
 pub const WINDOW_MAX: usize = 1_024;
 /// The maximum size of a kept reply, in bytes. If a reply is longer, a retry of its request is in doubt.
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
-
-/// A client's position in the LRU order is updated at most this often.
-const LISTED_EVERY_MS: u64 = 1_000;
-/// The most idle clients that one update forgets, which bounds the cost of a single write.
-const FORGET_BATCH: usize = 4;
-/// A gap of more than this between two clock readings is treated as a clock jump. A table normally receives the time
-/// much more often.
-const JUMP_MS: u64 = 60_000;
-/// Approximate bytes that a client takes besides its replies.
-const CLIENT_BYTES: usize = 128;
-/// The approximate overhead of a kept reply, in bytes.
-const ENTRY_BYTES: usize = 40;
+/// Nodes number the writes that they forward from here on, which tells their requests from those of clients.
+pub const NODE_REQUESTS_FROM: u64 = 1 << 63;
+/// The memory for the requests of nodes, as a multiple of [`DedupLimits::bytes_max`].
+const NODE_BYTES_FACTOR: usize = 4;
+/// The bytes of an encoded update that precede its reply.
+const UPDATE_HEAD_BYTES: usize = 36;
 
 /// Identifies a write that may be sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,12 +58,20 @@ pub struct RequestTag {
     pub age_ms: u32,
 }
 
+impl RequestTag {
+    /// Whether a node has given this tag to a write that it forwards.
+    #[inline]
+    pub fn is_of_node(&self) -> bool {
+        self.request >= NODE_REQUESTS_FROM
+    }
+}
+
 /// Limits of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DedupLimits {
     /// Maximum number of clients.
     pub clients_max: usize,
-    /// Maximum bytes of replies and bookkeeping; an encoded table has at most 16 bytes more.
+    /// Maximum bytes of the replies and the bookkeeping for clients. The requests of nodes may take four times as much.
     pub bytes_max: usize,
     /// Clients that are unused for this long are forgotten, up to a second later. Must be much longer than any client's
     /// request deadline.
@@ -115,41 +121,8 @@ pub struct DedupDecodeError;
 /// The exactly-once state of one partition.
 #[derive(Clone, Debug)]
 pub struct DedupTable {
-    limits: DedupLimits,
-    clients: BTreeMap<ClientId, Window>,
-    /// The clients by [`Window::listed_ms`].
-    by_use: BTreeSet<(u64, ClientId)>,
-    bytes: usize,
-    /// The most recent time at which any forgotten client was used; `None` if no client has been forgotten.
-    forgot_ms: Option<u64>,
-    /// The latest reading of the clock.
-    latest_ms: u64,
-    /// The clock reading after the latest jump, on this or another replica. Time before this reading doesn't count as
-    /// idle time.
-    jumped_ms: u64,
-}
-
-/// The exactly-once state of one client.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Window {
-    /// When the table began to track this client. Every request that ran since then is in `ran` or below `floor`.
-    since_ms: u64,
-    used_ms: u64,
-    /// The time under which the client is listed in `by_use`. It lags `used_ms` by at most [`LISTED_EVERY_MS`].
-    listed_ms: u64,
-    /// Requests with lower numbers are forgotten.
-    floor: u64,
-    /// The requests that ran, ascending, all at or above `floor`.
-    ran: Vec<(u64, Reply)>,
-}
-
-/// A kept reply; most are a few bytes. Empty if only the fact that the request ran is known: no
-/// real reply is empty.
-type Reply = SmallVec<[u8; 16]>;
-
-/// The reply if it is short enough to keep, otherwise nothing.
-fn kept(reply: &[u8]) -> &[u8] {
-    if reply.len() > REPLY_BYTES_MAX { &[] } else { reply }
+    of_clients: Ledger,
+    of_nodes: Ledger,
 }
 
 impl Default for DedupTable {
@@ -161,151 +134,95 @@ impl Default for DedupTable {
 impl DedupTable {
     /// An empty table.
     pub fn new(limits: DedupLimits) -> DedupTable {
-        let (clients, by_use) = (BTreeMap::new(), BTreeSet::new());
-        DedupTable { limits, clients, by_use, bytes: 0, forgot_ms: None, latest_ms: 0, jumped_ms: 0 }
+        let bytes_max: usize = limits.bytes_max.saturating_mul(NODE_BYTES_FACTOR);
+        DedupTable {
+            of_clients: Ledger::new(limits, None),
+            of_nodes: Ledger::new(DedupLimits { bytes_max, ..limits }, Some(bytes_max / 4 * 3)),
+        }
+    }
+
+    #[inline]
+    fn ledger(&self, request: u64) -> &Ledger {
+        if request >= NODE_REQUESTS_FROM { &self.of_nodes } else { &self.of_clients }
+    }
+
+    #[inline]
+    fn ledger_mut(&mut self, request: u64) -> &mut Ledger {
+        if request >= NODE_REQUESTS_FROM { &mut self.of_nodes } else { &mut self.of_clients }
     }
 
     /// Whether the write may run. `now_ms` is the reading of the partition's hybrid clock in wall
     /// milliseconds, or of the wall clock if that is higher.
     pub fn check(&self, tag: &RequestTag, now_ms: u64) -> Verdict<'_> {
-        let window = self.clients.get(&tag.client);
-        if let Some(window) = window {
-            if tag.request < window.floor {
-                return Verdict::Forgotten;
-            }
-            if let Ok(at) = window.find(tag.request) {
-                let reply = &window.ran[at].1;
-                return if reply.is_empty() { Verdict::Forgotten } else { Verdict::Duplicate(reply) };
-            }
-        }
-        let sent_ms = now_ms.saturating_sub(u64::from(tag.age_ms) + self.limits.age_margin_ms);
-        let known = window.is_some_and(|window| sent_ms > window.since_ms);
-        let might_have_run = !known && self.forgot_ms.is_some_and(|forgot_ms| sent_ms <= forgot_ms);
-        if might_have_run { Verdict::Forgotten } else { Verdict::Fresh }
+        self.ledger(tag.request).check(tag, now_ms)
     }
 
     /// Like [`check`](DedupTable::check), for a client that marks its retries, and whose writes must run in order.
+    #[inline]
     pub fn check_in_order(&self, tag: &RequestTag, now_ms: u64, is_retry: bool) -> Verdict<'_> {
-        let latest = self.clients.get(&tag.client).and_then(|window| window.ran.last());
-        // A first attempt cannot have run before any client was forgotten.
-        match self.check(tag, if is_retry { now_ms } else { u64::MAX }) {
-            Verdict::Fresh if is_retry && latest.is_some_and(|(request, _)| *request > tag.request) => {
-                Verdict::Forgotten
-            }
-            verdict => verdict,
-        }
+        self.ledger(tag.request).check_in_order(tag, now_ms, is_retry)
     }
 
     /// Records that a write ran. The primary calls this when it executes the write, and the other replicas when the
     /// update arrives. Recording the same update twice changes nothing.
+    #[inline]
     pub fn record(&mut self, update: &DedupUpdate<'_>) {
-        let grown = self.touch(update.client, update.at_ms, update.at_ms).note(update);
-        self.count(grown);
-        self.forget_idle(update.at_ms, FORGET_BATCH);
-        self.enforce_limits(update.client);
+        self.ledger_mut(update.request).record(update);
     }
 
-    /// Records a request of a known client.
-    fn note(&mut self, update: &DedupUpdate<'_>) {
-        if let Some(window) = self.clients.get_mut(&update.client) {
-            let grown = window.note(update);
-            self.count(grown);
-        }
-    }
-
-    fn count(&mut self, grown: isize) {
-        debug_assert!(
-            self.bytes.checked_add_signed(grown).is_some(),
-            "the byte count must not become negative"
-        );
-        self.bytes = self.bytes.saturating_add_signed(grown);
+    /// Removes the client of `tag`. Calls `visit` for each of its requests that precedes the tag's request, and that the
+    /// tag does not acknowledge. The table then gives wrong verdicts on that client, so it can only serve as a buffer.
+    pub fn drain_before(&mut self, tag: &RequestTag, visit: &mut dyn FnMut(u64, &[u8])) {
+        self.ledger_mut(tag.request).drain(tag.client, tag.acknowledged_below..tag.request, visit);
     }
 
     /// Forgets all replies, but remembers that their requests ran. Retries are then answered as in doubt.
     /// [Merging](DedupTable::merge) the table of another replica restores the replies that it has.
     pub fn forget_replies(&mut self) {
-        for (_, reply) in self.clients.values_mut().flat_map(|window| &mut window.ran) {
-            self.bytes -= reply.len();
-            *reply = Reply::new();
-        }
+        self.of_clients.forget_replies();
+        self.of_nodes.forget_replies();
     }
 
     /// Drops the replies to a client's requests below `below`: the client has received them.
     pub fn acknowledge(&mut self, client: ClientId, below: u64) {
-        if let Some(window) = self.clients.get_mut(&client) {
-            self.bytes -= window.raise_floor(below);
-        }
+        self.ledger_mut(below).acknowledge(client, below);
     }
 
     /// Forgets up to `count_max` clients that have exceeded the idle time at `now_ms`, and returns how many. Each
     /// replica can do this independently, because its verdicts stay correct.
     pub fn forget_idle(&mut self, now_ms: u64, count_max: usize) -> usize {
-        if now_ms > self.latest_ms.saturating_add(JUMP_MS) {
-            self.jumped_ms = now_ms;
-        }
-        self.latest_ms = self.latest_ms.max(now_ms);
-        let mut forgotten = 0;
-        while forgotten < count_max
-            && let Some(&(listed_ms, client)) = self.by_use.first()
-            && listed_ms.max(self.jumped_ms).saturating_add(LISTED_EVERY_MS + self.limits.idle_ms) < now_ms
-        {
-            self.forget(client);
-            forgotten += 1;
-        }
-        forgotten
+        let forgotten: usize = self.of_clients.forget_idle(now_ms, count_max);
+        forgotten + self.of_nodes.forget_idle(now_ms, count_max - forgotten)
     }
 
-    /// The number of clients that the table tracks.
+    /// The number of clients that the table tracks, including nodes.
     pub fn client_count(&self) -> usize {
-        self.clients.len()
+        self.of_clients.client_count() + self.of_nodes.client_count()
     }
 
     /// The number of bytes taken by replies and bookkeeping, roughly.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.of_clients.bytes() + self.of_nodes.bytes()
     }
 
     /// Forgets everything, for example when the node drops the partition or the partition restarts empty.
     pub fn clear(&mut self) {
-        *self = DedupTable::new(self.limits);
+        *self = DedupTable::new(self.of_clients.limits());
     }
 
     /// Merges the state of another replica, for example from a snapshot. Newer local entries, from updates that
     /// overtook the snapshot, are kept. Replies that were forgotten locally are restored.
     pub fn merge(&mut self, other: &DedupTable) {
-        self.forgot_ms = self.forgot_ms.max(other.forgot_ms);
-        for (&client, window) in &other.clients {
-            self.touch(client, window.since_ms, window.used_ms);
-            self.acknowledge(client, window.floor);
-            for (request, reply) in &window.ran {
-                self.note(&DedupUpdate {
-                    client,
-                    request: *request,
-                    acknowledged_below: window.floor,
-                    at_ms: window.used_ms,
-                    reply,
-                });
-            }
-            self.enforce_limits(client);
-        }
+        self.of_clients.merge(&other.of_clients);
+        self.of_nodes.merge(&other.of_nodes);
     }
 
-    /// Appends the whole table, for a snapshot.
+    /// Appends the whole table, for a snapshot. The part for nodes only follows if it was ever used, so builds below
+    /// level 6 never meet it.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        // The time is encoded plus one, because zero means that no client has been forgotten.
-        let forgot = self.forgot_ms.map_or(0, |ms| ms.saturating_add(1));
-        out.extend_from_slice(&forgot.to_le_bytes());
-        out.extend_from_slice(&(self.clients.len() as u32).to_le_bytes());
-        for (client, window) in &self.clients {
-            for number in [client.0, window.since_ms, window.used_ms, window.floor] {
-                out.extend_from_slice(&number.to_le_bytes());
-            }
-            out.extend_from_slice(&(window.ran.len() as u32).to_le_bytes());
-            for (request, reply) in &window.ran {
-                out.extend_from_slice(&request.to_le_bytes());
-                out.extend_from_slice(&(reply.len() as u32).to_le_bytes());
-                out.extend_from_slice(reply);
-            }
+        self.of_clients.encode(out);
+        if !self.of_nodes.is_unused() {
+            self.of_nodes.encode(out);
         }
     }
 
@@ -314,117 +231,23 @@ impl DedupTable {
     /// # Errors
     /// Fails if the bytes aren't a table.
     pub fn decode(bytes: &[u8], limits: DedupLimits) -> Result<DedupTable, DedupDecodeError> {
-        let mut table = DedupTable::new(limits);
-        let mut rest = Rest(bytes);
-        table.forgot_ms = rest.u64()?.checked_sub(1);
-        for _ in 0..rest.u32()? {
-            let client = ClientId(rest.u64()?);
-            let (since_ms, used_ms, floor) = (rest.u64()?, rest.u64()?, rest.u64()?);
-            table.touch(client, since_ms, used_ms);
-            table.acknowledge(client, floor);
-            for _ in 0..rest.u32()? {
-                table.note(&DedupUpdate {
-                    client,
-                    request: rest.u64()?,
-                    acknowledged_below: floor,
-                    at_ms: used_ms,
-                    reply: rest.bytes()?,
-                });
-            }
-            table.enforce_limits(client);
+        let (mut table, mut rest) = (DedupTable::new(limits), Rest(bytes));
+        table.of_clients.decode(&mut rest)?;
+        if !rest.0.is_empty() {
+            table.of_nodes.decode(&mut rest)?;
         }
         if rest.0.is_empty() { Ok(table) } else { Err(DedupDecodeError) }
     }
-
-    /// Returns the state of a client, creating it if necessary. Records that the client has been tracked since
-    /// `since_ms`, and was used at `at_ms`.
-    fn touch(&mut self, client: ClientId, since_ms: u64, at_ms: u64) -> &mut Window {
-        // The update may come from a replica whose clock has not jumped yet.
-        if at_ms.saturating_add(JUMP_MS) < self.latest_ms {
-            self.jumped_ms = self.latest_ms;
-        }
-        let window = self.clients.entry(client).or_insert_with(|| {
-            self.bytes += CLIENT_BYTES;
-            self.by_use.insert((at_ms, client));
-            Window { since_ms, used_ms: at_ms, listed_ms: at_ms, ..Window::default() }
-        });
-        window.since_ms = window.since_ms.min(since_ms);
-        window.used_ms = window.used_ms.max(at_ms);
-        if window.used_ms > window.listed_ms.saturating_add(LISTED_EVERY_MS) {
-            self.by_use.remove(&(window.listed_ms, client));
-            window.listed_ms = window.used_ms;
-            self.by_use.insert((window.listed_ms, client));
-        }
-        window
-    }
-
-    /// Forgets the least recently used clients until the limits hold. `spared` is never forgotten:
-    /// once it is the only client left, it loses its oldest replies.
-    fn enforce_limits(&mut self, spared: ClientId) {
-        while self.clients.len() > self.limits.clients_max || self.bytes > self.limits.bytes_max {
-            let oldest = self.by_use.iter().map(|&(_, client)| client).find(|&client| client != spared);
-            if let Some(client) = oldest {
-                self.forget(client);
-                continue;
-            }
-            let Some(window) = self.clients.get_mut(&spared) else { return };
-            let Some(&(oldest, _)) = window.ran.first() else { return };
-            self.bytes -= window.raise_floor(oldest.saturating_add(1));
-        }
-    }
-
-    fn forget(&mut self, client: ClientId) {
-        if let Some(mut window) = self.clients.remove(&client) {
-            self.by_use.remove(&(window.listed_ms, client));
-            self.bytes -= window.raise_floor(u64::MAX) + CLIENT_BYTES;
-            self.forgot_ms = self.forgot_ms.max(Some(window.used_ms));
-        }
-    }
 }
 
-impl Window {
-    /// Records a request and the client's acknowledgement. Returns the change in memory usage, in bytes.
-    fn note(&mut self, update: &DedupUpdate<'_>) -> isize {
-        let freed = self.raise_floor(update.acknowledged_below) as isize;
-        if update.request < self.floor {
-            return -freed;
-        }
-        let reply = kept(update.reply);
-        let mut taken = reply.len() as isize;
-        match self.find(update.request) {
-            Ok(at) if self.ran[at].1.is_empty() => self.ran[at].1 = Reply::from_slice(reply),
-            Ok(_) => taken = 0,
-            Err(at) => {
-                self.ran.insert(at, (update.request, Reply::from_slice(reply)));
-                taken += ENTRY_BYTES as isize;
-            }
-        }
-        if self.ran.len() > WINDOW_MAX {
-            let oldest = self.ran[0].0;
-            taken -= self.raise_floor(oldest.saturating_add(1)) as isize;
-        }
-        taken - freed
-    }
-
-    fn find(&self, request: u64) -> Result<usize, usize> {
-        // New requests mostly come in order: look at the end first.
-        match self.ran.last() {
-            Some(&(last, _)) if last < request => Err(self.ran.len()),
-            None => Err(0),
-            _ => self.ran.binary_search_by_key(&request, |&(ran, _)| ran),
-        }
-    }
-
-    /// Drops the replies below `floor`; returns how many bytes that frees.
-    fn raise_floor(&mut self, floor: u64) -> usize {
-        self.floor = self.floor.max(floor);
-        let below = self.ran.partition_point(|&(request, _)| request < self.floor);
-        self.ran.drain(..below).map(|(_, reply)| ENTRY_BYTES + reply.len()).sum()
-    }
+/// The reply if it is short enough to keep, otherwise nothing.
+fn kept(reply: &[u8]) -> &[u8] {
+    if reply.len() > REPLY_BYTES_MAX { &[] } else { reply }
 }
 
 impl<'a> DedupUpdate<'a> {
     /// The update of a write that just ran. A reply that is too long to keep is left out of the update.
+    #[inline]
     pub fn of(tag: &RequestTag, at_ms: u64, reply: &'a [u8]) -> DedupUpdate<'a> {
         DedupUpdate {
             client: tag.client,
@@ -436,11 +259,15 @@ impl<'a> DedupUpdate<'a> {
     }
 
     /// Appends the update: 36 bytes and the reply.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
-        for number in [self.client.0, self.request, self.acknowledged_below, self.at_ms] {
-            out.extend_from_slice(&number.to_le_bytes());
-        }
-        out.extend_from_slice(&(self.reply.len() as u32).to_le_bytes());
+        let mut head = [0; UPDATE_HEAD_BYTES];
+        head[..8].copy_from_slice(&self.client.0.to_le_bytes());
+        head[8..16].copy_from_slice(&self.request.to_le_bytes());
+        head[16..24].copy_from_slice(&self.acknowledged_below.to_le_bytes());
+        head[24..32].copy_from_slice(&self.at_ms.to_le_bytes());
+        head[32..].copy_from_slice(&(self.reply.len() as u32).to_le_bytes());
+        out.extend_from_slice(&head);
         out.extend_from_slice(self.reply);
     }
 
@@ -448,6 +275,7 @@ impl<'a> DedupUpdate<'a> {
     ///
     /// # Errors
     /// Fails if `bytes` doesn't start with a complete update.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<(DedupUpdate<'a>, usize), DedupDecodeError> {
         let mut rest = Rest(bytes);
         let update = DedupUpdate {
@@ -465,20 +293,24 @@ impl<'a> DedupUpdate<'a> {
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DedupDecodeError> {
         let (array, rest) = self.0.split_first_chunk::<N>().ok_or(DedupDecodeError)?;
         self.0 = rest;
         Ok(*array)
     }
 
+    #[inline]
     fn u32(&mut self) -> Result<u32, DedupDecodeError> {
         self.array().map(u32::from_le_bytes)
     }
 
+    #[inline]
     fn u64(&mut self) -> Result<u64, DedupDecodeError> {
         self.array().map(u64::from_le_bytes)
     }
 
+    #[inline]
     fn bytes(&mut self) -> Result<&'a [u8], DedupDecodeError> {
         let length = self.u32()? as usize;
         let (bytes, rest) = self.0.split_at_checked(length).ok_or(DedupDecodeError)?;
@@ -489,9 +321,11 @@ impl<'a> Rest<'a> {
 
 #[cfg(test)]
 mod tests {
+    use super::ledger::{CLIENT_BYTES, ENTRY_BYTES, LISTED_EVERY_MS};
     use super::*;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use std::collections::BTreeMap;
 
     const ALICE: ClientId = ClientId(1);
     const BOB: ClientId = ClientId(2);
@@ -664,6 +498,29 @@ mod tests {
         let copy = DedupTable::decode(&encoded(&table), DedupLimits::default()).unwrap();
         assert_eq!(copy.check(&tag(ALICE, 0), 4), Verdict::Forgotten);
         assert_eq!(copy.bytes(), table.bytes());
+    }
+
+    #[test]
+    fn long_replies_to_nodes_displace_only_older_long_replies() {
+        let mut table = table();
+        let of_node = |client: u64, number: u64| RequestTag {
+            client: ClientId(client),
+            request: NODE_REQUESTS_FROM + number,
+            acknowledged_below: NODE_REQUESTS_FROM,
+            age_ms: 0,
+        };
+        run(&mut table, ALICE, 0, 1, b":1");
+        table.record(&DedupUpdate::of(&of_node(7, 0), 1, b":2"));
+        let long = vec![b'x'; REPLY_BYTES_MAX];
+        (0..1_000).for_each(|number| table.record(&DedupUpdate::of(&of_node(8, number), 2, &long)));
+        assert!(table.bytes() <= NODE_BYTES_FACTOR * DedupLimits::default().bytes_max);
+
+        let table = DedupTable::decode(&encoded(&table), DedupLimits::default()).unwrap();
+        assert_eq!(table.check(&tag(ALICE, 0), 3), Verdict::Duplicate(b":1"));
+        assert_eq!(table.check(&tag(BOB, 0), 3), Verdict::Fresh);
+        let retry = |client, number| table.check_in_order(&of_node(client, number), 3, true);
+        assert_eq!([retry(7, 0), retry(7, 1)], [Verdict::Duplicate(b":2"), Verdict::Fresh]);
+        assert_eq!([retry(8, 0), retry(8, 900)], [Verdict::Forgotten, Verdict::Duplicate(&long)]);
     }
 
     #[derive(Clone, Debug)]

@@ -100,6 +100,8 @@ impl Level {
     pub const REPLICA_READS: Level = Level(5);
     /// From this level on, observers read the log and take cuts, and a cluster can be the standby of another.
     pub const OBSERVERS: Level = Level(5);
+    /// From this level on, a node tags every write that it forwards, and repeats it after a failover.
+    pub const FORWARD_TAGS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -198,8 +198,18 @@ pub enum Mutant {
     ParkCommit,
     /// An aborted transaction does not wake the blocked pops of its keys.
     AbortWakesNoPop,
-    /// A read runs again after a failover, although a later write of its connection may have run.
+    /// A write is forwarded while an earlier read of its connection and its key may still have to be repeated.
     RepeatOvertaken,
+    /// The reply to a forwarded write without effects is not recorded with the next write of its node.
+    ForgetIdleWrites,
+    /// A node forwards more writes at a time than their primary remembers.
+    ExceedWindow,
+    /// A write is repeated after its connection has ended.
+    RepeatForDeparted,
+    /// A write that may have run follows its database to another partition.
+    RepeatAfterSwap,
+    /// Commands do not wait for the earlier commands that SWAPDB has sent to another partition.
+    OvertakeAtSwap,
     /// A transaction that only reads does not check that its partitions have kept its locks.
     TrustReadLocks,
     /// A Raft leader attests a majority that it does not have.

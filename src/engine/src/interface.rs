@@ -50,6 +50,7 @@ mod sharing;
 mod sink;
 mod steps;
 mod surveys;
+mod swaps;
 mod tables;
 mod timers;
 mod view;
@@ -63,7 +64,7 @@ use crate::node::{Node, Output};
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::peers::PeerViews;
-use crate::waiting::{Gone, ReplyTo};
+use crate::waiting::{Gone, ReplyTo, WaitReason};
 pub use admin::Admin;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;
@@ -369,6 +370,38 @@ impl Engine {
     /// later as [`Output::Complete`].
     #[inline(always)]
     pub fn submit(&mut self, now: Now, request_id: RequestId, op: &Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        if op.map.is_swappable() {
+            return self.submit_to_database(now, request_id, op, out);
+        }
+        self.submit_resolved(now, request_id, op, None, out)
+    }
+
+    #[inline(never)]
+    fn submit_to_database(
+        &mut self,
+        now: Now,
+        request_id: RequestId,
+        op: &Op<'_>,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        let (is_collected, op) = (self.node.waiting.swapped.collects(op.map), op.resolve(self.table()));
+        if is_collected {
+            // The operation passes through the queue of its partition.
+            self.node.queues.mark_runnable(op.partition);
+        }
+        self.submit_resolved(now, request_id, &op, is_collected.then_some(WaitReason::Rerouting), out)
+    }
+
+    /// Submits a [resolved](Op::resolve) operation, which has to wait if there is a `reason`.
+    #[inline(always)]
+    fn submit_resolved(
+        &mut self,
+        now: Now,
+        request_id: RequestId,
+        op: &Op<'_>,
+        reason: Option<WaitReason>,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
         self.node.view.set_now(now);
         let mut deadline_us = self.node.view.next_deadline_us();
         let wait_us = op.wait_us();
@@ -380,7 +413,7 @@ impl Engine {
             deadline_us += wait_us;
             self.schedule.stir(now);
         }
-        let attempt = match self.reason_to_queue(op.partition, true) {
+        let attempt = match self.reason_to_queue(op.partition, true).or(reason) {
             Some(reason) if !op.spec.flags.has(Flags::OBSERVER) => Executed::NotNow(reason),
             _ => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };

@@ -29,6 +29,7 @@ pub mod directories;
 mod doubts;
 mod events;
 mod forget;
+mod forwarding;
 mod join;
 mod loss;
 mod messages;

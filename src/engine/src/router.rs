@@ -5,15 +5,21 @@
 //! unless it was asked to relay the operation. A relay never asks another node to relay, so there are no loops. `routes.rs`
 //! keeps later operations from overtaking an operation that has to be sent again.
 //!
-//! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are retried. Other writes
-//! fail with an unknown outcome. `script_tags.rs` turns the scripts of Redis clients into exactly-once writes.
+//! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are repeated. `tags.rs` makes every
+//! forwarded write an exactly-once write, `lines.rs` keeps writes from overtaking reads, and `departures.rs` stops the
+//! repetition for clients that have gone. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
 
+mod departures;
+pub(crate) mod lines;
 mod relays;
 mod routes;
-pub(crate) mod script_tags;
+pub(crate) mod tags;
 
+use crate::router::departures::Departures;
+use crate::router::lines::Claim;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
+use crate::router::tags::{ReplyLengths, Slots, Tagging};
 use crate::waiting::{ReplyTo, Ticket};
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::hashed_map::HashedMap;
@@ -24,11 +30,6 @@ use std::ops::Range;
 /// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its
 /// timeout needs this time to arrive.
 const ANSWER_US: u64 = 1_000_000;
-
-/// The connection of a relayed operation, and the hash of its key. The hash is `None` unless the operation has exactly one
-/// key. A relay may return one operation and pass the next one on, so a connection has only one relayed operation in
-/// flight for each key.
-pub(crate) type Claim = (u64, Option<u64>);
 
 /// A forwarded operation that awaits its answer.
 #[derive(Clone, Debug)]
@@ -51,8 +52,9 @@ pub struct Forwarded {
     pub is_cancelled: bool,
     /// The operation's position on its route; `None` if the operation need not keep its order.
     pub(crate) ticket: Option<Ticket>,
-    /// What later relayed operations have to wait for, if this is a relayed operation of a local client.
+    /// What later operations of the connection may have to wait for.
     pub(crate) claim: Option<Claim>,
+    pub(crate) tagging: Tagging,
 }
 
 impl Forwarded {
@@ -69,6 +71,7 @@ impl Forwarded {
             is_cancelled: false,
             ticket: None,
             claim: None,
+            tagging: Tagging::None,
         }
     }
 
@@ -88,11 +91,11 @@ pub struct Router {
     pub relays: Relays,
     /// The order of the operations that are forwarded for local clients.
     pub(crate) routes: Routes,
-    /// The exactly-once tags of forwarded scripts.
-    pub(crate) script_tags: script_tags::ScriptTags,
+    pub(crate) slots: Slots,
+    pub(crate) reply_lengths: ReplyLengths,
+    pub(crate) departures: Departures,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
-    claims: BTreeSet<(PartitionId, Claim)>,
     next_id: u64,
     /// The earliest time at which an answer can become overdue.
     due_us: u64,
@@ -100,9 +103,30 @@ pub struct Router {
 }
 
 impl Router {
-    /// How many operations are in flight.
-    pub fn in_flight(&self) -> usize {
-        self.forwarded.len()
+    /// How many operations are in flight or deferred.
+    pub fn pending(&self) -> usize {
+        self.forwarded.len() + self.routes.deferred_count()
+    }
+
+    /// Forgets the closed connections that have no operation here or among the `waiting` ones.
+    pub(crate) fn forget_departures(&mut self, waiting: impl Iterator<Item = ReplyTo>) {
+        let in_flight = self.forwarded.values().map(|forwarded| forwarded.reply_to);
+        let deferred = self.routes.deferred().map(|parked| parked.reply_to);
+        for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting)) {
+            self.departures.forget(sink);
+        }
+    }
+
+    /// Notes the final answer to an operation, whose reply has `reply_bytes` if the operation has run.
+    #[inline]
+    pub(crate) fn conclude(&mut self, forwarded: &Forwarded, reply_bytes: Option<usize>) {
+        match (forwarded.tagging, reply_bytes) {
+            (Tagging::Window(write), Some(bytes)) => self.reply_lengths.note(write.reply, bytes),
+            (Tagging::Slot, _) => {
+                forwarded.op.encoded().tag().into_iter().for_each(|tag| self.slots.free(tag))
+            }
+            _ => {}
+        }
     }
 
     /// The nodes that have yet to answer an operation, in no particular order.
@@ -124,7 +148,9 @@ impl Router {
             let partition = forwarded.partition();
             self.relayed.entry(partition).or_insert((forwarded.to, 0)).1 += 1;
         }
-        self.claims.extend(forwarded.claim.map(|claim| (forwarded.partition(), claim)));
+        if forwarded.ticket.is_some() {
+            self.routes.enter(forwarded.partition(), &forwarded);
+        }
         let kept = self.forwarded.entry(self.next_id).or_insert(forwarded);
         (self.next_id, &kept.op)
     }
@@ -140,22 +166,11 @@ impl Router {
         self.relayed.get(&partition).map(|&(over, _)| over)
     }
 
-    /// Whether an operation with this claim could overtake a relayed operation that is in flight.
-    pub(crate) fn is_claimed(&self, partition: PartitionId, (sink, key): Claim) -> bool {
-        let mut of_connection =
-            self.claims.range((partition, (sink, None))..=(partition, (sink, Some(u64::MAX))));
-        of_connection.next().is_some_and(|&(_, (_, first))| first.is_none() || key.is_none())
-            || self.claims.contains(&(partition, (sink, key)))
-    }
-
     /// Updates the counts for an operation that is no longer in flight.
     fn ended(&mut self, forwarded: &Forwarded) {
         let partition = forwarded.partition();
-        if let Some(claim) = forwarded.claim {
-            self.claims.remove(&(partition, claim));
-        }
         if forwarded.ticket.is_some() {
-            self.routes.ended(partition);
+            self.routes.ended(partition, forwarded);
         }
         if forwarded.to != forwarded.primary
             && let Some((_, count)) = self.relayed.get_mut(&partition)
@@ -248,18 +263,12 @@ mod tests {
         const SECOND_US: u64 = 1_000_000;
         let (mut router, primary) = (Router::default(), NodeId(1));
         let op = EncodedOp(&[0; 16]);
-        router.forward(Forwarded {
-            reply_to: ReplyTo::Nobody,
-            op: op.to_owned(),
+        router.forward(Forwarded::new(
+            ReplyTo::Nobody,
+            op.to_owned(),
             primary,
-            to: primary,
-            sent_us: 60 * SECOND_US,
-            deadline_us: 68 * SECOND_US,
-            extension_us: 0,
-            is_cancelled: false,
-            ticket: None,
-            claim: None,
-        });
+            60 * SECOND_US..68 * SECOND_US,
+        ));
         router.extend(62 * SECOND_US, primary, &[op.partition()], 30 * SECOND_US, u64::MAX);
         assert!(router.expired(70 * SECOND_US + ANSWER_US - 1).is_empty());
         assert_eq!(router.expired(70 * SECOND_US + ANSWER_US).len(), 1);

@@ -5,11 +5,14 @@
 //! | `parked` | could not run at their partition, or follow an operation that could not | the partition is marked as runnable |
 //! | `held` | come from a node whose link has no room for their replies | the link has room |
 //! | `returned` | came back from a node that is not the primary | their [route](crate::router) opens, which parks them first |
+//! | `swapped` | use a database that `SWAPDB` has just moved | the earlier operations of that database have come back |
 //! | `recalled` | had left the queues, and have to be routed again | the current input ends, which parks them first |
 //! | `steps` | are new steps of distributed transactions | the current input ends |
 //!
-//! Only the operations in the first three queues are counted. An operation that a lane gives back stays in that lane's
+//! Only the operations in the first four queues are counted. An operation that a lane gives back stays in that lane's
 //! outbox until the node collects the outbox. `interface/waiting.rs` retries, expires and refuses the operations.
+//!
+//! The router keeps the operations that wait for an earlier operation of their own connection (`router/lines.rs`).
 //!
 //! Operations that may have run wait elsewhere: forwarded operations in the router, and paused scripts, blocked commands,
 //! held-back replies and the attempts of transactions at their primary.
@@ -17,10 +20,12 @@
 mod reason;
 mod reply_to;
 mod returned;
+mod swapped;
 
 pub use reason::WaitReason;
 pub(crate) use reply_to::Gone;
 pub use reply_to::{ReplyTo, StepId};
+pub(crate) use swapped::Swapped;
 
 use returned::Returned;
 use ringdove_commands::op::OwnedOp;
@@ -65,6 +70,7 @@ pub(crate) struct Waiting {
     parked_for_others: BTreeSet<PartitionId>,
     held: SmallMap<NodeId, VecDeque<Parked>>,
     returned: BTreeMap<PartitionId, Returned>,
+    pub swapped: Swapped,
     recalled: VecDeque<Parked>,
     steps: VecDeque<Parked>,
     /// The number of operations in `parked`, `held` and `returned`.
@@ -74,12 +80,12 @@ pub(crate) struct Waiting {
 impl Waiting {
     /// The number of operations that wait beyond the current input.
     pub fn len(&self) -> usize {
-        self.len
+        self.len + self.swapped.len()
     }
 
     /// All operations that wait beyond the current input.
     pub fn iter(&self) -> impl Iterator<Item = &Parked> {
-        let queues = self.parked.values().chain(self.held.values()).flatten();
+        let queues = self.parked.values().chain(self.held.values()).flatten().chain(self.swapped.iter());
         queues.chain(self.returned.values().flat_map(|returned| returned.operations.values()))
     }
 
@@ -98,6 +104,7 @@ impl Waiting {
             taken.extend(cancelled.map(|(_, parked)| parked));
         }
         self.len -= taken.len();
+        taken.extend(self.swapped.take_if(&is_cancelled));
         let mut take = |queue: &mut VecDeque<Parked>| -> usize {
             let (cancelled, rest): (Vec<Parked>, Vec<Parked>) = queue.drain(..).partition(is_cancelled);
             let count: usize = cancelled.len();
@@ -137,6 +144,11 @@ impl Waiting {
     #[inline]
     pub fn first(&self, partition: PartitionId) -> Option<&Parked> {
         if self.len == 0 { None } else { self.parked.get(&partition)?.front() }
+    }
+
+    /// The operations that are parked at a partition.
+    pub fn at(&self, partition: PartitionId) -> impl Iterator<Item = &Parked> {
+        self.parked.get(&partition).into_iter().flatten()
     }
 
     /// Whether an operation of another node may be among those that are parked at a partition.
@@ -203,10 +215,9 @@ impl Waiting {
     }
 
     /// Parks the returned operations of a partition ahead of the later ones, in the order in which they were sent. Returns
-    /// those that must not be repeated. `me` is the local node, and only a mutant passes false for `keeps_order`.
-    pub fn park_returned(&mut self, partition: PartitionId, me: NodeId, keeps_order: bool) -> Vec<Parked> {
-        let mut returned: Returned = self.returned.remove(&partition).unwrap_or_default();
-        returned.writes.retain(|_, _| keeps_order);
+    /// those that must not be repeated. `me` is the local node.
+    pub fn park_returned(&mut self, partition: PartitionId, me: NodeId) -> Vec<Parked> {
+        let returned: Returned = self.returned.remove(&partition).unwrap_or_default();
         self.len -= returned.operations.len();
         let (repeated, overtaken) = returned.divide(me);
         repeated.into_iter().for_each(|parked| self.park_first(parked));

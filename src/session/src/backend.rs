@@ -7,7 +7,7 @@ use ringdove_commands::command::LongWork;
 use ringdove_commands::op::Lookup;
 use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::ids::{Level, MapId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
@@ -34,8 +34,8 @@ pub enum ClientRequest<'a> {
     Track {
         /// The number of the command in its connection.
         number: u64,
-        /// The key's partition.
-        partition: PartitionId,
+        /// The key's map, as in [`Op::map`].
+        map: MapId,
         /// The key.
         key: &'a [u8],
     },
@@ -52,6 +52,9 @@ pub enum ClientRequest<'a> {
     /// Says that a distributed transaction of a tracking client has changed this key of this partition. `None` stands for
     /// any key.
     Wrote(Option<(PartitionId, &'a [u8])>),
+    /// Says that the client has gone, or has ended its input, while commands were pending. None of its writes is repeated
+    /// from now on.
+    Depart,
     /// Turns CLIENT TRACKING off.
     StopTracking,
     /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.
@@ -88,7 +91,7 @@ pub trait Backend {
     fn level(&self) -> Level;
     /// Runs an operation at its partition, here or at another node.
     ///
-    /// Operations that a connection submits to one partition take effect in the order of their submission. Unless the
+    /// Operations that a connection submits to one partition, or to one of the databases 1 to 15, take effect in the order of their submission. Unless the
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
     /// or more) of that reply may be in `op.large` instead.
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;

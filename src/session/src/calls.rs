@@ -43,7 +43,7 @@ use stream_read::StreamRead;
 pub(crate) struct Command<'a> {
     /// The command's row in the command table.
     pub spec: &'static CommandSpec,
-    /// The map (a database or a named map) that contains the command's keys.
+    /// The map that contains the command's keys, as in [`Op::map`](ringdove_commands::op::Op::map).
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
@@ -175,9 +175,8 @@ pub(crate) fn leaves_database(
     backend: &impl Backend,
 ) -> bool {
     spec.target_database(args).is_some_and(|number| {
-        let table = backend.partition_table();
-        let is_other: bool = table.places.number_of(spread.map).is_some_and(|own| own != number);
-        is_other && spread.partitions > 1 && table.level >= Level::TRANSACTIONS
+        let is_other: bool = spread.map.database().is_some_and(|own| own != number);
+        is_other && spread.partitions > 1 && backend.level() >= Level::TRANSACTIONS
     })
 }
 

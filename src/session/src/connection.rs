@@ -319,9 +319,6 @@ impl Connection {
     pub fn process(&mut self, host: &mut impl Host) {
         let Connection { decoder, input, large, needed, excess, protocol_error, pipeline } = self;
         pipeline.follow_users(host);
-        if pipeline.session.info.map != MapId(0) && !pipeline.follow_database(host) {
-            return;
-        }
         if pipeline.split.is_some() && !pipeline.resume_split(host) {
             return;
         }
@@ -369,7 +366,9 @@ impl Connection {
             } else {
                 Trust::Unauthenticated
             };
-            let spread = Spread { map: pipeline.session.info.map, partitions: partition_count };
+            // The keys are prefetched from the map that stores the database now.
+            let map: MapId = host.table().places.named(pipeline.session.info.map);
+            let spread = Spread { map, partitions: partition_count };
             let mut batch = Batch::new(pipeline.last);
             let stop = batch.decode(decoder, &input[at..], trust, spread, pipeline.batch_len_max);
             pipeline.last = batch.last;
@@ -381,7 +380,7 @@ impl Connection {
                     break;
                 }
                 lookups.prefetch(begun, host.backend());
-                // A SELECT earlier in the batch may have changed the database, which invalidates the precomputed key.
+                // The precomputed key is of no use in a swapped database, or after a SELECT earlier in the batch.
                 let is_selected = pipeline.session.info.map == spread.map;
                 let key = if is_selected { batch.key_of(command) } else { None };
                 let args = batch.args_of(command);
@@ -601,20 +600,6 @@ impl Pipeline {
     /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
     fn redirect(&self, partition: PartitionId, host: &impl Host) -> Option<SocketAddr> {
         host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
-    }
-
-    /// Updates the map of the client's database, which changes when databases are swapped. Returns false if the update
-    /// has to wait for pending commands. New commands would go to another partition, and could overtake the pending
-    /// ones.
-    #[cold]
-    fn follow_database(&mut self, host: &impl Host) -> bool {
-        let info = &mut self.session.info;
-        let map = host.table().places.map_of(info.database);
-        let is_same = map == info.map;
-        if !is_same && self.pending.is_empty() {
-            info.map = map;
-        }
-        is_same || self.pending.is_empty()
     }
 
     fn output_len(&self) -> usize {

@@ -284,7 +284,7 @@ pub struct ClientInfo {
     pub command: &'static str,
     /// The number of the selected database.
     pub database: u16,
-    /// The map of the selected database.
+    /// The map of the selected database, by the name that SWAPDB does not change.
     pub map: MapId,
     /// The protocol version that the client uses.
     pub proto: Proto,

@@ -345,6 +345,7 @@ impl Backend for TestNode {
         self.table.level
     }
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        let op: Op<'_> = op.resolve(&self.table);
         if !self.deferring || self.inline > 0 {
             self.inline = self.inline.saturating_sub(1);
             self.run(op, out);

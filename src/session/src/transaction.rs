@@ -286,7 +286,7 @@ impl Session {
                 "keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT",
             ));
         }
-        (self.info.database, self.info.map) = (number, table.places.map_of(number));
+        (self.info.database, self.info.map) = (number, MapId::of_database(number));
         Ok(())
     }
 
@@ -301,11 +301,16 @@ impl Session {
     }
 
     /// WATCH: adds keys whose versions have been requested.
-    pub(crate) fn watch(&mut self, keys: &[&[u8]], spread: Spread, level: Level) -> Result<(), CommandError> {
-        let database: u16 = self.info.database;
+    pub(crate) fn watch(
+        &mut self,
+        keys: &[&[u8]],
+        spread: Spread,
+        table: &Table,
+    ) -> Result<(), CommandError> {
+        let (database, map): (u16, MapId) = (self.info.database, table.places.named(spread.map));
         let transaction = self.transaction.get_or_insert_default();
         let slot = spread.slot(transaction.watched.first().map_or(keys[0], |watched| &watched.key));
-        if level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
+        if table.level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
             return Err(CommandError::CrossSlot);
         }
         let stays = |it: &Watched| it.database != database || !keys.contains(&&*it.key);
@@ -313,8 +318,7 @@ impl Session {
         self.check_watched(count)?;
         let transaction = self.transaction.get_or_insert_default();
         transaction.watched.retain(stays);
-        let watched =
-            |key: &&[u8]| Watched { database, key: Box::from(*key), version: NO_VERSION, map: spread.map };
+        let watched = |key: &&[u8]| Watched { database, key: Box::from(*key), version: NO_VERSION, map };
         transaction.watched.extend(keys.iter().map(watched));
         Ok(())
     }

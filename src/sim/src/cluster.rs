@@ -22,7 +22,7 @@ use ringdove_core::clients::{ConnectionId, Query, Question};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::RequestId;
+use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, TableChange};
@@ -132,6 +132,11 @@ pub struct Cluster {
     pub nodes: SmallMap<NodeId, SimNode>,
     /// Replies that clients have not collected yet, each with the node that sent it.
     pub replies: Vec<(NodeId, RequestId, ReplyBytes)>,
+    /// The replies that report an unavailable partition or an unknown outcome to a client that is still there, if they are
+    /// collected.
+    pub(crate) errors: Option<Vec<(NodeId, RequestId, ReplyBytes)>>,
+    /// The sinks of the connections that have been closed.
+    pub(crate) closed: BTreeSet<u64>,
     /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
     pub messages: Vec<(NodeId, u64, Arc<Delivery>)>,
     /// Connections that their engines have woken.
@@ -230,6 +235,8 @@ impl Cluster {
             network: Network::new(network),
             nodes: SmallMap::new(),
             replies: Vec::new(),
+            errors: None,
+            closed: BTreeSet::new(),
             messages: Vec::new(),
             woken: Vec::new(),
             queries: Vec::new(),
@@ -295,6 +302,11 @@ impl Cluster {
     /// The settings with which the cluster was formed.
     pub fn settings(&self) -> &ClusterSettings {
         &self.settings
+    }
+
+    /// The configuration of the engines.
+    pub(crate) fn config(&self) -> &EngineConfig {
+        &self.config
     }
 
     fn zone_of(&self, machine: u16) -> Option<char> {
@@ -646,7 +658,10 @@ impl Cluster {
 
     fn act(&mut self, node: NodeId, output: Output) {
         match output {
-            Output::Complete(request_id, reply) => self.replies.push((node, request_id, reply)),
+            Output::Complete(request_id, reply) => {
+                self.note_outcome(node, request_id, &reply);
+                self.replies.push((node, request_id, reply))
+            }
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
             Output::MayHaveMissed(sink) => drop(self.warned.insert((node, sink))),
             Output::Wake(connection) => self.woken.push((node, connection)),
@@ -690,6 +705,16 @@ impl Cluster {
                     }
                 }
             }
+        }
+    }
+
+    /// Collects a reply among the [`errors`](Cluster::errors), if it is one.
+    pub(crate) fn note_outcome(&mut self, node: NodeId, request_id: RequestId, reply: &ReplyBytes) {
+        if let Some(errors) = &mut self.errors
+            && reply.outcome() != OpOutcome::Answered
+            && !self.closed.contains(&request_id.sink)
+        {
+            errors.push((node, request_id, reply.clone()));
         }
     }
 

@@ -89,7 +89,12 @@ impl Node {
 
     /// Two connected nodes: the primary of all partitions, and its only follower.
     pub fn pair() -> [Node; 2] {
-        let table = table(&[BACKUP]);
+        Node::pair_at(Level::FIRST)
+    }
+
+    /// Like [`Node::pair`], in a cluster at this level.
+    pub fn pair_at(level: Level) -> [Node; 2] {
+        let table = Arc::new(Table { level, ..Table::clone(&table(&[BACKUP])) });
         [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].map(|(node, peer)| {
             let mut node = Node::start(node, table.clone());
             if let Some(engine) = &mut node.engine {

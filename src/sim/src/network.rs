@@ -111,6 +111,14 @@ impl Network {
         self.slow_us.clear();
     }
 
+    /// Whether all nodes reach each other with the usual delay, and frames keep their order.
+    pub fn is_sound(&self) -> bool {
+        self.cuts.is_empty()
+            && self.slow_us.is_empty()
+            && !self.config.reorder
+            && self.config.loss_per_million == 0
+    }
+
     /// Whether messages of `from` reach `to`.
     pub fn reaches(&self, from: NodeId, to: NodeId) -> bool {
         from == to || self.cuts.is_empty() || !self.cuts.contains(&(from, to))

@@ -1,7 +1,7 @@
 //! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
 use crate::checks::{
-    Checks, Violation, crowded_zone, locked_partitions, lost, unfinished_transaction, unsettled,
+    Checks, Pauses, Violation, crowded_zone, locked_partitions, lost, unfinished_transaction, unsettled,
 };
 use crate::cluster::{Cluster, Step};
 use crate::counts::counts;
@@ -96,6 +96,8 @@ counts! {
         pub losses_checked: u64,
         /// Cuts that a standby has reached, and that were checked.
         pub cuts: u64,
+        /// Outages of more than a second during which no client was allowed to get an error.
+        pub pauses: u64,
     }
 }
 
@@ -184,6 +186,7 @@ struct Run {
     cluster: Cluster,
     workload: Workload,
     checks: Checks,
+    pauses: Pauses,
     faults: Faults,
     fault_mode: FaultMode,
     rogue: Rogue,
@@ -279,9 +282,11 @@ impl Run {
             run.import.may_lose = terms.workload.splits || terms.workload.evicts_all;
             run
         });
+        terms.draw_pauses(&mut Random::new(scenario.seed ^ 0xDE_AD), has_import);
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
+        cluster.errors = Some(Vec::new());
         cluster.earlier_builds = is_mixed.then_some(builds);
         (cluster.shares_lanes, cluster.zones) = (shares_lanes, terms.zones);
         cluster.memory_percents = terms.memory_percents;
@@ -308,6 +313,7 @@ impl Run {
             cluster,
             workload,
             checks: Checks::default(),
+            pauses: Pauses::default(),
             faults,
             fault_mode,
             rogue,
@@ -453,6 +459,7 @@ impl Run {
     fn work(&self) -> Work {
         let cuts: u64 = self.import.as_ref().map_or(0, |run| run.import.cuts);
         let mut work = Work { cuts, dead: self.dead, losses_checked: self.losses_checked, ..Work::default() };
+        work.pauses = self.pauses.covered;
         for sim in self.cluster.nodes.values() {
             let stats = sim.engine.view().stats();
             work.operations += stats.operations;
@@ -564,6 +571,7 @@ impl Run {
                 Step::Engine(node) => Some(node),
                 Step::Wake(CHECK) => {
                     self.checks.across(&self.cluster)?;
+                    self.pauses.observe(&self.cluster);
                     self.faults.upgrade_outdated(&mut self.cluster);
                     self.workload.observe(&self.cluster);
                     self.workload.catalog.step(&mut self.cluster)?;
@@ -571,6 +579,7 @@ impl Run {
                     self.workload.subscribers.step(&mut self.cluster)?;
                     self.workload.users.step(&mut self.cluster)?;
                     self.workload.pipelines.step(&mut self.cluster)?;
+                    self.workload.swaps.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;
                     if let Some(run) = &mut self.import {
                         run.import.may_lose |= self.faults.counts.power_cuts > 0;
@@ -603,6 +612,7 @@ impl Run {
             if let Some(node) = touched {
                 self.checks.after_input(&self.cluster, node)?;
             }
+            self.check_errors()?;
             if self.cluster.sync_us.is_some() {
                 self.check_lost_directory()?;
             }
@@ -613,6 +623,22 @@ impl Run {
                 self.workload.take_replies(&mut self.cluster)?;
             }
         }
+    }
+
+    /// Checks the errors that clients have received since the last call.
+    fn check_errors(&mut self) -> Result<(), Violation> {
+        for (node, request_id, error) in self.cluster.errors.as_mut().map(std::mem::take).unwrap_or_default()
+        {
+            if !self.workload.cancels(request_id.sink) && !Import::owns(request_id.sink) {
+                self.pauses.check(&self.cluster, node, &error).map_err(|detail| {
+                    self.broken(
+                        "the failure of another node is only a pause",
+                        format!("{detail} to {request_id:?}"),
+                    )
+                })?;
+            }
+        }
+        Ok(())
     }
 
     fn step_import(&mut self) -> Result<(), Violation> {

@@ -101,6 +101,8 @@ impl FaultMode {
 pub struct Terms {
     /// The kind of faults.
     pub fault_mode: FaultMode,
+    /// Whether the network stays sound, and no node is paused. Nodes then only die, join and leave.
+    pub has_only_deaths: bool,
     /// The number of nodes at the start.
     pub nodes: usize,
     /// The number of witnesses (nodes without data): the first nodes that join.
@@ -190,10 +192,12 @@ impl Terms {
             evicts: eviction != EvictionPolicy::NoEviction,
             evicts_all: eviction.evicts_any_key(),
             splits: fault_mode == FaultMode::Pair,
+            swaps: false,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));
         Terms {
             fault_mode,
+            has_only_deaths: false,
             nodes,
             witnesses,
             settings,
@@ -222,6 +226,17 @@ impl Terms {
         if self.engine.peers.small_cluster_max == 2 && random.per_million(400_000) {
             self.engine.peers.crowd_links = 3;
         }
+    }
+
+    /// Gives some runs the conditions under which no client may get an error, and lets some swap databases.
+    pub fn draw_pauses(&mut self, random: &mut Random, has_import: bool) {
+        self.has_only_deaths = self.fault_mode == FaultMode::Survivable && random.per_million(300_000);
+        if self.has_only_deaths {
+            (self.network.loss_per_million, self.network.reorder) = (0, false);
+        }
+        let keeps_keys: bool = self.fault_mode == FaultMode::Survivable && !self.workload.evicts_all;
+        self.workload.swaps =
+            keeps_keys && !self.network.reorder && !has_import && random.per_million(500_000);
     }
 
     /// Draws the parameters of a process on `machine`.

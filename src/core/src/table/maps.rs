@@ -89,6 +89,18 @@ impl MapId {
 }
 
 impl Table {
+    /// The partition that stores one of the databases 1 to 15, given the name that SWAPDB does not change. Returns `None`
+    /// for other maps.
+    #[inline(always)]
+    pub fn partition_of_database(&self, name: MapId) -> Option<PartitionId> {
+        name.is_swappable().then(|| self.partition_of_swappable(name))
+    }
+
+    #[inline(never)]
+    fn partition_of_swappable(&self, name: MapId) -> PartitionId {
+        Spread { map: self.places.named(name), partitions: self.settings.partitions }.partition(b"")
+    }
+
     /// The table's schema.
     pub fn schema(&self) -> Schema {
         Schema { maps: self.maps.clone(), slots: self.map_slots.clone(), places: self.places }

@@ -1,7 +1,7 @@
 //! A reply that a primary holds back, and the conditions for its release.
 
 use crate::context::{LaneState, Refusal};
-use crate::waiting::{ReplyTo, WaitReason};
+use crate::waiting::{ReplyTo, StepId, WaitReason};
 use ringdove_commands::op::{OwnedOp, ReplyBytes};
 use ringdove_core::ids::Sequence;
 
@@ -34,18 +34,28 @@ pub(crate) struct Waiter {
     pub(crate) since_us: u64,
     pub(crate) reply_to: ReplyTo,
     pub(crate) reply: ReplyBytes,
-    /// For a local client's read: the operation, to be retried at the next primary if this node's term ends first.
+    /// For a local client's operation without effects: the operation, to be retried at the next primary if this node's term
+    /// ends first.
     pub(crate) again: Option<OwnedOp>,
+    /// True for a write that another node has tagged. Its reply may be stored even if it has no effects, so that node must
+    /// repeat it as one that may have run.
+    pub(crate) is_tagged_by_peer: bool,
 }
 
 impl Waiter {
     /// The answer if the reply cannot be released. A read has not run, and the outcome of a write is unknown.
     pub(crate) fn refusal(&self, lane: &LaneState, reason: WaitReason) -> Refusal {
-        match self.release.condition {
-            ReleaseCondition::Commit => {
-                Refusal::InDoubt { age_us: lane.undelayed_us().saturating_sub(self.since_us) }
-            }
-            ReleaseCondition::Leases | ReleaseCondition::Fence(_) => Refusal::NotRun(reason),
+        match self.release.condition == ReleaseCondition::Commit || self.is_tagged_by_peer {
+            true => Refusal::InDoubt { age_us: lane.undelayed_us().saturating_sub(self.since_us) },
+            false => Refusal::NotRun(reason),
+        }
+    }
+
+    /// The connection that waits for the reply, if a client of this node does.
+    pub(crate) fn local_client(&self) -> Option<u64> {
+        match self.reply_to {
+            ReplyTo::Local(request_id) if StepId::of(request_id).is_none() => Some(request_id.sink),
+            _ => None,
         }
     }
 }

@@ -18,6 +18,8 @@ impl Engine {
     pub fn close_connection(&mut self, connection: ConnectionId) {
         self.registry_mut().close(connection.0);
         self.node.close_connection(connection);
+        let has_pending: bool = self.node.pending_operations() > 0;
+        self.node.router.departures.close(connection.0, has_pending);
         self.set_no_touch(connection, false);
     }
 

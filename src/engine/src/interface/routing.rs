@@ -92,10 +92,12 @@ impl Engine {
 
     /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
-        if let ReplyTo::Local(_) = parked.reply_to
-            && let Some(partition) = parked.op.encoded().moved_to(&self.node.view.table)
-        {
-            parked.op.set_partition(partition);
+        if self.node.is_abandoned(&parked) {
+            return self.node.expire(parked.reply_to, parked.op.encoded(), WaitReason::Cancelled);
+        }
+        if matches!(parked.reply_to, ReplyTo::Local(_)) && parked.op.encoded().map_name().is_swappable() {
+            let Some(instead) = self.follow_swap(parked) else { return };
+            parked = instead;
         }
         let reason: Option<WaitReason> = match parked.reply_to {
             ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(WaitReason::FullLink),

@@ -8,6 +8,7 @@
 use super::Engine;
 use crate::config::EngineConfig;
 use crate::lane::{Gate, LaneId, LaneSet, LaneStore};
+use ringdove_commands::op::Op;
 use ringdove_core::clients::{ConnectionId, Pause};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::script::ScriptHash;
@@ -70,6 +71,12 @@ impl Summary {
         serves.then(|| self.lane_of(partition))
     }
 
+    /// The lane that may run an operation of a front end, if any.
+    #[inline(always)]
+    pub fn lane_for(&self, op: &Op<'_>) -> Option<LaneId> {
+        self.serving_lane(op.resolved_partition(&self.table), op.may_use_replica)
+    }
+
     /// The lane of a partition, whichever node leads it.
     #[inline(always)]
     pub fn lane_of(&self, partition: PartitionId) -> LaneId {
@@ -129,7 +136,8 @@ impl Engine {
             self.update_lanes();
         }
         let held_up = self.node.waiting.partitions().chain(self.node.router.routes.closed());
-        let lanes = held_up.filter_map(|id| self.lanes.lane_id(id));
+        let lanes =
+            held_up.chain(self.node.waiting.swapped.partitions()).filter_map(|id| self.lanes.lane_id(id));
         let with_parked = lanes.fold(LaneSet::default(), LaneSet::with);
         for id in LaneSet(std::mem::replace(&mut self.sharing.with_parked, with_parked).0 ^ with_parked.0) {
             self.lanes.lane(id);

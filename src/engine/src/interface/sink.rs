@@ -5,6 +5,7 @@ use crate::context::Activity;
 use crate::node::{Node, Purpose, Then, is_cut_off_from_voters, latest_version, refuse};
 use ringdove_commands::op::{LOADING, Lookup, Op, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes, Question, Tally};
+use ringdove_core::database::Spread;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -114,13 +115,18 @@ impl Backend for EngineSink<'_> {
         engine.collect();
         let node = &mut engine.node;
         match request {
-            ClientRequest::Track { number, partition, key } => {
+            ClientRequest::Track { number, map, key } => {
+                let table = &node.view.table;
+                let partition =
+                    Spread { map: table.places.named(map), partitions: table.settings.partitions }
+                        .partition(key);
                 node.clients.track(connection, number, partition, key);
                 node.deliver_invalidations();
             }
             ClientRequest::TrackScripts { number } => node.clients.track_scripts(connection, number),
             ClientRequest::UnreportedReads { number } => node.clients.miss_reads(connection, number),
             ClientRequest::Wrote(key) => node.invalidate_own(connection, key),
+            ClientRequest::Depart => node.router.departures.note(connection.0),
             ClientRequest::StopTracking => node.stop_tracking(connection),
             ClientRequest::NoTouch(is_on) => engine.set_no_touch(connection, is_on),
             ClientRequest::StopMonitoring => node.stop_monitoring(connection),

@@ -23,8 +23,9 @@ impl Engine {
             self.lanes.journal();
             let (steps, answers) = (self.node.waiting.take_steps(), self.node.queues.take_answers());
             for (call, reply) in answers {
-                if let Some(lane) = self.lanes.lane_id(call.partition()) {
-                    self.tell_lane(lane, LaneInput::StepAnswered(call, reply));
+                match self.lanes.lane_id(call.partition()) {
+                    Some(lane) => self.tell_lane(lane, LaneInput::StepAnswered(call, reply)),
+                    None => self.write_settled(call, reply),
                 }
             }
             for step in steps {

@@ -143,6 +143,9 @@ impl Engine {
             let since =
                 if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
             self.node.router.routes.follow(&table);
+            if before.places != table.places && !self.node.view.config.mutation.is(Mutant::OvertakeAtSwap) {
+                self.node.waiting.swapped.begin(&before, &table);
+            }
             self.journal().write_table(&table, since);
             // A busy lane installs the node's table when it returns.
             due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));

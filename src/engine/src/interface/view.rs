@@ -376,7 +376,11 @@ impl<'a> EngineView<'a> {
     pub fn waiting_by_reason(&self) -> Vec<(WaitReason, usize)> {
         let mut counts: Vec<(WaitReason, usize)> =
             WaitReason::ALL.iter().map(|&reason| (reason, 0)).collect();
-        self.node.waiting.iter().for_each(|parked| counts[parked.reason as usize].1 += 1);
+        self.node
+            .waiting
+            .iter()
+            .chain(self.node.router.routes.deferred())
+            .for_each(|parked| counts[parked.reason as usize].1 += 1);
         counts
     }
 }

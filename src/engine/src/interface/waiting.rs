@@ -151,17 +151,21 @@ impl Engine {
     pub(super) fn requeue(&mut self) {
         let node: &mut Node = &mut self.node;
         node.waiting.park_recalled(|partition| node.queues.mark_runnable(partition));
-        let keeps_order: bool = !node.view.config.mutation.is(Mutant::RepeatOvertaken);
+        while let Some(partition) = node.router.routes.next_advanced() {
+            node.send_deferred(partition);
+        }
         // Returned operations were sent before the recalled ones, so they end up ahead of them.
         for (partition, should_pause) in node.router.routes.reopen() {
-            for Parked { reply_to, op, .. } in
-                node.waiting.park_returned(partition, node.view.me, keeps_order)
-            {
+            node.park_deferred(partition);
+            for Parked { reply_to, op, .. } in node.waiting.park_returned(partition, node.view.me) {
                 node.expire(reply_to, op.encoded(), WaitReason::Overtaken);
             }
             if !should_pause {
                 node.queues.mark_runnable(partition);
             }
+        }
+        if !node.waiting.swapped.is_idle() {
+            self.end_swap();
         }
     }
 }

@@ -38,6 +38,32 @@ impl Lane {
         op: &Op<'_>,
         out: &mut Vec<u8>,
     ) -> Option<Submitted> {
+        match op.map.is_swappable() {
+            true => self.submit_to_database(reading, request_id, op, out),
+            false => self.submit_resolved(reading, request_id, op, out),
+        }
+    }
+
+    #[inline(never)]
+    fn submit_to_database(
+        &mut self,
+        reading: Now,
+        request_id: RequestId,
+        op: &Op<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<Submitted> {
+        self.submit_resolved(reading, request_id, &op.resolve(&self.state.view.table), out)
+    }
+
+    /// Runs a [resolved](Op::resolve) operation, if its partition belongs to this lane.
+    #[inline(always)]
+    fn submit_resolved(
+        &mut self,
+        reading: Now,
+        request_id: RequestId,
+        op: &Op<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<Submitted> {
         let (view, wait_us) = (&mut self.state.view, op.wait_us());
         if (self.gate.has_parked && !view.config.mutation.is(Mutant::LaneOvertakesParked))
             || view.needs_exact_memory(op)

@@ -9,9 +9,6 @@ use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::TimelySweep;
 
-/// The maximum number of idle clients per partition whose exactly-once replies are dropped in one step.
-const FORGET_AT_A_TIME: usize = 64;
-
 /// The number of steps of freeing memory per tick. The engine's caller runs more steps between requests.
 const FREED_STEPS: usize = 4;
 
@@ -146,10 +143,7 @@ impl Lane {
             let at = self.next_turn();
             let Lane { partitions, state, .. } = self;
             let partition = &mut partitions[at];
-            if let Some(replica) = &mut partition.replica {
-                let now_ms = replica.hlc.last().wall_ms().max(state.view.now.wall_ms);
-                replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
-            }
+            partition.forget_idle_clients(state);
             if partition.is_primary() && !state.view.is_read_only {
                 // Later partitions may use the part of the work limit that earlier ones leave unused.
                 left = left.saturating_sub(partition.sweep(state, left / (slice - turn)));

@@ -1,27 +1,19 @@
-//! Forwards operations to primaries on other nodes, and handles their replies. If there is no link to a primary, one
-//! other member relays the operation.
+//! Carries operations to primaries on other nodes, and handles their replies. If there is no link to a primary, one
+//! other member relays the operation. `forwarding.rs` decides when the operation of a local client is sent.
 
 use super::Node;
 use crate::context::Refusal;
 use crate::message::{ForwardOutcome, Message};
-use crate::partition::primary::Executed;
-use crate::router::{Claim, Forwarded};
+use crate::router::Forwarded;
 use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
-use ringdove_commands::command::Flags;
-use ringdove_commands::command::distributed::Request;
-use ringdove_commands::op::{EncodedOp, Op, OwnedOp, ReplyBytes, append_error};
-use ringdove_core::ids::{Epoch, Level, MapId, NodeId, PartitionId, TableVersion};
-use ringdove_core::key::KeyRef;
-use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_commands::op::{EncodedOp, ReplyBytes};
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{Assignment, Table};
+use ringdove_core::table::Assignment;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
 pub(crate) const MISDIRECTED: &[u8] =
     b"-ERR the operation was sent to a partition that its keys don't belong to\r\n";
-
-const COMMAND_TOO_LONG: &str =
-    "ERR The command is too long to be forwarded to the node that has its keys; send less data at a time";
 
 /// A relay only forwards to a primary that has answered a message sent within this time.
 const ANSWERED_LATELY_US: u64 = 1_000_000;
@@ -33,92 +25,8 @@ pub(crate) const NO_LINK: TableVersion = TableVersion(0);
 const NEEDS_UPGRADE: &[u8] =
     b"-ERR This command is not available until all nodes of the cluster run ringdove 0.2.0 or later\r\n";
 
-/// The claim of a relayed operation of the connection `sink`.
-fn claim_of(op: &Op<'_>, sink: u64) -> Claim {
-    let mut keys = op
-        .spec
-        .keys
-        .of(op.args)
-        .filter(|_| !op.spec.flags.has(Flags::ANY_KEY) && op.spec.target_database(op.args).is_none());
-    (sink, keys.next().filter(|_| keys.next().is_none()).map(|key| KeyRef::new(MapId(0), key).hash))
-}
-
-/// Whether an operation is a client's distributed transaction that runs scripts.
-#[inline]
-fn has_distributed_scripts(op: &Op<'_>, table: &Table) -> bool {
-    op.spec.flags.has(Flags::DISTRIBUTED)
-        && matches!(op.args, [_, b"RUN", _, words @ ..] if Request::parse(words, table).is_ok_and(|request| request.has_scripts()))
-}
-
 impl Node {
-    /// Sends an operation of a local client to its primary.
-    #[inline(never)]
-    pub(crate) fn forward(
-        &mut self,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        deadline_us: u64,
-        out: &mut Vec<u8>,
-    ) -> Executed {
-        let assignment = self.view.table.assignment(op.partition).filter(|owned| owned.epoch > Epoch(0));
-        let Some(&Assignment { primary, epoch, .. }) = assignment else {
-            return Executed::NotNow(WaitReason::NoPrimary);
-        };
-        // The node's table may still name the local node as primary, although the partition has already received a
-        // newer table and stepped down.
-        let (ReplyTo::Local(request_id), true) =
-            (reply_to, primary != self.view.me && self.view.table.is_live(primary))
-        else {
-            return Executed::NotNow(WaitReason::NoPrimary);
-        };
-        let Some(to) = self.next_hop(primary, op.partition) else {
-            return Executed::NotNow(WaitReason::NoPrimary);
-        };
-        let (partition, runs_scripts): (PartitionId, bool) = (op.partition, op.spec.flags.has(Flags::SCRIPT));
-        let is_ordered: bool = op.wait_us() == 0 && !op.spec.flags.has(Flags::DISTRIBUTED);
-        if !self.peers.has_capacity(to) {
-            return Executed::NotNow(WaitReason::FullLink);
-        }
-        if is_ordered && self.router.routes.is_closed(partition) {
-            return Executed::NotNow(WaitReason::Rerouting);
-        }
-        let claim: Option<Claim> =
-            (to != primary && !op.spec.flags.has(Flags::DISTRIBUTED)).then(|| claim_of(op, request_id.sink));
-        if claim.is_some_and(|claim| self.router.is_claimed(partition, claim)) {
-            self.router.routes.drain(partition);
-            return Executed::NotNow(WaitReason::Order);
-        }
-        let mut op = if op.spec.is_write()
-            && op.exactly_once.is_none()
-            && (runs_scripts || has_distributed_scripts(op, &self.view.table))
-        {
-            let exactly_once = Some(self.router.script_tags.issue(&self.view, op.partition, deadline_us));
-            OwnedOp::new(&Op { exactly_once, ..*op }, &self.view.table.places)
-        } else {
-            OwnedOp::new(op, &self.view.table.places)
-        };
-        if self.view.table.level < Level::NO_TOUCH {
-            op.clear_no_touch();
-        }
-        if op.encoded().0.len() > OPERATION_BYTES_MAX {
-            append_error(out, COMMAND_TOO_LONG);
-            return Executed::Done;
-        }
-        op.set_relay(to != primary);
-        if runs_scripts && self.view.table.level >= Level::SCRIPT_READS {
-            self.clients.await_reads(reply_to);
-        }
-        let has_table =
-            || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
-        let ticket = is_ordered.then(|| self.router.routes.sent(partition, (epoch, primary), has_table));
-        // Nothing follows a blocking operation.
-        let claim: Option<Claim> = claim.filter(|_| is_ordered);
-        let direct = Forwarded::new(reply_to, op, primary, self.view.now.mono_us..deadline_us);
-        self.send_forward(Forwarded { to, ticket, claim, ..direct });
-        Executed::Waiting(0)
-    }
-
-    fn send_forward(&mut self, forwarded: Forwarded) {
+    pub(super) fn send_forward(&mut self, forwarded: Forwarded) {
         let Forwarded { to, deadline_us, .. } = forwarded;
         let patience_ms = (deadline_us.saturating_sub(self.view.now.mono_us) / 1_000) as u32;
         let (id, op) = self.router.forward(forwarded);
@@ -128,7 +36,7 @@ impl Node {
 
     /// The next hop for an operation to `primary`: the primary itself or, without a link to it, a member that may
     /// have one.
-    fn next_hop(&mut self, primary: NodeId, partition: PartitionId) -> Option<NodeId> {
+    pub(super) fn next_hop(&mut self, primary: NodeId, partition: PartitionId) -> Option<NodeId> {
         let Node { view, peers, router, .. } = self;
         let is_linked = |node| peers.linked(node);
         let current_relay = router.relayed_over(partition).filter(|&over| is_linked(over));
@@ -193,7 +101,7 @@ impl Node {
 
     /// The number of operations that are in flight to another node, or have not run yet.
     pub(crate) fn pending_operations(&self) -> usize {
-        self.router.in_flight() + self.waiting.len() + self.doubts.len()
+        self.router.pending() + self.waiting.len() + self.doubts.len()
     }
 
     /// Whether one more operation may wait.
@@ -213,8 +121,16 @@ impl Node {
         for (to, id) in self.router.cancel_waiting(is_gone) {
             self.peers.send(to, &Message::Cancel { id });
         }
-        for Parked { reply_to, op, .. } in self.waiting.take_cancelled(is_gone) {
-            self.expire(reply_to, op.encoded(), WaitReason::Cancelled);
+        let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
+        let deferred: Vec<Parked> = self.router.routes.take_cancelled(&is_cancelled);
+        for Parked { reply_to, op, .. } in self.waiting.take_cancelled(is_gone).into_iter().chain(deferred) {
+            // The sender takes the cancellation of a tagged operation as proof that no attempt has run.
+            match reply_to {
+                ReplyTo::Node(..) if op.encoded().may_have_run() && op.encoded().tag().is_some() => {
+                    self.refuse(reply_to, op.encoded().partition(), Refusal::InDoubt { age_us: 0 })
+                }
+                _ => self.expire(reply_to, op.encoded(), WaitReason::Cancelled),
+            }
         }
     }
 
@@ -346,7 +262,7 @@ impl Node {
         match outcome {
             ForwardOutcome::Done => {
                 if forwarded.ticket.is_some() {
-                    self.router.routes.confirm(forwarded.partition());
+                    self.router.routes.confirm(forwarded.partition(), self.view.now.mono_us);
                     // A primary that lacks replicas returns the reads that it has held back, and remains the primary.
                     if self.router.routes.is_closed(forwarded.partition())
                         && from == forwarded.primary
@@ -355,7 +271,7 @@ impl Node {
                         self.note_write(&forwarded);
                     }
                 }
-                self.router.script_tags.close(self.view.me, &forwarded.op);
+                self.router.conclude(&forwarded, Some(reply.len()));
                 // A release before this level calls an operation malformed if it does not know the command.
                 let is_unknown =
                     self.view.table.level < Level::SCRIPTS && reply == b"-ERR malformed operation\r\n";
@@ -385,7 +301,16 @@ impl Node {
                 }
             }
             ForwardOutcome::Expired(kind) => {
-                self.refuse_forwarded(&forwarded, WaitReason::decode(kind, reply))
+                self.router.conclude(&forwarded, None);
+                match WaitReason::decode(kind, reply) {
+                    // The primary has looked the tag up before it let the operation wait for its key.
+                    reason @ WaitReason::Cancelled
+                        if forwarded.op.encoded().tag().is_some_and(|it| it.is_of_node()) =>
+                    {
+                        self.refuse(forwarded.reply_to, forwarded.partition(), Refusal::NotRun(reason))
+                    }
+                    reason => self.refuse_forwarded(&forwarded, reason),
+                }
             }
             ForwardOutcome::InDoubt => self.abort_forwarded(forwarded, Refusal::age_us_in(reply)),
         }

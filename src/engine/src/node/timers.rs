@@ -62,6 +62,7 @@ impl Node {
 
     /// Gives up forwarded operations whose answer is overdue.
     pub(crate) fn tick_forwarded(&mut self, now: Now) {
+        self.router.forget_departures(self.waiting.iter().map(|parked| parked.reply_to));
         for forwarded in self.router.expired(now.mono_us) {
             if let ReplyTo::Local(_) = forwarded.reply_to {
                 self.stats.expired_patience += 1;

@@ -12,6 +12,7 @@
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `transactions/`: transactions on several partitions, and their locks.
 //! - `observers/`: the log and the cuts that observers read, and the writes of an import to a standby.
+//! - `retries.rs`: exactly-once writes.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
@@ -24,6 +25,7 @@ mod obstacles;
 mod pending;
 mod promotion;
 mod replies;
+mod retries;
 mod script;
 mod sender;
 mod sharing;
@@ -32,6 +34,7 @@ mod transactions;
 
 pub use follower::{Follower, Stage};
 pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_transaction_entry};
+pub(crate) use transactions::{NEVER_RUNS, settling_step};
 
 use super::handover::Handover;
 use super::persistence::note_shared;
@@ -42,15 +45,15 @@ use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
 pub(super) use pending::Pending;
 use ringdove_commands::command::{self, CollectionRead, Flags, Request, Route, Sources, Stored};
-use ringdove_commands::op::{FORGOTTEN, MAP_DESTROYED, Op, ReplyBytes};
-use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
+use ringdove_commands::op::{MAP_DESTROYED, Op};
+use ringdove_core::dedup::DedupTable;
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
-use ringdove_store::record::{Effect, RecordLog};
+use ringdove_store::record::RecordLog;
 use ringdove_store::{Keyspace, KeyspaceContext};
 pub(crate) use script::ScriptJob;
 use script::{PausedScript, SnapshotShare};
@@ -98,6 +101,8 @@ pub struct Primary {
     poll: fencing::Poll,
     /// Operations that wait for keys.
     blocked: Option<Box<Blocked>>,
+    /// The replies to forwarded writes without effects, which the log does not have.
+    unrecorded: Option<Box<DedupTable>>,
     /// When this node promised the next epoch.
     pub(super) sealed_us: Option<u64>,
     /// When the first absent replica left the in-sync set; `None` if snapshots must not wait for absent replicas to
@@ -507,37 +512,6 @@ impl Primary {
         Ok(self.conclude(cx, op, reply_to, logged, out, start))
     }
 
-    /// Answers an exactly-once write that has run before. Returns `None` if the write has to run.
-    #[inline(always)]
-    fn answer_retry(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        out: &mut Vec<u8>,
-    ) -> Option<Executed> {
-        let id = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup))?;
-        let (start, now_ms) = (out.len(), cx.replica.hlc.last().wall_ms().max(cx.lane.view.now.wall_ms));
-        let is_from_node =
-            op.spec.flags.has(Flags::SCRIPT) && cx.lane.view.table.members.contains_key(&NodeId(id.client.0));
-        let verdict = match is_from_node {
-            true => cx.replica.dedup.check_in_order(id, now_ms, op.may_have_run),
-            false => cx.replica.dedup.check(id, now_ms),
-        };
-        match verdict {
-            Verdict::Fresh => None,
-            Verdict::Duplicate(reply) => {
-                out.extend_from_slice(reply);
-                let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
-                Some(self.answer(cx, reply_to, release, None, out, start))
-            }
-            Verdict::Forgotten => {
-                out.extend_from_slice(&ReplyBytes::from(FORGOTTEN));
-                Some(Executed::Failed(FORGOTTEN.outcome))
-            }
-        }
-    }
-
     /// Ends an operation that has logged `logged` effects. Releases its reply, which is `out[start..]`, or holds the
     /// reply back.
     #[inline(always)]
@@ -553,6 +527,9 @@ impl Primary {
         // A write without effects is treated like a read, because running the write again does no harm.
         if logged > 0 && op.spec.is_write() {
             return self.conclude_write(cx, op, reply_to, logged, out, start);
+        }
+        if let Some(tag) = &op.exactly_once {
+            self.keep_unrecorded(cx, op, tag, &out[start..]);
         }
         let wrote = self.account_as_one(cx, logged, ReplyTo::Nobody);
         if wrote {
@@ -581,9 +558,8 @@ impl Primary {
         out: &mut Vec<u8>,
         start: usize,
     ) -> Executed {
-        if let Some(tag) = op.exactly_once {
-            self.remember(cx, &tag, &out[start..]);
-            logged += 1;
+        if let Some(tag) = &op.exactly_once {
+            logged += self.remember(cx, tag, &out[start..]);
         }
         self.account_as_one(cx, logged, reply_to);
         let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
@@ -723,16 +699,6 @@ impl Primary {
         let result = run(&mut keys);
         lane.stats.expired += keys.expired_by_lookups();
         (log.count() - before, result)
-    }
-
-    /// Stores the reply to an exactly-once write, and logs the reply after the write's effects.
-    fn remember(&mut self, cx: &mut Context<'_>, tag: &RequestTag, reply: &[u8]) {
-        let Context { lane, replica, .. } = cx;
-        // A script that only publishes has not advanced the partition's clock.
-        let update = DedupUpdate::of(tag, replica.hlc.last().wall_ms().max(lane.view.now.wall_ms), reply);
-        replica.dedup.record(&update);
-        let log = if self.has_subscribers() { &mut self.log } else { &mut lane.lone_log };
-        log.push(&Effect::Remember(update));
     }
 
     /// Like [`Primary::account_for`], for effects that no client has requested.

@@ -10,21 +10,30 @@
 //!
 //! Blocking operations and distributed transactions are not counted. They can stay in flight for long, and their
 //! connections send nothing before the reply. A relay chooses the primary by its own table, so relayed operations also need
-//! a [`Claim`](super::Claim).
+//! a [claim](super::lines::Claim).
 
-use crate::waiting::Ticket;
+use super::Forwarded;
+use super::lines::{Deferred, Lines};
+use super::tags::{Tagging, Window};
+use crate::waiting::{Parked, ReplyTo, Ticket};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::Table;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The way from this node to the primary of one partition.
-#[derive(Clone, Copy, Debug, Default)]
-struct Route {
+#[derive(Debug, Default)]
+pub(crate) struct Route {
     /// The epoch and the primary to which the latest operation was sent.
     target: Option<(Epoch, NodeId)>,
     /// Whether the target is known to have learned of its epoch.
     is_confirmed: bool,
     in_flight: usize,
+    /// When the primary last ran an operation.
+    answered_us: u64,
+    /// Whether the route is listed in [`Routes::advanced`].
+    has_advanced: bool,
+    pub window: Window,
+    pub lines: Lines,
 }
 
 /// The routes of all partitions.
@@ -35,12 +44,16 @@ pub(crate) struct Routes {
     /// The closed routes. A route's value is true if a retry would reach the node that has just returned an operation, and
     /// should wait for a table or a tick.
     closed: BTreeMap<PartitionId, bool>,
+    /// The routes with deferred operations on which an operation has ended.
+    advanced: Vec<PartitionId>,
+    deferred_count: usize,
 }
 
 impl Routes {
-    fn route(&mut self, partition: PartitionId) -> &mut Route {
+    #[inline]
+    pub fn route(&mut self, partition: PartitionId) -> &mut Route {
         if self.all.len() <= partition.index() {
-            self.all.resize(partition.index() + 1, Route::default());
+            self.all.resize_with(partition.index() + 1, Route::default);
         }
         &mut self.all[partition.index()]
     }
@@ -75,15 +88,103 @@ impl Routes {
         self.last_ticket
     }
 
+    /// Enters an operation that [`Routes::sent`] has counted in its window and its line.
+    #[inline]
+    pub(super) fn enter(&mut self, partition: PartitionId, forwarded: &Forwarded) {
+        let route: &mut Route = &mut self.all[partition.index()];
+        if let Tagging::Window(write) = forwarded.tagging {
+            route.window.enter(write);
+        }
+        if let (Some(claim), ReplyTo::Local(request_id)) = (forwarded.claim, forwarded.reply_to) {
+            route.lines.claim(request_id.sink, claim);
+        }
+    }
+
     /// Counts an operation that is no longer in flight.
-    pub(super) fn ended(&mut self, partition: PartitionId) {
-        self.route(partition).in_flight -= 1;
+    #[inline]
+    pub(super) fn ended(&mut self, partition: PartitionId, forwarded: &Forwarded) {
+        let route: &mut Route = &mut self.all[partition.index()];
+        route.in_flight -= 1;
+        if let Tagging::Window(write) = forwarded.tagging {
+            route.window.leave(write);
+        }
+        if let (Some(claim), ReplyTo::Local(request_id)) = (forwarded.claim, forwarded.reply_to) {
+            route.lines.release(request_id.sink, claim);
+        }
+        if route.lines.has_deferred() && !std::mem::replace(&mut route.has_advanced, true) {
+            self.advanced.push(partition);
+        }
     }
 
     /// Notes that the primary has run an operation.
-    pub fn confirm(&mut self, partition: PartitionId) {
-        self.route(partition).is_confirmed = true;
+    #[inline]
+    pub fn confirm(&mut self, partition: PartitionId, now_us: u64) {
+        let route: &mut Route = self.route(partition);
+        (route.is_confirmed, route.answered_us) = (true, now_us);
     }
+
+    // ---- Deferred operations ----
+
+    /// Defers an operation of the connection `sink`.
+    pub fn defer(&mut self, sink: u64, deferred: Deferred) {
+        self.deferred_count += 1;
+        self.route(deferred.parked.partition()).lines.defer(sink, deferred);
+    }
+
+    pub fn deferred_count(&self) -> usize {
+        self.deferred_count
+    }
+
+    pub fn deferred(&self) -> impl Iterator<Item = &Parked> {
+        let routes: &[Route] = if self.deferred_count > 0 { &self.all } else { &[] };
+        routes.iter().flat_map(|route| route.lines.deferred())
+    }
+
+    /// Returns a route whose deferred operations may be ready to be sent.
+    #[inline]
+    pub fn next_advanced(&mut self) -> Option<PartitionId> {
+        let partition: PartitionId = self.advanced.pop()?;
+        self.route(partition).has_advanced = false;
+        Some(partition)
+    }
+
+    /// The deadline of a deferred operation. As long as the primary answers, the time in the line does not count, because
+    /// a connection would also begin a command late if it had too many commands in progress.
+    pub fn deadline_of(&self, deferred: &Parked, timeout_us: u64) -> u64 {
+        deferred.deadline_us.max(self.all[deferred.partition().index()].answered_us + timeout_us)
+    }
+
+    /// Takes the deferred operations of a route, by connection.
+    pub fn take_deferred(&mut self, partition: PartitionId) -> Vec<(u64, VecDeque<Deferred>)> {
+        let lines: Vec<(u64, VecDeque<Deferred>)> = self.route(partition).lines.take_deferred();
+        self.deferred_count -= lines.iter().map(|(_, deferred)| deferred.len()).sum::<usize>();
+        lines
+    }
+
+    /// Returns operations from [`Routes::take_deferred`] that have to wait further.
+    pub fn put_back(&mut self, partition: PartitionId, sink: u64, deferred: VecDeque<Deferred>) {
+        self.deferred_count += deferred.len();
+        self.route(partition).lines.put_back(sink, deferred);
+    }
+
+    /// Takes the deferred operations for which `is_cancelled` is true.
+    pub fn take_cancelled(&mut self, is_cancelled: &dyn Fn(&Parked) -> bool) -> Vec<Parked> {
+        let mut partitions: Vec<PartitionId> =
+            self.deferred().filter(|parked| is_cancelled(parked)).map(Parked::partition).collect();
+        partitions.dedup();
+        let mut taken: Vec<Parked> = Vec::new();
+        for partition in partitions {
+            for (sink, line) in self.take_deferred(partition) {
+                let (cancelled, rest): (VecDeque<Deferred>, VecDeque<Deferred>) =
+                    line.into_iter().partition(|deferred| is_cancelled(&deferred.parked));
+                taken.extend(cancelled.into_iter().map(|deferred| deferred.parked));
+                self.put_back(partition, sink, rest);
+            }
+        }
+        taken
+    }
+
+    // ---- Closing and opening ----
 
     /// Closes a route because an operation has to be sent again.
     pub fn close(&mut self, partition: PartitionId, should_pause: bool) {
@@ -101,7 +202,8 @@ impl Routes {
     /// operation runs under `table`.
     pub fn follow(&mut self, table: &Table) {
         for ((partition, assignment), route) in table.partition_ids().zip(&table.partitions).zip(&self.all) {
-            if route.in_flight > 0 && route.target != Some((assignment.epoch, assignment.primary)) {
+            let is_used: bool = route.in_flight > 0 || route.lines.has_deferred();
+            if is_used && route.target != Some((assignment.epoch, assignment.primary)) {
                 self.closed.insert(partition, false);
             }
         }

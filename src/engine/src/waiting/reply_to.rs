@@ -31,6 +31,11 @@ impl StepId {
         StepId(u64::from(partition.0) << StepId::PARTITION_SHIFT | (number % (1 << StepId::PARTITION_SHIFT)))
     }
 
+    /// The id of a step that the node itself sends. It names a partition that does not exist.
+    pub(crate) fn of_node(number: u64) -> StepId {
+        StepId::new(PartitionId(u16::MAX), number)
+    }
+
     /// The step that a reply answers; `None` if the reply is for a client.
     #[inline(always)]
     pub fn of(request_id: RequestId) -> Option<StepId> {

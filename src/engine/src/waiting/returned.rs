@@ -1,10 +1,12 @@
 //! Decides which operations may be repeated after a failover.
 //!
-//! **Invariant:** an operation is not repeated once a later write of its connection to its partition may have run. A read
-//! would see that write, and a write would overwrite it. The operation is refused instead.
+//! **Invariant:** an operation does not run again once a later write of its connection to the same key may have run. A read
+//! would see that write, and a write would overwrite it.
 //!
-//! There are two exceptions. The primary itself keeps the order among the scripts that this node has tagged
-//! and that may have run (`router/script_tags.rs`). And the Rust client, which tags its own writes, promises no order.
+//! For a read, the invariant holds because no such write is sent before the read's reply (`router/lines.rs`). For a write
+//! with a tag of level 6, the primary keeps it (`partition/primary/retries.rs`). And the Rust client, which tags its own writes,
+//! promises no order. Below level 6, the primary only keeps the order among the scripts that this node has tagged and that
+//! may have run. Any other write is then refused if a later write of its connection may have run.
 
 use super::{Parked, ReplyTo, Ticket};
 use ringdove_core::ids::NodeId;
@@ -28,13 +30,12 @@ impl Returned {
             let sink: u64 = request_id.sink;
             let has_later_write: bool = self.writes.get(&sink).is_some_and(|&write| write > ticket);
             let has_later_script: bool = with_later_script.contains(&sink);
-            let is_overtaken: bool = match op.request() {
-                Some((client, _)) => {
-                    client.0 == me.0 && (has_later_write || (has_later_script && !op.may_have_run()))
-                }
-                None => has_later_write || has_later_script,
+            let is_overtaken: bool = match op.tag() {
+                Some(tag) if tag.is_of_node() || tag.client.0 != me.0 => false,
+                Some(_) => has_later_write || (has_later_script && !op.may_have_run()),
+                None => op.writes() && (has_later_write || has_later_script),
             };
-            if op.may_have_run() && op.request().is_some() && !is_overtaken {
+            if op.may_have_run() && op.tag().is_some() && !is_overtaken {
                 with_later_script.insert(sink);
             } else if op.may_have_run() {
                 self.writes.entry(sink).and_modify(|write| *write = ticket.max(*write)).or_insert(ticket);

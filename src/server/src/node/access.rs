@@ -283,7 +283,7 @@ impl Access<'_> {
     #[inline(never)]
     fn submit_in_lane(&mut self, OpId(number): OpId, op: &Op<'_>, out: &mut Vec<u8>) -> Option<Submitted> {
         let locks = self.locks.get_mut();
-        let Some(id) = self.summary.get().serving_lane(op.partition, op.may_use_replica) else {
+        let Some(id) = self.summary.get().lane_for(op) else {
             locks.node();
             locks.is_forwarding = true;
             return None;

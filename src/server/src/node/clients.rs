@@ -260,7 +260,6 @@ impl ClientHost for Host<'_> {
         if !is_known {
             return Some(Outcome::Refused(Refusal::UnknownMap));
         }
-        let map = table.places.named(map);
         let reply_at = reply.len();
         let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
         let op_outcome = self.calls.submit(&call, &mut self.access, reply).outcome()?;

@@ -117,6 +117,11 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
         self.has_ended
     }
 
+    /// Like [`Requests::read_ahead`], but reads only so little that a long pipeline stays in the socket.
+    pub fn watch_for_end(&mut self, context: &mut Context<'_>) -> bool {
+        self.has_ended || (self.ahead_bytes.own < CHUNK_BYTES.1 && self.read_ahead(context))
+    }
+
     /// Returns true, and begins to discard the client's requests, if the client is still sending although the limit has
     /// been reached.
     pub fn overflows(&mut self, context: &mut Context<'_>) -> bool {

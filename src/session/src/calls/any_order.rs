@@ -30,7 +30,7 @@ const INDEX_BITS: u32 = 32;
 pub struct Call<'a> {
     /// Identifies the call. It must be below 2⁶³ and must not be reused.
     pub number: u64,
-    /// The map that contains the command's keys.
+    /// The map that contains the command's keys, as in [`Op::map`].
     pub map: MapId,
     /// The tag of an exactly-once write. It is ignored if the command is split into parts.
     pub exactly_once: Option<RequestTag>,
@@ -80,6 +80,7 @@ impl Calls {
         out: &mut Vec<u8>,
     ) -> Result<Submitted, CommandError> {
         let &Call { number, map, exactly_once, args } = call;
+        let exactly_once: Option<RequestTag> = exactly_once.filter(|tag| !tag.is_of_node());
         let spec = resolve(args)?;
         if let Some(refused) = oversee(spec, args, backend, out) {
             return Ok(refused);
@@ -108,6 +109,7 @@ impl Calls {
                 let op = Op {
                     exactly_once,
                     may_use_replica: may_use_replica && spec.suits_replicas(),
+                    is_unordered: true,
                     connected_us,
                     ..Op::new(spec, partition, map, PROTO, args)
                 };

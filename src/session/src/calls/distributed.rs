@@ -61,12 +61,11 @@ impl Distributed {
         args: &[&[u8]],
         backend: &mut impl Backend,
     ) -> Result<(), CommandError> {
-        let name: MapId = backend.partition_table().places.name_of(map);
         match locate(spec, args, &mut self.request.version, backend) {
-            Ok(Some(body)) => self.request.command(name, &with_body(spec, args, &body)),
+            Ok(Some(body)) => self.request.command(map, &with_body(spec, args, &body)),
             Err(error) if self.form == Form::One => return Err(error),
             // The partition finds the same error, and puts it in the right place of the reply.
-            Ok(None) | Err(_) => self.request.command(name, args),
+            Ok(None) | Err(_) => self.request.command(map, args),
         }
         self.request.check_size()
     }
@@ -117,6 +116,7 @@ pub(super) fn submit(
     };
     let ((map, partition), is_read) =
         (request.home(), !request.has_effects() && backend.level() >= Level::TRANSACTION_TERMS);
+    let map: MapId = backend.partition_table().places.name_of(map);
     let spec: &'static CommandSpec = if is_read { READ_SPEC } else { SPEC };
     let args: &[&[u8]] = &[&[spec.name.as_bytes()], &op.args[1..]].concat();
     let exactly_once = op.exactly_once.filter(|_| !is_read);

@@ -46,8 +46,7 @@ pub(crate) struct Pop {
     attempt: Attempt,
     sources: Vec<Source>,
     wait_command: &'static [u8],
-    /// The logical id of the map, which SWAPDB does not change.
-    name: MapId,
+    spread: Spread,
     proto: Proto,
     first: OpId,
     until_us: u64,
@@ -105,7 +104,7 @@ impl Pop {
             attempt,
             sources: keys.map(|key| Source { key: key.to_vec(), is_awaited: false }).collect(),
             wait_command: wait.command,
-            name: backend.partition_table().places.name_of(map),
+            spread: Spread { map, partitions: backend.partition_count() },
             proto,
             first,
             until_us: backend.mono_us() + wait_ms(spec, args) * 1_000,
@@ -190,13 +189,8 @@ impl Pop {
         Some(result.outcome())
     }
 
-    fn spread(&self, backend: &impl Backend) -> Spread {
-        let map: MapId = backend.partition_table().places.named(self.name);
-        Spread { map, partitions: backend.partition_count() }
-    }
-
     fn submit_try(&mut self, backend: &mut impl Backend) {
-        let (key, spread, mut reply) = (&self.sources[self.next].key, self.spread(backend), Vec::new());
+        let (key, spread, mut reply) = (&self.sources[self.next].key, self.spread, Vec::new());
         let outcome: Option<OpOutcome> = match &self.attempt {
             Attempt::Move(transaction) => transaction.submit(self.first, backend, &mut reply).outcome(),
             // A command does not block inside a transaction.
@@ -217,7 +211,7 @@ impl Pop {
         // A timeout of 0 would mean forever.
         let left_ms: u64 = self.until_us.saturating_sub(backend.mono_us()).div_ceil(1_000).max(1);
         let timeout: String = format!("{}.{:03}", left_ms / 1_000, left_ms % 1_000);
-        let (key, spread, mut reply) = (&self.sources[index].key, self.spread(backend), Vec::new());
+        let (key, spread, mut reply) = (&self.sources[index].key, self.spread, Vec::new());
         let (op_id, args) =
             (OpId(self.first.0 + 1 + index as u64), [self.wait_command, key, timeout.as_bytes()]);
         let outcome = self.run(op_id, &args, (spread.map, spread.partition(key)), backend, &mut reply);

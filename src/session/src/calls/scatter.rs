@@ -12,6 +12,7 @@ use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::Proto;
+use ringdove_core::table::Table;
 use smallvec::SmallVec;
 
 /// Number of keys that are prefetched together, so that their cache misses overlap.
@@ -170,8 +171,9 @@ impl Scatter {
         loop {
             let (index, submitted) = {
                 let Some(part) = self.gather.next_request() else { break };
-                let primary =
-                    || backend.partition_table().assignment(part.partition).map(|held| held.primary);
+                let table: &Table = backend.partition_table();
+                let partition = table.partition_of_database(self.map).unwrap_or(part.partition);
+                let primary = || table.assignment(partition).map(|held| held.primary);
                 if self.primary.is_some_and(|node| primary() != Some(node)) {
                     out.extend_from_slice(part.reply_without_keys());
                     (part.index, Submitted::Done)

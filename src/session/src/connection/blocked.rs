@@ -41,9 +41,16 @@ impl Connection {
         })
     }
 
+    /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the
+    /// node does not repeat them after a failover.
+    pub fn end_input(&mut self, host: &mut impl Host) {
+        host.backend().request(ClientRequest::Depart);
+    }
+
     /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a
     /// lock, and `DM.DESTROY` empties no further partitions.
     pub fn give_up(&mut self, host: &mut impl Host) {
+        self.end_input(host);
         let runs_long: bool = self.runs_long();
         self.pipeline.cancel_blocked(|blocked| blocked.is_client_gone = true);
         if runs_long {

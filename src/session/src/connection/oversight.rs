@@ -9,7 +9,7 @@ use crate::state::Session;
 use crate::transaction::selected_database;
 use ringdove_commands::command::{CommandSpec, Flags, Route, SessionOp, monitor_line, resolve};
 use ringdove_core::clients::{INVALIDATION_CHANNEL, PauseMode, Question, TrackingMode};
-use ringdove_core::database::Spread;
+use ringdove_core::ids::MapId;
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 impl Connection {
@@ -138,10 +138,9 @@ impl Pipeline {
             if matches!(spec.route, Route::Script(_)) {
                 host.backend().request(ClientRequest::TrackScripts { number: self.next });
             }
-            let spread = Spread { map: host.table().places.map_of(database), ..self.spread(host) };
+            let map = MapId::of_database(database);
             for key in spec.keys.of(args) {
-                let partition = spread.partition(key);
-                host.backend().request(ClientRequest::Track { number: self.next, partition, key });
+                host.backend().request(ClientRequest::Track { number: self.next, map, key });
             }
         }
         is_cached && reads

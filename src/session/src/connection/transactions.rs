@@ -16,7 +16,7 @@ use ringdove_commands::command::{
     resolve,
 };
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::database::Spread;
+use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::ids::{Level, MapId, Slot};
 use ringdove_core::resp::{ReplyWriter, reply_len};
 use ringdove_core::table::Table;
@@ -128,8 +128,9 @@ impl Pipeline {
         }
         spec.check_level(host.table().level)?;
         let (level, database) = (host.table().level, self.session.queueing_database());
-        let spread = Spread { map: host.table().places.map_of(database), ..self.spread(host) };
-        let as_script = level >= Level::SCRIPTS && needs_script_run(spec, args, spread, &host.table().places);
+        let spread = Spread { map: MapId::of_database(database), ..self.spread(host) };
+        let as_script =
+            level >= Level::SCRIPTS && needs_script_run(spec, args, spread, &DatabaseMaps::UNSWAPPED);
         let selected: Option<u16> = transaction::selected_database(spec, args)
             .filter(|&number| number != database && !as_script && level >= Level::TRANSACTIONS);
         let locality = if as_script
@@ -143,7 +144,7 @@ impl Pipeline {
         } else if selected.is_some() || calls::leaves_database(spec, args, spread, host.backend()) {
             Locality::CrossSlot
         } else {
-            match locality_of(spec, args, spread, &host.table().places) {
+            match locality_of(spec, args, spread, &DatabaseMaps::UNSWAPPED) {
                 Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot)
                     if level >= Level::TRANSACTIONS =>
                 {
@@ -294,7 +295,7 @@ impl Pipeline {
         }
         let (mut database, mut at): (u16, usize) = (self.session.info.database, 0);
         while let Some(args) = commands.next(&mut at) {
-            let (spec, map) = (resolve(&args)?, host.table().places.map_of(database));
+            let (spec, map) = (resolve(&args)?, MapId::of_database(database));
             distributed.add(map, spec, &args, host.backend())?;
             database = transaction::selected_database(spec, &args).unwrap_or(database);
         }
@@ -404,7 +405,7 @@ impl Pipeline {
         if let Some(address) = self.redirect(partition, host) {
             return Err(cluster::moved(slot, address));
         }
-        self.session.watch(&keys, spread, host.table().level)?;
+        self.session.watch(&keys, spread, host.table())?;
         let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
         words.extend(&keys);
         let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));

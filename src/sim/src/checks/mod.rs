@@ -17,6 +17,7 @@ mod logs;
 mod lost_directory;
 mod memory;
 mod monitor;
+mod pauses;
 mod primaries;
 mod promises;
 mod readers;
@@ -27,6 +28,7 @@ mod transactions;
 mod zones;
 
 pub use monitor::Monitor;
+pub(crate) use pauses::Pauses;
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
 pub use zones::crowded_zone;

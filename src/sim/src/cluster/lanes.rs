@@ -87,10 +87,8 @@ pub fn submit_in_lane(
     out: &mut Vec<u8>,
 ) -> Option<Submitted> {
     let store = engine.view().partitions().store()?.clone();
-    let id = engine
-        .summary()
-        .serving_lane(op.partition, op.may_use_replica)
-        .filter(|_| !engine.view().partitions().is_busy(op.partition))?;
+    let is_busy: bool = engine.view().partitions().is_busy(op.resolved_partition(engine.table()));
+    let id = engine.summary().lane_for(op).filter(|_| !is_busy)?;
     engine.release_lanes();
     let mut lane = store.take(id);
     let submitted = lane.submit(engine.view().machine_time(now), request_id, op, out);

@@ -173,6 +173,7 @@ impl Faults {
         // A leaving node that finds itself alone may stop although it has the only replicas.
         let leaving = live.iter().any(|&node| cluster.engine(node).is_leaving());
         match cluster.random.below(100) {
+            46..86 if self.terms.has_only_deaths => {}
             // If the Raft log is slow, wait until the last crash has been noticed. Otherwise, a decision that relies on
             // the dead node could still commit, having been proposed before the crash.
             0..22 if now_us >= self.calm_from_us && (crash_noticed || self.terms.log.slow_us_max == 0) => {

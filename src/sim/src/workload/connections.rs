@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, Step};
 use ringdove_core::clients::{Query, Question};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
+use ringdove_core::table::Table;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use std::collections::BTreeMap;
@@ -22,6 +23,8 @@ struct Client {
     node: NodeId,
     connection: Connection,
     received: Vec<u8>,
+    /// The node's table in the connection's last turn.
+    table: Option<Arc<Table>>,
 }
 
 /// A set of connections, and the driver that the server has for them.
@@ -31,6 +34,8 @@ pub struct Connections {
     /// The number of the set, which determines its IDs.
     set: u64,
     opened: u64,
+    /// See [`Connections::with_old_tables`].
+    has_old_tables: bool,
     operations: PendingRequests,
 }
 
@@ -38,6 +43,12 @@ impl Connections {
     /// Creates the set with this number. The default set has the number 0.
     pub(super) fn of_set(set: u64) -> Connections {
         Connections { set, ..Connections::default() }
+    }
+
+    /// Lets each connection decode its commands under the table of its previous turn. That happens on a node with several
+    /// threads if a table is installed between decoding a command and submitting it.
+    pub fn with_old_tables(self) -> Connections {
+        Connections { has_old_tables: true, ..self }
     }
 
     /// Whether a reply is for a connection of this set.
@@ -62,12 +73,13 @@ impl Connections {
             (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
         let connection =
             Connection::new(id, address, address, cluster.now_at(node), None, ConnectionLimits::default());
-        self.clients.insert(id, Client { node, connection, received: Vec::new() });
+        self.clients.insert(id, Client { node, connection, received: Vec::new(), table: None });
         id
     }
 
     /// Closes a connection, which cancels its blocked command.
     pub fn close(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+        cluster.closed.insert(id.0);
         self.run(cluster, id, |connection, host| connection.give_up(host));
         if let Some(Client { node, .. }) = self.clients.remove(&id) {
             cluster.input(node, |engine, _| engine.close_connection(id));
@@ -160,17 +172,23 @@ impl Connections {
         id: ConnectionId,
         step: impl FnOnce(&mut Connection, &mut Node<'_>) -> R,
     ) -> R {
-        let Some(Client { node, connection, received }) = self.clients.get_mut(&id) else {
+        let Some(Client { node, connection, received, table }) = self.clients.get_mut(&id) else {
             return R::default();
         };
-        let operations = &mut self.operations;
-        cluster.input(*node, |engine, now| {
-            let mut host = Node(TrackedEngine { sink: EngineSink { engine, now, sink: id.0 }, operations });
+        let (operations, has_old_tables) = (&mut self.operations, self.has_old_tables);
+        let result: R = cluster.input(*node, |engine, now| {
+            let is_comparable =
+                |old: &Arc<Table>| has_old_tables && old.incarnation == engine.table().incarnation;
+            let old: Option<Arc<Table>> = table.replace(engine.table().clone()).filter(is_comparable);
+            let mut host =
+                Node(TrackedEngine { sink: EngineSink { engine, now, sink: id.0 }, operations }, old);
             let result = step(connection, &mut host);
             connection.put_pushes(&mut host);
             received.append(connection.output());
             connection.output_written();
             result
-        })
+        });
+        self.operations.report_error(cluster, *node, id.0);
+        result
     }
 }

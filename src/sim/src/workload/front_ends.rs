@@ -76,6 +76,7 @@ impl FrontEnds {
             let submitted = calls.entry(node).or_default().submit(&call, &mut tracked_engine, &mut out);
             Some(submitted.outcome().map(|outcome| Reply::decode(outcome, &out)))
         });
+        operations.report_error(cluster, node, transport.sink());
         // A node that isn't running refuses everything.
         let reply = reply.unwrap_or(Some(Reply::Refused));
         if reply.is_none() {

@@ -14,6 +14,7 @@
 //! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
 //! - Users who lose their permissions while they are blocked (`users.rs`).
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
+//! - Pipelines in a database that is swapped with another one (`swaps.rs`).
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
@@ -37,6 +38,7 @@ mod requests;
 mod staged_hash;
 mod streams;
 mod subscribers;
+mod swaps;
 mod texts;
 mod tracked_engine;
 mod transactions;
@@ -189,6 +191,8 @@ pub struct WorkloadConfig {
     pub evicts_all: bool,
     /// Both sides of a split may continue: operations that only one side acknowledged may be lost.
     pub splits: bool,
+    /// Whether two databases are swapped again and again.
+    pub swaps: bool,
 }
 
 counts! {
@@ -222,6 +226,7 @@ pub struct Workload {
     pub(crate) subscribers: subscribers::Subscribers,
     pub(crate) users: users::Users,
     pub(crate) pipelines: pipelines::Pipelines,
+    pub(crate) swaps: swaps::Swaps,
     pub(crate) monotonic_reads: monotonic::MonotonicReads,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
@@ -275,6 +280,7 @@ impl Workload {
             subscribers: subscribers::Subscribers::new(seed),
             users: users::Users::new(seed, config.splits),
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
+            swaps: swaps::Swaps::new(seed, config.swaps),
             monotonic_reads: monotonic::MonotonicReads::new(
                 cluster,
                 seed,
@@ -302,6 +308,7 @@ impl Workload {
         self.caches.stop();
         self.users.stop();
         self.pipelines.stop();
+        self.swaps.stop();
         self.monotonic_reads.stop();
     }
 
@@ -310,6 +317,11 @@ impl Workload {
         if self.config.splits {
             self.branches.observe(cluster);
         }
+    }
+
+    /// Whether the client with this sink may cancel its own commands, which can leave them in doubt.
+    pub(crate) fn cancels(&self, sink: u64) -> bool {
+        self.users.owns(sink)
     }
 
     /// Stops the retries at these partitions, where they would never succeed.
@@ -406,6 +418,7 @@ impl Workload {
             self.transactions.take_replies(cluster)?;
             self.users.take_replies(cluster);
             self.pipelines.take_replies(cluster);
+            self.swaps.take_replies(cluster);
             self.monotonic_reads.take_replies(cluster);
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
@@ -415,6 +428,7 @@ impl Workload {
                     && !self.transactions.owns(request_id.sink)
                     && !self.users.owns(request_id.sink)
                     && !self.pipelines.owns(request_id.sink)
+                    && !self.swaps.owns(request_id.sink)
                     && !self.monotonic_reads.owns(request_id.sink)
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {

@@ -14,6 +14,7 @@ use ringdove_session::{
 };
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// A connection that several clients share.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl RedisConnection {
     pub(super) fn ask(&mut self, number: u64, args: &[&[u8]], node: TrackedEngine<'_>) -> Option<Reply> {
         self.in_flight.push_back(number);
         let now = node.sink.now;
-        self.connection.receive(&encode(args), &mut Node(node));
+        self.connection.receive(&encode(args), &mut Node(node, None));
         let mut answered = self.answered(now);
         let (answered, reply) = answered.pop()?;
         debug_assert_eq!(answered, number);
@@ -52,7 +53,7 @@ impl RedisConnection {
         node: TrackedEngine<'_>,
     ) -> Vec<(u64, Reply)> {
         let now = node.sink.now;
-        self.connection.complete_as(OpId(operation), reply.outcome(), reply, &mut Node(node));
+        self.connection.complete_as(OpId(operation), reply.outcome(), reply, &mut Node(node, None));
         self.answered(now)
     }
 
@@ -93,7 +94,9 @@ pub(super) fn encode(args: &[&[u8]]) -> Vec<u8> {
 }
 
 /// A node as the connection sees it. Only operations on partitions reach it.
-pub(super) struct Node<'a>(pub TrackedEngine<'a>);
+///
+/// The second field is a table that the connection sees in the place of the engine's.
+pub(super) struct Node<'a>(pub TrackedEngine<'a>, pub Option<Arc<Table>>);
 
 impl NodeInfo for Node<'_> {
     fn now(&self) -> Now {
@@ -103,7 +106,7 @@ impl NodeInfo for Node<'_> {
         self.0.sink.engine.me()
     }
     fn table(&self) -> &Table {
-        self.0.sink.engine.table()
+        self.1.as_ref().unwrap_or(self.0.sink.engine.table())
     }
     fn stats(&self) -> Stats {
         Stats::default()

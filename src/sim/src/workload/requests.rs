@@ -1,5 +1,7 @@
 //! Checks that every operation is answered exactly once, unless its node dies.
 
+use crate::cluster::Cluster;
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
 use std::collections::BTreeSet;
@@ -8,12 +10,26 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     open: BTreeSet<(NodeId, RequestId)>,
+    /// The error with which an operation has just been refused.
+    error: Option<ReplyBytes>,
 }
 
 impl PendingRequests {
     /// Records that `node` owes a reply to `request_id`.
     pub(super) fn open(&mut self, node: NodeId, request_id: RequestId) {
         self.open.insert((node, request_id));
+    }
+
+    /// Records that an operation was refused when it was submitted.
+    pub(super) fn note_error(&mut self, error: ReplyBytes) {
+        self.error = Some(error);
+    }
+
+    /// Tells the cluster if `node` has just refused an operation of the client with this sink.
+    pub(super) fn report_error(&mut self, cluster: &mut Cluster, node: NodeId, sink: u64) {
+        if let Some(error) = self.error.take() {
+            cluster.note_outcome(node, RequestId { sink, number: 0 }, &error);
+        }
     }
 
     /// Records a reply. Fails if `node` did not owe it.

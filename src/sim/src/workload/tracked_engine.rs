@@ -2,6 +2,7 @@
 
 use super::requests::PendingRequests;
 use crate::cluster::lanes::submit_in_lane;
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::Pushes;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
@@ -47,8 +48,12 @@ impl Backend for TrackedEngine<'_> {
 
     fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         let EngineSink { ref mut engine, now, sink } = self.sink;
+        let start: usize = out.len();
         let in_lane = submit_in_lane(engine, now, RequestId { sink, number: request_id.0 }, &op, out);
         let submitted = in_lane.unwrap_or_else(|| self.sink.submit(request_id, op, out));
+        if let Submitted::Failed(outcome) = submitted {
+            self.operations.note_error(ReplyBytes::of(outcome, out[start..].to_vec()));
+        }
         self.note(request_id, submitted)
     }
 

@@ -22,7 +22,7 @@ fn submit_in(
 ) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let submitted = cluster.input(node, |engine, now| {
-        let map = engine.table().places.map_of(database);
+        let map = MapId::of_database(database);
         let spread = Spread { map, partitions: engine.table().settings.partitions };
         let spec = command::resolve(args).expect("a command");
         let op = Op::new(spec, spread.partition(args[1]), map, Proto::Resp2, args);

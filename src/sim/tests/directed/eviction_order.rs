@@ -3,7 +3,7 @@
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -46,7 +46,7 @@ impl Cache {
         let (number, mut out) = (self.requests, Vec::new());
         let submitted = self.cluster.input(self.nodes[0], |engine, now| {
             let (spec, table) = (command::resolve(&args).expect("a command"), engine.table());
-            let spread = Spread { map: table.places.map_of(database), partitions: table.settings.partitions };
+            let spread = Spread { map: MapId::of_database(database), partitions: table.settings.partitions };
             let partition = spread.partition(spec.keys.of(&args).next().expect("a key"));
             let may_use_replica = self.uses_replicas && spec.suits_replicas();
             let op = Op { may_use_replica, ..Op::new(spec, partition, spread.map, Proto::Resp2, &args) };

@@ -44,6 +44,7 @@ mod pop;
 mod pubsub;
 mod recovery;
 mod refusal;
+mod repeats;
 mod replica_count;
 mod replica_reads;
 mod resizing;

@@ -26,6 +26,8 @@ pub struct Boundary {
     /// True if the record belongs to the same operation as the previous record. An operation must never be applied
     /// partially.
     pub is_joined: bool,
+    /// True if the record only stores a reply, and so affects no key.
+    is_reply: bool,
     /// The offset of the first byte after the record.
     pub end: usize,
 }
@@ -83,8 +85,8 @@ impl RecordLog {
         if !self.counts_only {
             encode(effect, &mut self.bytes);
         }
-        let is_joined = matches!(effect, Effect::Remember(_));
-        self.boundaries.push(Boundary { hash, is_joined, end: self.bytes.len() });
+        let is_reply = matches!(effect, Effect::Remember(_));
+        self.boundaries.push(Boundary { hash, is_joined: is_reply, is_reply, end: self.bytes.len() });
     }
 
     /// Appends packed `changes` of the collection whose new metadata is `head`, and whose key has this `hash`.
@@ -158,13 +160,14 @@ impl RecordLog {
         self.boundaries.clear();
     }
 
-    /// The key hashes of the records from index `from` on; `None` for a record that has no single key.
+    /// The key hashes of the records from index `from` on, without the stored replies; `None` for a record that concerns
+    /// all keys of a map.
     pub fn hashes_since(&self, from: usize) -> impl Iterator<Item = Option<u64>> + '_ {
-        self.boundaries[from..].iter().map(|boundary| boundary.hash)
+        self.boundaries[from..].iter().filter(|boundary| !boundary.is_reply).map(|boundary| boundary.hash)
     }
 
     /// Marks the last `count` records as one operation: replicas apply all of them or none.
-    #[cold]
+    #[inline]
     pub fn join_last(&mut self, count: usize) {
         let first = self.boundaries.len().saturating_sub(count);
         self.boundaries.iter_mut().skip(first + 1).for_each(|boundary| boundary.is_joined = true);

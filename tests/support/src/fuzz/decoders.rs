@@ -7,7 +7,7 @@ use ringdove_commands::command;
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp};
 use ringdove_core::client_wire::{ClusterView, frame};
 use ringdove_core::database::DatabaseMaps;
-use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate};
+use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, NODE_REQUESTS_FROM};
 use ringdove_core::frame::{Class, FrameDecoder};
 use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::observer;
@@ -208,8 +208,9 @@ pub fn control(input: &[u8]) {
         assert_eq!(again.encoded().partition(), opened.as_op().partition);
     }
     let limits = DedupLimits { clients_max: 4, bytes_max: 1_000, ..DedupLimits::default() };
+    // Beside the clients, a table holds as many nodes, which may take four times the memory.
     if let Ok(mut table) = DedupTable::decode(input, limits) {
-        assert!(table.client_count() <= limits.clients_max && table.bytes() <= limits.bytes_max);
+        assert!(table.client_count() <= 2 * limits.clients_max && table.bytes() <= 5 * limits.bytes_max);
         let mut encoded = Vec::new();
         table.encode(&mut encoded);
         let again = DedupTable::decode(&encoded, limits).expect("just encoded");
@@ -220,7 +221,8 @@ pub fn control(input: &[u8]) {
         assert!(0 < taken && taken <= input.len());
         let mut table = DedupTable::new(limits);
         table.record(&update);
-        assert!(table.bytes() <= limits.bytes_max);
+        let factor = if update.request >= NODE_REQUESTS_FROM { 4 } else { 1 };
+        assert!(table.bytes() <= factor * limits.bytes_max);
     }
     if let Some(request) = observer::decode::<observer::Request>(input) {
         let again: observer::Request = observer::decode(&observer::encode(&request)).expect("just encoded");

@@ -48,6 +48,9 @@ impl Primary {
             return Some(WaitReason::NoPrimary);
         }
         if !op.spec.is_write() {
+            if self.stall.is_some() && self.awaits_replicas(cx, op) {
+                return Some(WaitReason::NoReplicas);
+            }
             return self.obstacle_to_housekeeping(cx).filter(|_| read_would_write(lane, replica, op));
         }
         if self.handover.is_some() {

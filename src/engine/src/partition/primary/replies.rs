@@ -1,12 +1,12 @@
 //! Replies that are held back. The reply to a write waits for the commit. The reply to a read also needs valid leases,
 //! or a fence round, in which the followers confirm that the epoch is still current.
 
-use super::{Context, Executed, Primary};
+use super::{Context, Executed, Primary, WHOLE_PARTITION};
 use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
-use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
-use ringdove_commands::command::Route;
+use crate::waiting::{Parked, ReplyTo, WaitReason};
+use ringdove_commands::command::{Flags, Route};
 use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
@@ -31,33 +31,31 @@ pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Wai
 }
 
 /// Lets the reads whose replies cannot be released run again, here or at the next primary. The outcome of a write is
-/// unknown. A read of a local client is refused if a later write of its connection is among those writes, and other nodes
-/// apply the same rule (`waiting/returned.rs`).
+/// unknown, and a read of a local client is refused if a later write of its connection is among those writes.
+///
+/// If the node `stays_primary`, its own clients keep waiting instead of getting an error. Other nodes repeat their writes.
 pub(super) fn retry_waiters(
     lane: &mut LaneState,
-    partition: PartitionId,
-    queue: &mut Queue,
+    (partition, queue): (PartitionId, &mut Queue),
     reason: WaitReason,
+    stays_primary: bool,
 ) {
     let waiters: Vec<Waiter> = std::iter::from_fn(|| next_waiter(lane, queue)).collect();
-    let writer_of = |waiter: &Waiter| match waiter.reply_to {
-        ReplyTo::Local(id)
-            if waiter.release.condition == ReleaseCondition::Commit && StepId::of(id).is_none() =>
-        {
-            Some(id.sink)
-        }
-        _ => None,
+    let writer_of = |waiter: &Waiter| {
+        waiter.local_client().filter(|_| waiter.release.condition == ReleaseCondition::Commit)
     };
     let last_writes: BTreeMap<u64, usize> =
         waiters.iter().enumerate().filter_map(|(at, waiter)| Some((writer_of(waiter)?, at))).collect();
     let mut reads: Vec<Parked> = Vec::new();
     for (at, waiter) in waiters.into_iter().enumerate() {
+        let is_overtaken: bool = waiter.local_client().is_some_and(|sink| last_writes.get(&sink) > Some(&at));
+        if stays_primary && waiter.local_client().is_some() && (is_overtaken || waiter.again.is_none()) {
+            lane.waiters.push_back(queue, waiter);
+            continue;
+        }
         let refusal: Refusal = waiter.refusal(lane, reason);
         match (waiter.reply_to, waiter.again) {
-            (ReplyTo::Local(id), Some(_))
-                if last_writes.get(&id.sink) > Some(&at)
-                    && !lane.view.config.mutation.is(Mutant::RepeatOvertaken) =>
-            {
+            (_, Some(_)) if is_overtaken => {
                 lane.refuse(waiter.reply_to, partition, Refusal::NotRun(WaitReason::Overtaken));
             }
             (reply_to @ ReplyTo::Local(_), Some(op)) => {
@@ -74,6 +72,13 @@ pub(super) fn retry_waiters(
     }
     // These reads have run before an undone script, and before the blocked operations of their connections.
     reads.into_iter().rev().for_each(|read| lane.outbox.retry_first(read));
+}
+
+/// Whether an operation of a pipeline may use more than one key.
+#[inline(never)]
+fn may_use_several_keys(op: &Op<'_>) -> bool {
+    !op.spec.flags.has_any(Flags::DISTRIBUTED | Flags::OBSERVER)
+        && (op.spec.flags.has(Flags::ANY_KEY) || op.spec.keys.of(op.args).take(2).count() != 1)
 }
 
 impl Partition {
@@ -180,14 +185,27 @@ impl Primary {
             // The next flush refuses the reply if it depends on a record that cannot be committed.
             lane.dirty(cx.id);
         }
-        let again = match reply_to {
-            ReplyTo::Local(_) => {
-                op.filter(|op| !op.spec.is_write()).map(|op| OwnedOp::new(op, &lane.view.table.places))
+        let (mut again, mut is_tagged_by_peer) = (None, false);
+        match (reply_to, op) {
+            (ReplyTo::Local(_), Some(op))
+                if release.condition != ReleaseCondition::Commit
+                    && !op.spec.flags.has(Flags::DISTRIBUTED | Flags::WRITE) =>
+            {
+                again = Some(OwnedOp::new(op, &lane.view.table.places));
             }
-            _ => None,
-        };
+            (ReplyTo::Node(..), Some(op)) => {
+                is_tagged_by_peer = op.exactly_once.is_some_and(|tag| tag.is_of_node());
+                if !op.spec.has_one_key() && self.stall.is_none() && may_use_several_keys(op) {
+                    // If this operation has to be repeated, no later operation of its connection may have been answered.
+                    let sequence =
+                        self.pending.get(WHOLE_PARTITION).unwrap_or_default().max(release.sequence);
+                    self.pending.insert(WHOLE_PARTITION, sequence, cx.replica.commit);
+                }
+            }
+            _ => {}
+        }
         let (since_us, reply) = (lane.undelayed_us(), ReplyBytes::new());
-        let waiter = Waiter { release, since_us, reply_to, reply, again };
+        let waiter = Waiter { release, since_us, reply_to, reply, again, is_tagged_by_peer };
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.waiters, waiter).reply;
@@ -211,13 +229,12 @@ impl Primary {
     }
 
     /// Releases, in order, the replies whose conditions hold. A stalled primary refuses the replies that depend on records
-    /// which it cannot commit.
+    /// which it cannot commit, except that its own clients wait until their timeout.
     pub(super) fn release(&mut self, cx: &mut Context<'_>) {
         let Context { lane, replica, id, .. } = cx;
         let mut leased: Option<bool> = None;
-        while let Some(&Waiter { release: Release { sequence, condition }, .. }) =
-            lane.waiters.front(&self.waiters)
-        {
+        while let Some(first) = lane.waiters.front(&self.waiters) {
+            let Release { sequence, condition } = first.release;
             let is_committed: bool = sequence <= replica.commit;
             let is_due: bool = match is_committed {
                 true => {
@@ -225,7 +242,11 @@ impl Primary {
                         && self
                             .may_release(lane, condition, || *leased.get_or_insert_with(|| self.leased(lane)))
                 }
-                false => self.stall.is_some() && sequence > self.stalled_limit(lane),
+                false => {
+                    self.stall.is_some()
+                        && sequence > self.stalled_limit(lane)
+                        && first.local_client().is_none()
+                }
             };
             let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
             match is_committed {

@@ -3,7 +3,8 @@
 //! **Invariant.** Nothing is committed on fewer than `min_copies` copies ([`Primary::commit_limit`]). The commit position
 //! of a stalled primary therefore stands still, and its eligible replicas keep every committed record.
 //!
-//! Reads continue meanwhile. A read fails at once if an uncommitted write of a client affects it. *Housekeeping* affects
+//! Reads continue meanwhile. A read that an uncommitted write of a client affects waits for replicas, as a write does.
+//! *Housekeeping* affects
 //! no read: it consists of the records of expiry and of access times, the stored replies of exactly-once writes, and
 //! the locks of distributed transactions. The effects of a `COMMIT` count as housekeeping too, because any other replica
 //! that becomes the primary applies them as well.
@@ -13,6 +14,8 @@ use super::{Context, Primary, WHOLE_PARTITION};
 use crate::context::LaneState;
 use crate::partition::Replica;
 use crate::waiting::WaitReason;
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::Op;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_store::record::{self, Effect};
 
@@ -39,8 +42,15 @@ impl Primary {
         self.pending.clear();
         let written: Sequence = self.mark_pending(cx.replica);
         self.stall.iter_mut().for_each(|stall| stall.written = written);
-        // Reads run again, because they may have waited only for housekeeping. No waiting write can be acknowledged.
-        retry_waiters(cx.lane, cx.id, &mut self.waiters, WaitReason::NoReplicas);
+        // Reads run again, because they may have waited only for housekeeping.
+        retry_waiters(cx.lane, (cx.id, &mut self.waiters), WaitReason::NoReplicas, true);
+    }
+
+    /// Whether a read has to wait for the end of the stall, because a write that cannot be committed affects it.
+    #[cold]
+    pub(super) fn awaits_replicas(&self, cx: &Context<'_>, op: &Op<'_>) -> bool {
+        !op.spec.flags.has(Flags::DISTRIBUTED)
+            && self.pending_sequence(op, cx.replica) > cx.replica.commit.max(self.stalled_limit(cx.lane))
     }
 
     /// Marks the keys of the uncommitted records as pending, except for the housekeeping of a stalled primary. Returns the

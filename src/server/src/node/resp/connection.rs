@@ -127,6 +127,12 @@ impl RespThread {
         let mut held_since: Option<Instant> = None;
         // Set when the client has ended its input: replies are still delivered, until this time.
         let mut ends_at: Option<Instant> = None;
+        let has_departed: Cell<bool> = Cell::new(false);
+        let depart = || {
+            if !has_departed.replace(true) {
+                self.end_input(client);
+            }
+        };
         loop {
             if client.sink.is_killed() {
                 client.connection.borrow_mut().release_output();
@@ -144,6 +150,7 @@ impl RespThread {
                         if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
                     {
                         client.connection.borrow_mut().output_written();
+                        depart();
                         ends_at.get_or_insert_with(|| Instant::now() + CLOSE_TIMEOUT);
                     }
                     delivered => delivered?,
@@ -199,6 +206,8 @@ impl RespThread {
                 if runs_long && read.read_ahead(context) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(client);
+                } else if !wants_input && !runs_long && read.watch_for_end(context) {
+                    depart();
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
                 if event.is_pending() {
@@ -218,7 +227,10 @@ impl RespThread {
                 break;
             }
             match count.transpose()? {
-                Some(0) => ends_at = Some(Instant::now() + CLOSE_TIMEOUT),
+                Some(0) => {
+                    ends_at = Some(Instant::now() + CLOSE_TIMEOUT);
+                    depart();
+                }
                 Some(count) => self.stats().input_bytes.add_alone(count as u64),
                 None => {}
             }
@@ -244,6 +256,14 @@ impl RespThread {
         let connection = &mut *client.connection.borrow_mut();
         if connection.is_waiting() {
             self.with_host(client.number, |host| connection.give_up(host));
+        }
+    }
+
+    /// See [`Connection::end_input`].
+    fn end_input(&self, client: &Client) {
+        let connection = &mut *client.connection.borrow_mut();
+        if connection.is_waiting() || connection.has_input() {
+            self.with_host(client.number, |host| connection.end_input(host));
         }
     }
 

@@ -178,7 +178,7 @@ impl UsersWorkload {
             let operations = &mut PendingRequests::default();
             connection.receive(
                 &input,
-                &mut Node(TrackedEngine { sink: EngineSink { engine, now, sink }, operations }),
+                &mut Node(TrackedEngine { sink: EngineSink { engine, now, sink }, operations }, None),
             );
             String::from_utf8_lossy(connection.output()).into_owned()
         })

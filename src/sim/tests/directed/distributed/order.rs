@@ -7,32 +7,6 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::SECOND_US;
 
-/// The primary runs both commands and replicates the write, but dies before the client's node has its replies.
-#[test]
-fn no_command_is_repeated_after_a_later_write_of_its_pipeline() {
-    // Each pipeline with the reply that its first command would get after the second.
-    let pipelines = [
-        ("GET $b; SET $b new", "$3 new"),
-        ("SET $b new NX; DEL $b", "+OK"),
-        ("EVAL_RO return(redis.call('GET',KEYS[1])) 1 $b; SET $b new", "$3 new"),
-    ];
-    catches(Mutant::RepeatOvertaken, |seed, mutation| {
-        pipelines.into_iter().all(|(pipeline, overtaken)| {
-            let mut stage = Stage::new(seed, mutation);
-            let entry = stage.a.primary;
-            assert_eq!(stage.ask("SET $b old"), "+OK");
-            stage.cluster.network.cut(stage.b.primary, entry);
-            let client: ConnectionId = stage.send(entry, pipeline);
-            stage.pass(5 * HOP_US);
-            stage.cluster.crash(stage.b.primary);
-            stage.pass(10 * SECOND_US);
-            let replies: Vec<String> = stage.connections.take(client);
-            assert_eq!(replies.len(), 2, "{pipeline}: {replies:?}");
-            replies[0] != overtaken
-        })
-    });
-}
-
 /// The read needs one message to reach its key, and the transaction needs two.
 #[test]
 fn a_read_waits_for_the_earlier_transaction_of_its_pipeline() {

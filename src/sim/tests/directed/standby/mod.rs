@@ -48,7 +48,7 @@ fn small_backlog() -> EngineConfig {
 /// Submits a command that is a single operation. Returns the reply if it came at once.
 fn submit(cluster: &mut Cluster, node: NodeId, number: u64, map: MapId, args: &[&[u8]]) -> Option<Vec<u8>> {
     cluster.input(node, |engine, now| {
-        let call = Call { number, map: engine.table().places.named(map), exactly_once: None, args };
+        let call = Call { number, map, exactly_once: None, args };
         let mut out = Vec::new();
         Calls::at_primaries()
             .submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out)

@@ -44,6 +44,7 @@ pub use locks::LockFigures;
 pub(super) use locks::Locks;
 pub use step::TransactionId;
 pub(super) use step::vote_to_start_again;
+pub(crate) use step::{NEVER_RUNS, settling_step};
 
 use super::obstacles::read_would_write;
 use super::{Context, Executed, Primary};
@@ -201,6 +202,11 @@ impl Primary {
             Some(Step::Abort { id }) => self.commit_or_abort(cx, op, (id, None), reply_to, out),
             Some(Step::Outcome { id }) => self.report_outcome(cx, op, id, reply_to, out),
             Some(Step::Probe) => self.conclude_read(cx, (op, reply_to), &LockSet::default(), step::DONE, out),
+            Some(Step::Settle) => self.answer_retry(cx, op, reply_to, out).unwrap_or_else(|| {
+                let start: usize = out.len();
+                out.extend_from_slice(NEVER_RUNS);
+                self.conclude_write(cx, op, reply_to, 0, out, start)
+            }),
         };
         if self.has_to_serve() {
             self.serve(cx);

@@ -8,6 +8,7 @@ use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
 pub(super) use ringdove_commands::command::distributed::{READ_SPEC, SPEC};
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::database::DatabaseMaps;
+use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,9 @@ pub(super) const DONE: &[u8] = b"+DONE\r\n";
 pub(super) const ABORTED: &[u8] = b"+ABORTED\r\n";
 /// The answer to `OUTCOME` for a transaction that has committed or may still commit. Only `COMMIT` commits.
 pub(super) const PENDING: &[u8] = b"+PENDING\r\n";
+
+/// The answer to `SETTLE` for a write that has not run. It is not valid RESP, so no command has this reply.
+pub(crate) const NEVER_RUNS: &[u8] = b"?\r\n";
 
 /// Identifies one attempt to run a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +67,16 @@ pub(super) enum Step<'a> {
     Release { id: TransactionId, token: u64 },
     /// Does nothing, once the partition can run the transaction and the earlier operations have run.
     Probe,
+    /// Takes the place of the exactly-once write whose tag it has. Its answer is the stored reply of that write, or else
+    /// [`NEVER_RUNS`], which is then stored instead. Nodes send it from level 6 on.
+    Settle,
+}
+
+/// The step that settles a write with this tag, of which an attempt may have run at `partition`.
+pub(crate) fn settling_step(partition: PartitionId, tag: RequestTag) -> OwnedOp {
+    let args: &[&[u8]] = &[SPEC.name.as_bytes(), b"SETTLE"];
+    let op = Op::new(SPEC, partition, MapId(0), Proto::Resp3, args);
+    OwnedOp::new(&Op { exactly_once: Some(tag), may_have_run: true, ..op }, &DatabaseMaps::UNSWAPPED)
 }
 
 /// The arguments of `PREPARE`.
@@ -133,6 +147,7 @@ impl<'a> Step<'a> {
                 postcard::from_bytes(head).map(|(id, token)| Step::Release { id, token }).ok()?
             }
             [b"PROBE"] => Step::Probe,
+            [b"SETTLE"] => Step::Settle,
             _ => return None,
         })
     }

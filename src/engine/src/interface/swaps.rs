@@ -1,0 +1,79 @@
+//! Sends the operations of local clients after their database, when `SWAPDB` has moved it to another partition.
+//! [`Swapped`](crate::waiting::Swapped) holds the operations meanwhile.
+
+use super::Engine;
+use crate::context::Refusal;
+use crate::partition::primary::{NEVER_RUNS, settling_step};
+use crate::router::tags::Window;
+use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
+use ringdove_commands::op::{EncodedOp, OwnedOp, ReplyBytes};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::OpOutcome;
+
+impl Engine {
+    /// Examines a parked operation of a local client on one of the databases 1 to 15. Returns the operation that runs in its
+    /// place, which is the operation itself unless its database has moved.
+    pub(super) fn follow_swap(&mut self, mut parked: Parked) -> Option<Parked> {
+        let (view, swapped) = (&self.node.view, &mut self.node.waiting.swapped);
+        let op: EncodedOp<'_> = parked.op.encoded();
+        let (has_moved, tag) = (op.moved_to(&view.table).is_some(), op.tag());
+        let unsettled: Option<RequestTag> =
+            tag.filter(|_| op.may_have_run() && !view.config.mutation.is(Mutant::RepeatAfterSwap));
+        match unsettled {
+            None if has_moved || swapped.collects(op.map_name()) => {
+                if tag.is_some_and(|tag| tag.is_of_node() || Window::number_in(view, tag).is_some()) {
+                    parked.op.clear_tag();
+                }
+                swapped.keep(parked);
+            }
+            Some(tag) if has_moved && tag.is_of_node() => {
+                let op: OwnedOp = settling_step(parked.partition(), tag);
+                let deadline_us: u64 = parked.deadline_us.min(view.next_deadline_us());
+                let reply_to: ReplyTo = swapped.keep_unsettled(parked).reply_to();
+                return Some(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting });
+            }
+            Some(_) if has_moved => self.node.expire(parked.reply_to, op, WaitReason::Rerouting),
+            _ => return Some(parked),
+        }
+        None
+    }
+
+    /// Handles the answer to the step that settles a write.
+    pub(super) fn write_settled(&mut self, step: StepId, reply: ReplyBytes) {
+        let Some(mut parked) = self.node.waiting.swapped.take_settled(step) else { return };
+        let ReplyTo::Local(request_id) = parked.reply_to else { return };
+        let is_departed: bool = self.node.router.departures.includes(parked.reply_to);
+        if reply.outcome() == OpOutcome::Answered && *reply != *NEVER_RUNS {
+            self.node.queues.complete(request_id, reply);
+        } else if reply.outcome() == OpOutcome::Answered && !is_departed {
+            parked.op.clear_tag();
+            self.node.waiting.swapped.keep(parked);
+        } else {
+            self.node.refuse(parked.reply_to, parked.partition(), Refusal::InDoubt { age_us: 0 });
+        }
+    }
+
+    /// Parks the collected operations at their new partitions, once no earlier operation can come back.
+    #[cold]
+    pub(super) fn end_swap(&mut self) {
+        let node = &mut self.node;
+        let swapped = &node.waiting.swapped;
+        let is_earlier = |parked: &Parked| {
+            matches!(parked.reply_to, ReplyTo::Local(_)) && swapped.collects(parked.op.encoded().map_name())
+        };
+        if swapped
+            .partitions()
+            .any(|id| node.router.routes.is_closed(id) || node.waiting.at(id).any(is_earlier))
+        {
+            return;
+        }
+        for mut parked in node.waiting.swapped.end() {
+            if let Some(partition) = parked.op.encoded().moved_to(&node.view.table) {
+                parked.op.set_partition(partition);
+            }
+            node.queues.mark_runnable(parked.partition());
+            node.waiting.park(parked);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Decides when the operation of a local client is sent to its primary, and with which tag.
+
+use super::Node;
+use crate::context::NodeView;
+use crate::partition::primary::Executed;
+use crate::router::Forwarded;
+use crate::router::lines::{Claim, Deferred};
+use crate::router::tags::{ExpectedReply, Numbered, Tagging, Window};
+use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
+use ringdove_commands::command::Flags;
+use ringdove_commands::command::distributed::Request;
+use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, append_error};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::{Epoch, Level, PartitionId};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::table::Assignment;
+use std::collections::VecDeque;
+
+const COMMAND_TOO_LONG: &str =
+    "ERR The command is too long to be forwarded to the node that has its keys; send less data at a time";
+
+/// Why an operation has not been sent.
+enum Unsent {
+    /// All operations of the partition have to wait.
+    Parked(WaitReason),
+    /// The operations of its connection have to wait for an answer.
+    Deferred,
+    TooLong,
+}
+
+/// How an operation is ordered among the others of its partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// It has a place on its route.
+    Routed,
+    /// It follows the earlier operations of its connection, and may then stay in flight for long.
+    Blocking,
+    /// It is a distributed transaction or one of its steps, whose connection has no other operation in progress.
+    Free,
+}
+
+impl Order {
+    #[inline]
+    fn of(op: &Op<'_>, request_id: RequestId) -> Order {
+        match op.spec.flags.has(Flags::DISTRIBUTED) {
+            // The only step with a tag settles a write, and takes the place of that write.
+            true if StepId::of(request_id).is_some() && op.exactly_once.is_some() => Order::Routed,
+            true => Order::Free,
+            false if op.wait_us() > 0 => Order::Blocking,
+            false => Order::Routed,
+        }
+    }
+}
+
+/// Whether the node has to give an operation a tag, so that it can repeat the operation.
+#[inline]
+fn needs_tag(view: &NodeView, op: &Op<'_>, request_id: RequestId) -> bool {
+    op.spec.is_write()
+        && op.exactly_once.is_none()
+        && !op.spec.flags.has(Flags::REPEATABLE)
+        && StepId::of(request_id).is_none()
+        && (view.table.level >= Level::FORWARD_TAGS || runs_scripts(view, op))
+}
+
+#[cold]
+fn runs_scripts(view: &NodeView, op: &Op<'_>) -> bool {
+    let has_scripts = |words: &[&[u8]]| Request::parse(words, &view.table).is_ok_and(|it| it.has_scripts());
+    op.spec.flags.has(Flags::SCRIPT)
+        || (op.spec.flags.has(Flags::DISTRIBUTED)
+            && matches!(op.args, [_, b"RUN", _, words @ ..] if has_scripts(words)))
+}
+
+impl Node {
+    /// Sends an operation of a local client to its primary, now or when its turn has come.
+    #[inline(never)]
+    pub(crate) fn forward(
+        &mut self,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        deadline_us: u64,
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let ReplyTo::Local(request_id) = reply_to else { return Executed::NotNow(WaitReason::NoPrimary) };
+        match self.send(op, request_id, deadline_us) {
+            Ok(()) => {}
+            Err(Unsent::Parked(reason)) => return Executed::NotNow(reason),
+            Err(Unsent::Deferred) if !self.has_room_to_wait() => {
+                return Executed::NotNow(WaitReason::Overload);
+            }
+            Err(Unsent::Deferred) => {
+                let (is_unordered, op) = (op.is_unordered, OwnedOp::new(op, &self.view.table.places));
+                let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Order };
+                self.router.routes.defer(request_id.sink, Deferred { parked, is_unordered });
+            }
+            Err(Unsent::TooLong) => {
+                append_error(out, COMMAND_TOO_LONG);
+                return Executed::Done;
+            }
+        }
+        Executed::Waiting(0)
+    }
+
+    fn send(&mut self, op: &Op<'_>, request_id: RequestId, deadline_us: u64) -> Result<(), Unsent> {
+        let (partition, order) = (op.partition, Order::of(op, request_id));
+        // The node's table may still name the local node as primary, although the partition has already received a
+        // newer table and stepped down.
+        let is_served = |held: &&Assignment| {
+            held.epoch > Epoch(0) && held.primary != self.view.me && self.view.table.is_live(held.primary)
+        };
+        let &Assignment { primary, epoch, .. } = self
+            .view
+            .table
+            .assignment(partition)
+            .filter(is_served)
+            .ok_or(Unsent::Parked(WaitReason::NoPrimary))?;
+        let to = self.next_hop(primary, partition).ok_or(Unsent::Parked(WaitReason::NoPrimary))?;
+        if !self.peers.has_capacity(to) {
+            return Err(Unsent::Parked(WaitReason::FullLink));
+        }
+        if order != Order::Free && self.router.routes.is_closed(partition) {
+            return Err(Unsent::Parked(WaitReason::Rerouting));
+        }
+        let is_relayed: bool = to != primary;
+        let (exactly_once, tagging) = self.admit(op, request_id, order, is_relayed)?;
+        let has_claim: bool =
+            order == Order::Routed && (is_relayed || !(op.spec.is_write() || op.is_unordered));
+        let claim: Option<Claim> = has_claim.then(|| Claim::of(op));
+        let mut encoded = OwnedOp::with_tag(op, exactly_once, &self.view.table.places);
+        if self.view.table.level < Level::NO_TOUCH {
+            encoded.clear_no_touch();
+        }
+        if encoded.encoded().0.len() > OPERATION_BYTES_MAX {
+            return Err(Unsent::TooLong);
+        }
+        encoded.set_relay(is_relayed);
+        let reply_to = ReplyTo::Local(request_id);
+        if op.spec.flags.has(Flags::SCRIPT) && self.view.table.level >= Level::SCRIPT_READS {
+            self.clients.await_reads(reply_to);
+        }
+        let has_table =
+            || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
+        let ticket =
+            (order == Order::Routed).then(|| self.router.routes.sent(partition, (epoch, primary), has_table));
+        if is_relayed && op.may_have_run && order == Order::Routed {
+            // If the relay returned this write and passed a later one on, the primary would refuse this one.
+            self.router.routes.drain(partition);
+        }
+        let direct = Forwarded::new(reply_to, encoded, primary, self.view.now.mono_us..deadline_us);
+        self.send_forward(Forwarded { to, ticket, claim, tagging, ..direct });
+        Ok(())
+    }
+
+    /// Returns the tag with which an operation is sent, unless the operation has to be deferred.
+    #[inline(always)]
+    fn admit(
+        &mut self,
+        op: &Op<'_>,
+        request_id: RequestId,
+        order: Order,
+        is_relayed: bool,
+    ) -> Result<(Option<RequestTag>, Tagging), Unsent> {
+        let (view, router, sink): (&NodeView, _, u64) = (&self.view, &mut self.router, request_id.sink);
+        let (is_new, mutation) = (needs_tag(view, op, request_id), view.config.mutation);
+        let route = router.routes.route(op.partition);
+        let resent: Option<u64> =
+            op.exactly_once.and_then(|tag| Window::number_in(view, tag)).filter(|_| order == Order::Routed);
+        // A write that is sent again has already had its turn, and no write with a higher number may precede it.
+        if order != Order::Free && (resent.is_none() || is_relayed) {
+            let follows_reads: bool = op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken);
+            // A primary only keeps the order among the writes of the window.
+            let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
+            if route.lines.holds_back(sink, || (follows_reads || is_relayed).then(|| Claim::of(op)))
+                || (follows_writes && route.window.has_write_of(sink))
+            {
+                return Err(Unsent::Deferred);
+            }
+        }
+        if order != Order::Routed && is_new {
+            return Ok((Some(router.slots.issue(view)), Tagging::Slot));
+        }
+        if !is_new && resent.is_none() {
+            return Ok((op.exactly_once, Tagging::None));
+        }
+        let reply: ExpectedReply = router.reply_lengths.expect(op.spec.name);
+        let is_limited: bool = view.table.level >= Level::FORWARD_TAGS && !mutation.is(Mutant::ExceedWindow);
+        let (number, tag): (u64, RequestTag) = match resent.zip(op.exactly_once) {
+            Some(earlier) => earlier,
+            None if is_limited && !route.window.has_room(reply) => return Err(Unsent::Deferred),
+            None => route.window.issue(view),
+        };
+        Ok((Some(tag), Tagging::Window(Numbered { number, sink, reply })))
+    }
+
+    /// Sends the deferred operations of a route, as far as their turn has come.
+    #[inline(never)]
+    pub(crate) fn send_deferred(&mut self, partition: PartitionId) {
+        let mut served: Vec<(u64, VecDeque<Deferred>)> = Vec::new();
+        for (sink, mut line) in self.router.routes.take_deferred(partition) {
+            let count: usize = line.len();
+            while !self.router.routes.is_closed(partition)
+                && line.pop_front_if(|first| self.end_deferral(first)).is_some()
+            {}
+            match line.len() < count {
+                true => served.push((sink, line)),
+                false => self.router.routes.put_back(partition, sink, line),
+            }
+        }
+        served.into_iter().for_each(|(sink, line)| self.router.routes.put_back(partition, sink, line));
+    }
+
+    /// Sends or refuses the first deferred operation of a connection. Returns false if it has to wait further.
+    fn end_deferral(&mut self, &Deferred { ref parked, is_unordered }: &Deferred) -> bool {
+        let deadline_us: u64 = self.router.routes.deadline_of(parked, self.view.config.op_timeout_us);
+        let opened = parked.op.encoded().open(&self.view.table.places);
+        let (Some(opened), ReplyTo::Local(request_id), false) =
+            (opened, parked.reply_to, self.view.now.mono_us >= deadline_us || self.is_abandoned(parked))
+        else {
+            self.expire(parked.reply_to, parked.op.encoded(), parked.reason);
+            return true;
+        };
+        match self.send(&Op { is_unordered, ..opened.as_op() }, request_id, deadline_us) {
+            Ok(()) => {}
+            Err(Unsent::Deferred) => return false,
+            Err(Unsent::Parked(_)) => {
+                self.router.routes.drain(parked.partition());
+                return false;
+            }
+            Err(Unsent::TooLong) => {
+                let mut out: Vec<u8> = Vec::new();
+                append_error(&mut out, COMMAND_TOO_LONG);
+                self.queues.complete(request_id, ReplyBytes::from(out));
+            }
+        }
+        true
+    }
+
+    /// Parks the deferred operations of a route that has been closed, ahead of the later operations.
+    pub(crate) fn park_deferred(&mut self, partition: PartitionId) {
+        let lines = self.router.routes.take_deferred(partition).into_iter().flat_map(|(_, line)| line);
+        for Deferred { parked, .. } in lines.rev() {
+            let deadline_us: u64 = self.router.routes.deadline_of(&parked, self.view.config.op_timeout_us);
+            self.waiting.park_first(Parked { deadline_us, reason: WaitReason::Rerouting, ..parked });
+        }
+    }
+
+    /// Whether an operation must not be repeated, because it may have run and its client has gone.
+    pub(crate) fn is_abandoned(&self, parked: &Parked) -> bool {
+        parked.op.encoded().may_have_run()
+            && self.router.departures.includes(parked.reply_to)
+            && !self.view.config.mutation.is(Mutant::RepeatForDeparted)
+    }
+}

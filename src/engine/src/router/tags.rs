@@ -1,0 +1,165 @@
+//! The exactly-once tags with which a node repeats the writes that it has forwarded.
+//!
+//! The node acts as a client of [`dedup`](ringdove_core::dedup). Writes that keep their order are numbered in the [`Window`] of
+//! their partition. A blocking command or a distributed transaction can stay in flight while any number of other writes
+//! pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
+//!
+//! **Invariant:** the primary still remembers every write of a window that the node may repeat. The window therefore holds
+//! no more writes than a partition remembers of one client, and only as many long replies as the partition keeps.
+
+use crate::context::NodeView;
+use ringdove_core::dedup::{NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
+use ringdove_core::ids::{ClientId, Level};
+use ringdove_core::random::next_random;
+use std::collections::VecDeque;
+
+/// The expected bytes of the replies in one window. A partition keeps at least eight times as much for all nodes.
+const REPLY_BYTES_IN_WINDOW_MAX: u32 = 1 << 20;
+
+/// Where the tag of a forwarded write comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tagging {
+    /// The write has no tag, or one that this node does not manage.
+    None,
+    Window(Numbered),
+    /// The slot is free again if this attempt gets a final answer. Otherwise it is never used again.
+    Slot,
+}
+
+/// A write in a window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Numbered {
+    pub number: u64,
+    /// The write's connection.
+    pub sink: u64,
+    pub reply: ExpectedReply,
+}
+
+fn tag(view: &NodeView, client: ClientId, number: u64, acknowledged_below: u64) -> RequestTag {
+    let first: u64 = if view.table.level >= Level::FORWARD_TAGS { NODE_REQUESTS_FROM } else { 0 };
+    // A retry carries the same tag, so the tag states the highest possible age.
+    let age_ms = (view.config.op_timeout_us / 1_000) as u32;
+    RequestTag { client, request: first + number, acknowledged_below: first + acknowledged_below, age_ms }
+}
+
+/// The numbered writes that are in flight to one partition.
+///
+/// A write that has to be sent again leaves the window meanwhile. Its route is closed until it has been sent, so no later
+/// write acknowledges it too early.
+#[derive(Debug, Default)]
+pub(crate) struct Window {
+    next: u64,
+    /// The writes in ascending order.
+    writes: VecDeque<Numbered>,
+    reply_bytes: u32,
+}
+
+impl Window {
+    /// The number that the node has given to a write in an earlier attempt.
+    #[inline]
+    pub fn number_in(view: &NodeView, tag: RequestTag) -> Option<u64> {
+        (tag.client.0 == view.me.0).then_some(tag.request % NODE_REQUESTS_FROM)
+    }
+
+    /// Whether a further write may be sent.
+    #[inline]
+    pub fn has_room(&self, reply: ExpectedReply) -> bool {
+        self.writes.front().is_none_or(|first| {
+            self.next < first.number + WINDOW_MAX as u64
+                && self.reply_bytes + reply.bytes <= REPLY_BYTES_IN_WINDOW_MAX
+        })
+    }
+
+    /// Whether a write of this connection is in flight.
+    pub fn has_write_of(&self, sink: u64) -> bool {
+        self.writes.iter().any(|write| write.sink == sink)
+    }
+
+    /// Returns the number and the tag of a new write.
+    #[inline]
+    pub fn issue(&mut self, view: &NodeView) -> (u64, RequestTag) {
+        let number: u64 = self.next;
+        self.next += 1;
+        let oldest: u64 = self.writes.front().map_or(number, |first| first.number);
+        (number, tag(view, ClientId(view.me.0), number, oldest))
+    }
+
+    #[inline]
+    pub(super) fn enter(&mut self, write: Numbered) {
+        self.reply_bytes = self.reply_bytes.wrapping_add(write.reply.bytes);
+        match self.writes.back() {
+            Some(last) if last.number > write.number => self.writes.insert(self.position(write), write),
+            _ => self.writes.push_back(write),
+        }
+    }
+
+    #[inline]
+    pub(super) fn leave(&mut self, write: Numbered) {
+        self.reply_bytes = self.reply_bytes.wrapping_sub(write.reply.bytes);
+        if self.writes.pop_front_if(|first| first.number == write.number).is_none() {
+            self.writes.remove(self.position(write));
+        }
+    }
+
+    fn position(&self, write: Numbered) -> usize {
+        self.writes.partition_point(|other| other.number < write.number)
+    }
+}
+
+/// The client ids for writes outside the windows. Each has at most one write in flight.
+#[derive(Debug, Default)]
+pub(crate) struct Slots {
+    /// The last tag of each free slot. The slot that was freed last is used first, so that partitions remember few slots.
+    free: Vec<RequestTag>,
+    created: u64,
+}
+
+impl Slots {
+    /// Returns the tag of a new write.
+    pub fn issue(&mut self, view: &NodeView) -> RequestTag {
+        if let Some(last) = self.free.pop() {
+            let number: u64 = last.request % NODE_REQUESTS_FROM + 1;
+            return tag(view, last.client, number, number);
+        }
+        self.created += 1;
+        let mut state: u64 = view.me.0 ^ next_random(&mut { self.created });
+        tag(view, ClientId(next_random(&mut state)), 0, 0)
+    }
+
+    /// Frees the slot of a write that will not be sent again.
+    pub fn free(&mut self, tag: RequestTag) {
+        self.free.push(tag);
+    }
+}
+
+/// The expected length of a write's reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ExpectedReply {
+    /// The position of the command in [`ReplyLengths`].
+    command: u32,
+    bytes: u32,
+}
+
+/// The recent lengths of the replies to each command. A long reply raises the expected length at once, and short replies
+/// lower it gradually. The first reply to a command is expected to be as long as a partition can keep.
+#[derive(Debug, Default)]
+pub(crate) struct ReplyLengths(Vec<(&'static str, u32)>);
+
+impl ReplyLengths {
+    /// `command` is a name in the command table.
+    #[inline]
+    pub fn expect(&mut self, command: &'static str) -> ExpectedReply {
+        let known: Option<usize> = self.0.iter().position(|&(name, _)| std::ptr::eq(name, command));
+        let at: usize = known.unwrap_or_else(|| {
+            self.0.push((command, REPLY_BYTES_MAX as u32));
+            self.0.len() - 1
+        });
+        ExpectedReply { command: at as u32, bytes: self.0[at].1 }
+    }
+
+    #[inline]
+    pub fn note(&mut self, expected: ExpectedReply, reply_bytes: usize) {
+        let bytes: &mut u32 = &mut self.0[expected.command as usize].1;
+        *bytes = (*bytes - *bytes / 8).max(reply_bytes.min(REPLY_BYTES_MAX) as u32);
+    }
+}

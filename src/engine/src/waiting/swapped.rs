@@ -1,0 +1,101 @@
+//! Keeps the operations of local clients in order when `SWAPDB` moves their database to another partition.
+//!
+//! **Invariant:** no operation runs at the new partition of a database while an earlier one may still come back from the old
+//! partition. Until then, the node collects all operations of that database here.
+//!
+//! **Invariant:** a tag belongs to one partition. A write that may have run is therefore *settled* at its old partition, which
+//! either has its reply, or promises that the write will never run there.
+
+use super::{Parked, ReplyTo, StepId};
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::table::Table;
+
+/// The operations of the databases that have just moved.
+#[derive(Debug, Default)]
+pub(crate) struct Swapped {
+    /// The names of those databases.
+    databases: Vec<MapId>,
+    /// Their old and new partitions.
+    partitions: Vec<PartitionId>,
+    /// The operations that have not run, each with the step that settles it if that is not yet known for certain.
+    operations: Vec<(Parked, Option<StepId>)>,
+    steps: u64,
+}
+
+impl Swapped {
+    /// Begins to collect the operations of the databases that `table` moves.
+    pub fn begin(&mut self, before: &Table, table: &Table) {
+        for name in (1..DATABASES).map(MapId::of_database) {
+            let partitions = [before, table].map(|table| table.partition_of_database(name));
+            if partitions[0] != partitions[1] {
+                self.databases.push(name);
+                self.partitions.extend(partitions.into_iter().flatten());
+            }
+        }
+        self.databases.sort_unstable();
+        self.databases.dedup();
+        self.partitions.sort_unstable();
+        self.partitions.dedup();
+    }
+
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.databases.is_empty() && self.operations.is_empty()
+    }
+
+    /// Whether the operations of the database with this name have to wait here.
+    pub fn collects(&self, name: MapId) -> bool {
+        self.databases.contains(&name)
+    }
+
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.partitions.iter().copied()
+    }
+
+    pub fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Parked> {
+        self.operations.iter().map(|(parked, _)| parked)
+    }
+
+    /// Keeps an operation that has not run.
+    pub fn keep(&mut self, parked: Parked) {
+        self.operations.push((parked, None));
+    }
+
+    /// Keeps a write that may have run, and returns the id for the step that settles it.
+    pub fn keep_unsettled(&mut self, parked: Parked) -> StepId {
+        self.steps += 1;
+        let step = StepId::of_node(self.steps);
+        self.operations.push((parked, Some(step)));
+        step
+    }
+
+    /// Takes the write that `step` has settled.
+    pub fn take_settled(&mut self, step: StepId) -> Option<Parked> {
+        let at: usize = self.operations.iter().position(|&(_, other)| other == Some(step))?;
+        Some(self.operations.remove(at).0)
+    }
+
+    pub(super) fn take_if(&mut self, is_taken: &dyn Fn(&Parked) -> bool) -> Vec<Parked> {
+        self.operations.extract_if(.., |(parked, _)| is_taken(parked)).map(|(parked, _)| parked).collect()
+    }
+
+    /// Stops collecting, unless a write is still being settled. Returns the operations in the order of their submission.
+    pub fn end(&mut self) -> Vec<Parked> {
+        if self.operations.iter().any(|(_, step)| step.is_some()) {
+            return Vec::new();
+        }
+        self.databases.clear();
+        self.partitions.clear();
+        let mut operations: Vec<Parked> = self.take_if(&|_| true);
+        operations.sort_by_key(|parked| match parked.reply_to {
+            ReplyTo::Local(request_id) => request_id.number,
+            _ => 0,
+        });
+        operations
+    }
+}

@@ -1,0 +1,102 @@
+//! The failure of another node is only a pause: a client gets no error, as long as its own node keeps serving and every
+//! partition is served again within the timeout of operations.
+//!
+//! The conditions are judged by the true state of the cluster. They must have held for longer than any operation can have
+//! waited. The check does not cover a network that loses or reorders frames, which QUIC hides from a real node.
+
+use super::Finding;
+use crate::cluster::Cluster;
+use ringdove_commands::op::ReplyBytes;
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
+use ringdove_core::table::{Assignment, Table};
+use ringdove_engine::partition::Role;
+use ringdove_engine::waiting::WaitReason;
+
+/// How much longer than its timeout an operation can wait for its error.
+const LATE_US: u64 = 3_000_000;
+/// The time that the nodes need to resume their operations once a partition is served again.
+const RESUMING_US: u64 = 1_000_000;
+
+/// When the conditions of the guarantee were last broken.
+#[derive(Default)]
+pub struct Pauses {
+    /// For all clients.
+    disturbed_us: u64,
+    /// For the clients of each node.
+    stopped_us: SmallMap<NodeId, u64>,
+    /// Since when some partition has not been served.
+    outage_since_us: Option<u64>,
+    known: (Incarnation, u64),
+    /// The number of times that a partition was served again while the conditions held.
+    pub covered: u64,
+}
+
+impl Pauses {
+    /// Examines the cluster. Call this ten times a second.
+    pub fn observe(&mut self, cluster: &Cluster) {
+        let (now_us, timeout_us) = (cluster.now().mono_us, cluster.config().op_timeout_us);
+        let Some(table) = cluster.agreed() else { return self.disturbed_us = now_us };
+        if table.partition_ids().zip(&table.partitions).any(|(id, held)| !is_served(cluster, id, held)) {
+            self.outage_since_us.get_or_insert(now_us);
+        } else if let Some(since_us) = self.outage_since_us.take() {
+            self.covered +=
+                u64::from(now_us > since_us + RESUMING_US && self.has_held(cluster, self.disturbed_us));
+        }
+        let known: (Incarnation, u64) = (table.incarnation, cluster.network.unordered_frames);
+        if std::mem::replace(&mut self.known, known) != known
+            || self.outage_since_us.is_some_and(|since_us| now_us + RESUMING_US >= since_us + timeout_us)
+            || !cluster.network.is_sound()
+            || table.catalog.is_read_only()
+        {
+            self.disturbed_us = now_us;
+        }
+        for node in cluster.live() {
+            if !is_serving(cluster, node, table) {
+                self.stopped_us.insert(node, now_us);
+            }
+        }
+    }
+
+    /// Checks an error that `node` has given to a client.
+    pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes) -> Finding {
+        let text = String::from_utf8_lossy(error);
+        self.observe(cluster);
+        let Some(&stopped_us) = self.stopped_us.get(&node).filter(|_| cluster.lives(node)) else {
+            return Ok(());
+        };
+        match self.has_held(cluster, stopped_us.max(self.disturbed_us))
+            && !text.contains(WaitReason::Cancelled.cause())
+        {
+            true => Err(format!("{node} answers {}", text.trim_end())),
+            false => Ok(()),
+        }
+    }
+
+    fn has_held(&self, cluster: &Cluster, since_us: u64) -> bool {
+        cluster.now().mono_us > since_us + cluster.config().op_timeout_us + LATE_US
+    }
+}
+
+/// Whether a node runs as a member of the cluster, and a majority of the members runs too.
+fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
+    let own: &Table = cluster.engine(node).table();
+    let has_majority = |table: &Table| {
+        2 * table.members.keys().filter(|&&member| cluster.runs(member)).count() > table.members.len()
+    };
+    cluster.runs(node)
+        && own.incarnation == agreed.incarnation
+        && own.level >= Level::FORWARD_TAGS
+        && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
+}
+
+/// Whether the primary of a partition can execute a write, and has the replicas to commit it.
+fn is_served(cluster: &Cluster, id: PartitionId, held: &Assignment) -> bool {
+    let is_ready = |node: NodeId| cluster.runs(node) && !cluster.engine(node).partitions().is_busy(id);
+    held.epoch > Epoch(0)
+        && held.ack_set().all(is_ready)
+        && cluster.engine(held.primary).partitions().get_with_state(id).is_some_and(|(partition, lane)| {
+            partition.obstacle(lane).is_none()
+                && matches!(&partition.role, Role::Primary(primary) if primary.ack_set_len() == held.ack_set().count())
+        })
+}

@@ -1,0 +1,404 @@
+//! The death of another node is only a pause: a node repeats the commands that it has forwarded, and each takes effect
+//! once and in order.
+
+use crate::disks::node_spec;
+use crate::mutants::catches;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::dedup::WINDOW_MAX;
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::{Cluster, NodeSpec};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, arrived, submit_call, whole};
+use ringdove_sim::workload::Connections;
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
+/// The delay of every message.
+const HOP_US: u64 = 1_000;
+
+/// Three nodes, named by their roles for the partition of database 1.
+struct Stage {
+    cluster: Cluster,
+    connections: Connections,
+    primary: NodeId,
+    follower: NodeId,
+    outsider: NodeId,
+    /// A key of database 0 in that partition.
+    key: String,
+}
+
+impl Stage {
+    fn new(seed: u64, mutation: Mutation) -> Stage {
+        Stage::configured(seed, EngineConfig { mutation, ..EngineConfig::default() }, node_spec)
+    }
+
+    fn configured(seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
+        let network =
+            NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
+        let mut cluster = Cluster::new(seed, network, EngineConfig { lanes: 2, ..config }, SETTINGS);
+        cluster.shares_lanes = seed.is_multiple_of(2);
+        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(spec_of(machine))).collect();
+        let is_ready = |cluster: &Cluster| {
+            let has_voters = cluster.latest_log().is_some_and(|log| log.voters.len() == 3);
+            has_voters && cluster.level() == config.peers.level_max && whole(cluster)
+        };
+        assert!(cluster.run_until(90 * SECOND_US, is_ready));
+        cluster.run(3 * SECOND_US);
+        let partition = partition_of(&cluster, 1);
+        let held = cluster.agreed().unwrap().partitions[partition.index()].clone();
+        let is_there = |key: &String| Slot::of(key.as_bytes()).partition(SETTINGS.partitions) == partition;
+        Stage {
+            cluster,
+            connections: Connections::default().with_old_tables(),
+            primary: held.primary,
+            follower: *held.isr.iter().find(|&&node| node != held.primary).unwrap(),
+            outsider: nodes.into_iter().find(|&node| !held.holds(node)).unwrap(),
+            key: (0..).map(|number| format!("k{number}")).find(is_there).unwrap(),
+        }
+    }
+
+    /// Sends commands, which are separated by `; `. The key replaces `$`.
+    fn send_on(&mut self, id: ConnectionId, commands: &str) {
+        for command in commands.replace('$', &self.key).split("; ") {
+            self.connections.send(&mut self.cluster, id, command);
+        }
+    }
+
+    /// Sends commands on a new connection.
+    fn send(&mut self, node: NodeId, commands: &str) -> ConnectionId {
+        let id = self.connections.connect(&self.cluster, node);
+        self.send_on(id, commands);
+        id
+    }
+
+    fn pass(&mut self, us: u64) {
+        self.connections.serve_for(&mut self.cluster, us);
+    }
+
+    /// Waits for `count` replies, but no longer than 12 s.
+    fn wait(&mut self, id: ConnectionId, count: usize) -> Vec<String> {
+        let (mut replies, end_us) = (self.connections.take(id), self.cluster.now().mono_us + 12 * SECOND_US);
+        while replies.len() < count && self.cluster.now().mono_us < end_us {
+            self.pass(5 * HOP_US);
+            replies.extend(self.connections.take(id));
+        }
+        replies
+    }
+
+    fn ask(&mut self, node: NodeId, commands: &str) -> Vec<String> {
+        let id = self.send(node, commands);
+        self.wait(id, commands.split("; ").count())
+    }
+
+    /// Lets the primary run what the outsider sends, without any reply getting back.
+    fn lose_replies(&mut self) {
+        self.cluster.network.cut(self.primary, self.outsider);
+    }
+
+    fn kill_primary(&mut self) {
+        self.pass(20 * HOP_US);
+        self.cluster.crash(self.primary);
+    }
+
+    /// A database whose partition has the outsider as its primary.
+    fn database_of_outsider(&self) -> u16 {
+        let table = self.cluster.agreed().unwrap();
+        (2..16)
+            .find(|&it| table.partitions[partition_of(&self.cluster, it).index()].primary == self.outsider)
+            .unwrap()
+    }
+
+    /// Begins to swap database 1 with another one.
+    fn swap(&mut self, database: u16) {
+        self.cluster
+            .input(self.follower, |engine, now| engine.admin(now).swap([1, database as u8]).map(drop).ok())
+            .unwrap();
+    }
+
+    /// Waits until `node` knows that database 1 has been swapped.
+    fn await_swap(&mut self, node: NodeId) {
+        let is_swapped =
+            |stage: &Stage| stage.cluster.engine(node).table().places.map_of(1) != MapId::of_database(1);
+        assert!((0..10_000).any(|_| {
+            self.pass(HOP_US);
+            is_swapped(self)
+        }));
+    }
+}
+
+fn partition_of(cluster: &Cluster, database: u16) -> PartitionId {
+    cluster.agreed().unwrap().partition_of_database(MapId::of_database(database)).unwrap()
+}
+
+/// Commands of all kinds, with their replies.
+const PIPELINE: [(&str, &str); 22] = [
+    ("INCR $", ":1"),
+    ("GET $", "$1 1"),
+    ("INCR $", ":2"),
+    ("LPOP {$}list", "$-1"),
+    ("RPUSH {$}list a b", ":2"),
+    ("BLPOP {$}list 1", "*2"),
+    ("EVAL return(redis.call('INCR',KEYS[1])) 1 $", ":3"),
+    ("MSET a 1 b 2 c 3", "+OK"),
+    ("MULTI", "+OK"),
+    ("INCR $", "+QUEUED"),
+    ("INCR a", "+QUEUED"),
+    ("INCR b", "+QUEUED"),
+    ("EXEC", "*3 :4 :2 :3"),
+    ("BLMOVE {$}list other LEFT LEFT 1", "$1 b"),
+    ("DEL a b c $", ":4"),
+    ("SELECT 1", "+OK"),
+    ("SETNX x 1", ":1"),
+    ("SETNX x 2", ":0"),
+    ("GETDEL x", "$1 1"),
+    ("FLUSHALL", "+OK"),
+    ("INCR x", ":1"),
+    ("DBSIZE", ":1"),
+];
+
+#[test]
+fn a_pipeline_gets_its_normal_replies_whenever_another_node_dies() {
+    let commands = PIPELINE.map(|(command, _)| command).join("; ");
+    // Each number stands for a moment, a client's node and a victim. Every default run takes a few of them.
+    let step = if ringdove_sim::testing::runs_all(0..2) { 1 } else { 23 };
+    for case in (0..6 * 40).step_by(step) {
+        let mut stage = Stage::new(case % 4, Mutation::default());
+        let nodes = [stage.primary, stage.follower, stage.outsider];
+        let entry = case as usize % 3;
+        let client = stage.send(nodes[entry], &commands);
+        stage.pass(case / 6 * HOP_US + HOP_US / 2);
+        stage.cluster.crash(nodes[(entry + 1 + case as usize / 3 % 2) % 3]);
+        let replies = stage.wait(client, PIPELINE.len());
+        let is_right = replies.iter().zip(PIPELINE).all(|(reply, (_, expected))| reply.starts_with(expected));
+        assert!(is_right && replies.len() == PIPELINE.len(), "case {case}: {replies:?}");
+    }
+}
+
+/// The primary runs what it receives of the pipeline and replicates the writes, but the client's node gets no reply.
+fn replies_after_a_loss(stage: &mut Stage, pipeline: &str) -> Vec<String> {
+    assert_eq!(stage.ask(stage.outsider, "SET $ old"), ["+OK"]);
+    stage.lose_replies();
+    let client = stage.send(stage.outsider, pipeline);
+    stage.kill_primary();
+    stage.wait(client, pipeline.split("; ").count())
+}
+
+#[test]
+fn a_repeated_read_does_not_see_a_later_write() {
+    catches(Mutant::RepeatOvertaken, |seed, mutation| {
+        let read_only_script = "EVAL_RO return(redis.call('GET',KEYS[1])) 1 $; SET $ new";
+        ["GET $; SET $ new", read_only_script].into_iter().all(|pipeline| {
+            replies_after_a_loss(&mut Stage::new(seed, mutation), pipeline) == ["$3 old", "+OK"]
+        })
+    });
+}
+
+#[test]
+fn a_write_without_effects_keeps_its_reply_when_a_later_write_has_run() {
+    catches(Mutant::ForgetIdleWrites, |seed, mutation| {
+        let replies = replies_after_a_loss(&mut Stage::new(seed, mutation), "SET $ new NX; DEL $");
+        assert!(replies[0] != "+OK" && replies[1] == ":1", "{replies:?}");
+        replies[0] == "$-1"
+    });
+}
+
+#[test]
+fn below_level_6_only_scripts_are_repeated_and_no_write_changes_its_place() {
+    let mut config = EngineConfig::default();
+    config.peers.level_max = Level(5);
+    let replies =
+        |pipeline: &str| replies_after_a_loss(&mut Stage::configured(1, config, node_spec), pipeline);
+    let script = "EVAL return(redis.call('APPEND',KEYS[1],'x')) 1 $";
+    assert_eq!(replies(&format!("{script}; {script}; GET $")), [":4", ":5", "$5 oldxx"]);
+    assert_eq!(replies("GET $; SET $ new"), ["$3 old", "+OK"]);
+    assert!(
+        replies(&format!("{script}; SET $ new NX; DEL $")).iter().all(|reply| reply.starts_with("-INDOUBT"))
+    );
+}
+
+#[test]
+fn polling_an_empty_list_replicates_nothing() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let applied = |stage: &Stage| stage.cluster.engine(stage.follower).stats().records_applied;
+    let before = applied(&stage);
+    assert_eq!(stage.ask(stage.outsider, "LPOP $; LPOP $; BLPOP $ 0.1"), ["$-1", "$-1", "*-1"]);
+    assert_eq!(stage.ask(stage.outsider, "RPUSH $ x"), [":1"]);
+    assert_eq!(applied(&stage) - before, 2, "the element and the reply to RPUSH");
+}
+
+#[test]
+fn a_node_sends_no_more_writes_than_the_primary_remembers() {
+    catches(Mutant::ExceedWindow, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let pipeline = vec!["INCR $"; WINDOW_MAX * 3 / 4].join("; ");
+        assert_eq!(stage.ask(stage.outsider, &pipeline).len(), WINDOW_MAX * 3 / 4);
+        stage.lose_replies();
+        let clients = [(); 2].map(|()| stage.send(stage.outsider, &pipeline));
+        stage.kill_primary();
+        let replies = clients.map(|client| stage.wait(client, WINDOW_MAX * 3 / 4)).concat();
+        assert_eq!(stage.ask(stage.outsider, "GET $"), [format!("$4 {}", WINDOW_MAX * 9 / 4)]);
+        replies.iter().all(|reply| reply.starts_with(':'))
+    });
+}
+
+#[test]
+fn a_node_sends_no_more_long_replies_than_the_primary_keeps() {
+    const POPS: usize = 300;
+    let mut stage = Stage::new(1, Mutation::default());
+    let fill = format!(
+        "EVAL for--[[]]i=1,{POPS}--[[]]do--[[]]redis.call('RPUSH',KEYS[1],i..string.rep('x',60000))end 1 $"
+    );
+    assert_eq!(stage.ask(stage.primary, &fill), ["$-1"]);
+    stage.lose_replies();
+    let clients: Vec<ConnectionId> = (0..POPS).map(|_| stage.send(stage.outsider, "LPOP $")).collect();
+    stage.kill_primary();
+    for (number, client) in (1..).zip(clients) {
+        let reply = stage.wait(client, 1).concat();
+        assert!(reply.contains(&format!(" {number}x")), "{number}: {}", &reply[..reply.len().min(60)]);
+    }
+}
+
+#[test]
+fn a_pop_outwaits_many_writes_and_a_failover() {
+    for is_served_before in [false, true] {
+        let mut stage = Stage::new(2, Mutation::default());
+        let worker = stage.send(stage.outsider, "BLPOP {$}jobs 0");
+        for _ in 0..10 {
+            assert_eq!(stage.ask(stage.outsider, &vec!["INCR $"; 1_000].join("; ")).len(), 1_000);
+        }
+        let producer = stage.send(stage.outsider, "PING");
+        if is_served_before {
+            stage.send_on(producer, "RPUSH {$}jobs first second");
+            // The primary asks whether the worker still waits, and pops once it has the answer.
+            stage.pass(2 * HOP_US + HOP_US / 2);
+            stage.lose_replies();
+        }
+        stage.kill_primary();
+        if !is_served_before {
+            stage.send_on(producer, "RPUSH {$}jobs first second");
+        }
+        assert!(stage.wait(worker, 1).concat().ends_with("jobs $5 first"));
+        assert_eq!(stage.wait(producer, 2), ["+PONG", ":2"]);
+        assert_eq!(stage.ask(stage.outsider, "LRANGE {$}jobs 0 -1; GET $"), ["*1 $6 second", "$5 10000"]);
+    }
+}
+
+#[test]
+fn a_pop_that_has_survived_a_failover_can_be_unblocked() {
+    let mut stage = Stage::new(3, Mutation::default());
+    let worker = stage.send(stage.outsider, "BLPOP $ 0");
+    stage.kill_primary();
+    stage.pass(8 * SECOND_US);
+    assert_eq!(stage.ask(stage.outsider, &format!("CLIENT UNBLOCK {}", worker.0)), [":1"]);
+    assert_eq!(stage.wait(worker, 1), ["*-1"]);
+}
+
+#[test]
+fn a_write_is_not_repeated_after_its_connection_has_ended() {
+    catches(Mutant::RepeatForDeparted, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        stage.kill_primary();
+        let client = stage.send(stage.outsider, "INCR $");
+        stage.pass(SECOND_US);
+        // The client gives up, and sends the command again.
+        stage.connections.close(&mut stage.cluster, client);
+        stage.ask(stage.outsider, "INCR $") == [":1"]
+    });
+}
+
+#[test]
+fn the_call_of_an_embedding_program_is_repeated_too() {
+    let mut stage = Stage::new(4, Mutation::default());
+    stage.lose_replies();
+    let call = RequestId { sink: 1, number: 1 };
+    assert_eq!(submit_call(&mut stage.cluster, stage.outsider, call, &["INCR", &stage.key]), None);
+    stage.kill_primary();
+    assert_eq!(arrived(&mut stage.cluster, 1).as_deref(), Some(&b":1\r\n"[..]));
+}
+
+/// The third node is a witness, so the partitions lack a replica until the follower's machine has a new process.
+#[test]
+fn commands_wait_for_a_missing_replica() {
+    let spec_of = |machine| NodeSpec { weight: if machine == 2 { 0 } else { 100 }, ..node_spec(machine) };
+    let mut stage = Stage::configured(5, EngineConfig::default(), spec_of);
+    stage.cluster.crash(stage.follower);
+    let clients =
+        [stage.primary, stage.outsider].map(|node| stage.send(node, "SADD $ x; SCARD $; INCR {$}n"));
+    while stage.cluster.engine(stage.primary).table().is_live(stage.follower) {
+        stage.pass(10 * HOP_US);
+    }
+    stage.pass(SECOND_US / 2);
+    let reader = stage.send(stage.outsider, "SCARD $");
+    stage.pass(SECOND_US / 2);
+    stage.cluster.start_on(node_spec(3));
+    assert_eq!(clients.map(|client| stage.wait(client, 3)), [[":1", ":1", ":1"], [":0", ":1", ":2"]]);
+    assert_eq!(stage.wait(reader, 1), [":1"]);
+}
+
+/// The connection has decoded its last command under the table from before the swap.
+#[test]
+fn a_write_that_follows_a_swap_reaches_the_database_of_its_client() {
+    for seed in [0, 1] {
+        let mut stage = Stage::new(seed, Mutation::default());
+        let other = stage.database_of_outsider();
+        let clients = [stage.primary, stage.outsider].map(|node| stage.send(node, "SELECT 1"));
+        stage.swap(other);
+        stage.pass(2 * SECOND_US);
+        clients.into_iter().for_each(|client| stage.send_on(client, "INCR n"));
+        stage.pass(SECOND_US);
+        let replies = stage.ask(stage.follower, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
+        assert_eq!(replies, ["+OK", "$1 2", "+OK", "$-1"]);
+    }
+}
+
+/// The first writes come back from the old partition, while the client's own node has the new partition.
+#[test]
+fn a_pipeline_keeps_its_order_across_a_swap() {
+    catches(Mutant::OvertakeAtSwap, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let (other, client) = (stage.database_of_outsider(), stage.send(stage.outsider, "SELECT 1"));
+        stage.cluster.network.slow_down(stage.primary, 10 * HOP_US);
+        stage.swap(other);
+        let mut sent = 0;
+        for _ in 0..400 {
+            sent += 1;
+            stage.send_on(client, &format!("RPUSH list {sent}"));
+            stage.pass(HOP_US);
+        }
+        stage.await_swap(stage.outsider);
+        assert!(stage.wait(client, sent + 1).iter().all(|reply| !reply.starts_with('-')));
+        let read = format!("SELECT {other}; LRANGE list 0 -1; SELECT 1; LRANGE list 0 -1");
+        let lists = stage.ask(stage.outsider, &read);
+        assert!(lists[1] != "*0" && lists[3] != "*0", "{lists:?}");
+        lists.join(" ").split(' ').filter_map(|word| word.parse::<usize>().ok()).eq(1..=sent)
+    });
+}
+
+/// The link to the primary is lost after the first write has run, and before the second has arrived.
+#[test]
+fn a_write_that_may_have_run_is_settled_at_its_old_partition() {
+    catches(Mutant::RepeatAfterSwap, |seed, mutation| {
+        ["INCR n", "EVAL return(redis.call('INCR',KEYS[1])) 1 n"].into_iter().all(|write| {
+            let mut stage = Stage::new(seed, mutation);
+            let (other, client) =
+                (stage.database_of_outsider(), stage.send(stage.outsider, "SELECT 1; GET n"));
+            stage.wait(client, 2);
+            stage.lose_replies();
+            stage.send_on(client, write);
+            stage.pass(10 * HOP_US);
+            stage.cluster.network.cut(stage.outsider, stage.primary);
+            stage.send_on(client, "INCRBY n 10");
+            stage.swap(other);
+            stage.await_swap(stage.outsider);
+            stage.cluster.break_link(stage.outsider, stage.primary);
+            stage.cluster.network.heal();
+            let replies = stage.wait(client, 2);
+            let values = stage.ask(stage.outsider, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
+            replies == [":1", ":10"] && values == ["+OK", "$2 10", "+OK", "$1 1"]
+        })
+    });
+}
