@@ -50,7 +50,11 @@ fn pipelined_commands_keep_their_order_across_handovers() {
             connections.serve_for(&mut cluster, ROUND_US);
         }
         assert!(cluster.committed.handovers >= handovers + 2, "seed {seed}");
-        connections.serve_for(&mut cluster, 3 * SECOND_US);
+        // A forwarded write waits for the reply to the preceding read of its key.
+        while nodes[..2].iter().any(|&node| cluster.engine(node).waiting() > 0) {
+            connections.serve_for(&mut cluster, SECOND_US / 10);
+        }
+        connections.serve_for(&mut cluster, SECOND_US);
         for (id, key) in clients {
             let replies = connections.take(id);
             assert_eq!(replies.len(), ROUNDS, "seed {seed}, {key}: {:?}", replies.last());

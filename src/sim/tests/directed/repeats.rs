@@ -392,10 +392,11 @@ fn a_write_that_may_have_run_is_settled_at_its_old_partition() {
             stage.pass(10 * HOP_US);
             stage.cluster.network.cut(stage.outsider, stage.primary);
             stage.send_on(client, "INCRBY n 10");
+            stage.pass(10 * HOP_US);
+            stage.cluster.network.heal();
             stage.swap(other);
             stage.await_swap(stage.outsider);
             stage.cluster.break_link(stage.outsider, stage.primary);
-            stage.cluster.network.heal();
             let replies = stage.wait(client, 2);
             let values = stage.ask(stage.outsider, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
             replies == [":1", ":10"] && values == ["+OK", "$2 10", "+OK", "$1 1"]

@@ -216,10 +216,8 @@ fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
     let read: &[&str] = &["EVAL", "return tonumber(redis.call('GET', KEYS[1]) or 0)", "1", "{t}n"];
     for seed in seeds(0..6) {
         assert_eq!(replies_across_a_failover(seed, &[increment; 5]), [":1", ":2", ":3", ":4", ":5"]);
-        for read in [read, &["GET", "{t}n"]] {
-            let replies = replies_across_a_failover(seed, &[increment, read, increment, increment]);
-            assert!(replies[1].ends_with('1') || replies[1].starts_with('-'), "{replies:?}");
-        }
+        let replies = replies_across_a_failover(seed, &[increment, read, increment, increment]);
+        assert_eq!(replies, [":1", ":1", ":2", ":3"]);
     }
 }
 

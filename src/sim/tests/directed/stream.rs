@@ -304,7 +304,7 @@ fn readers_miss_no_entry(seed: u64, mutation: Mutation, is_crash: bool) -> bool 
     run.send(successor(&run.cluster).expect("a primary"), "XADD a * f new");
     let expected = "a 9000000000000-1 f new";
     assert_eq!(run.answer_within(readers[2], 10_000), expected, "seed {seed}");
-    assert!(run.answer_within(consumer, 10_000).starts_with(if is_crash { "-INDOUBT" } else { expected }));
+    assert_eq!(run.answer_within(consumer, 10_000), expected, "seed {seed}");
     run.pass_ms(500);
     run.send(successor(&run.cluster).expect("a primary"), "XADD a * f later");
     let replies = [readers[0], readers[1]].map(|number| run.answer(number));

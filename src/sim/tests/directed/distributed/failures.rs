@@ -50,14 +50,13 @@ impl Stage {
         })
     }
 
-    /// Kills a primary a moment after it has lost its follower. Returns whether both keys have changed, or neither.
+    /// Kills a primary a moment after it has lost its follower. Returns whether both keys have changed equally.
     fn is_atomic_without_replication(&mut self, Place { primary, follower, .. }: Place) -> bool {
         self.cluster.network.cut(primary, follower);
         self.pass(2 * HOPS * HOP_US);
         self.cluster.crash(primary);
         self.settle();
-        let [a, b] = self.changes();
-        a == b
+        self.ask("GET $a") == self.ask("GET $b")
     }
 
     /// Checks that [`TRANSACTION`] has changed both keys or neither, in accordance with its reply. Returns whether it has.

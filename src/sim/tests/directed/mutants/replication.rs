@@ -148,8 +148,9 @@ fn late_records_of_a_deposed_primary_overwrite_nothing() {
         // Without a second complete replica, the next primary cannot hand the partition over.
         stage.hold_snapshots(stage.follower);
         stage.cluster.network.slow_down(stage.primary, 10 * SECOND_US);
-        // The first record has the sequence number of the next primary's write, and the second continues from there.
-        for number in 1..=2 {
+        // The first two records have the sequence numbers of the next primary's write and of its stored reply. The third
+        // continues from there.
+        for number in 1..=3 {
             assert_eq!(submit(&mut stage.cluster, stage.primary, number, &[b"SET", b"k", b"late"]), None);
             stage.cluster.run(SECOND_US / 100);
         }
