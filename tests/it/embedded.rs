@@ -206,3 +206,11 @@ async fn monitors_trackers_and_subscribers_see_embedded_calls() {
     assert!(matches!(client.reply().unwrap(), Reply::Simple(line) if line.ends_with(r#""GET" "watched""#)));
     node.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_shutdown_cancels_blocked_calls() {
+    let (node, map) = start().await;
+    let jobs = map.list::<u64, _>("jobs").unwrap();
+    let (popped, _) = tokio::join!(biased; jobs.pop_front_within(PATIENCE), node.shutdown());
+    assert_eq!(popped, Err(Error::ShutDown));
+}

@@ -1,13 +1,15 @@
-//! Tests that a node executes all commands that it has read before it closes a connection.
+//! Tests that a node executes all commands that it has read before it closes a connection, and loses no popped element.
 
+use futures_util::future::join_all;
+use ringdove::{Client, ClientConfig};
 use ringdove_core::resp::Reply;
-use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
-use ringdove_testkit::resp::encode;
+use ringdove_testkit::cluster::{Cluster, Fault, HEAL_DEADLINE};
+use ringdove_testkit::resp::{Resp, encode, number};
 use ringdove_testkit::wait::eventually;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 #[test]
@@ -99,4 +101,102 @@ fn a_node_that_leaves_answers_what_it_has_read() {
         let there = stays.words(&format!("GET counter{number}")).expect("the other node answers");
         assert_eq!(there, Reply::Bulk(counted.to_string().into_bytes()), "counted without a reply");
     }
+}
+
+const QUEUES: [&str; 4] = ["first", "second", "third", "fourth"];
+
+/// Pops jobs until the connection ends, and returns their number. The node has always read the next pop already.
+fn work(mut resp: Resp, pop: &str) -> u64 {
+    let mut jobs: u64 = 0;
+    let _closed = resp.send(format!("{pop}\r\n").repeat(2_000).as_bytes());
+    while let Ok(reply) = resp.reply() {
+        assert!(matches!(reply, Reply::Array(_)), "{pop}: {reply:?}");
+        jobs += 1;
+    }
+    jobs
+}
+
+/// Runs `disturb` while jobs are pushed at the first node and popped at the second, whose connections must then end.
+/// Checks that each job has reached a worker or is still in its queue.
+fn check_jobs(cluster: &mut Cluster, disturb: impl FnOnce(&mut Cluster)) {
+    let (pushed, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let pops = QUEUES.map(|queue| format!("BRPOP {queue} 0"));
+    let pops = pops.iter().map(String::as_str).chain(["BLPOP first second 0"]).cycle().take(100);
+    let (mut producer, mut stays) = (cluster.connect(0), cluster.connect(0));
+    let received: u64 = std::thread::scope(|scope| {
+        let workers: Vec<_> = pops
+            .map(|pop| {
+                let mut resp = cluster.connect(1);
+                resp.set_timeout(HEAL_DEADLINE).expect("a timeout");
+                resp.words("PING").expect("a reply");
+                scope.spawn(move || work(resp, pop))
+            })
+            .collect();
+        scope.spawn(|| {
+            let pushes = QUEUES.map(|queue| vec![b"LPUSH".to_vec(), queue.into(), b"job".to_vec()]);
+            while !is_over.load(Ordering::Relaxed) {
+                let replies = producer.pipeline(&pushes).expect("the first node stays");
+                assert!(replies.iter().all(|reply| reply.error().is_none()), "{replies:?}");
+                pushed.fetch_add(pushes.len(), Ordering::Relaxed);
+            }
+        });
+        eventually("jobs", HEAL_DEADLINE, || match pushed.load(Ordering::Relaxed) {
+            200.. => Ok(()),
+            few => Err(format!("{few} jobs")),
+        });
+        disturb(cluster);
+        is_over.store(true, Ordering::Relaxed);
+        workers.into_iter().map(|worker| worker.join().expect("no error")).sum()
+    });
+    let left: u64 = QUEUES.iter().map(|queue| number(stays.call(&["LLEN", queue]).expect("a reply"))).sum();
+    assert_eq!(received + left, pushed.into_inner() as u64, "{received} received, {left} left");
+}
+
+#[test]
+fn a_node_that_leaves_loses_no_job() {
+    check_jobs(&mut Cluster::start(3), |cluster| cluster.nodes[1].stop(HEAL_DEADLINE));
+}
+
+#[test]
+fn a_node_that_stops_with_its_data_loses_no_job() {
+    let mut cluster = Cluster::with_directories(3, &["--threads", "2"], Fault::Kill);
+    cluster.has_all_copies();
+    check_jobs(&mut cluster, |cluster| cluster.nodes[1].stop(HEAL_DEADLINE));
+}
+
+#[test]
+fn killed_workers_lose_no_job() {
+    check_jobs(&mut Cluster::start(2), |cluster| {
+        assert_eq!(cluster.connect(1).words("CLIENT KILL TYPE normal").unwrap(), Reply::Integer(100));
+    });
+}
+
+#[test]
+fn blocked_calls_of_the_rust_client_move_to_another_node() {
+    let mut cluster = Cluster::with_directories(3, &[], Fault::Kill);
+    cluster.has_all_copies();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let config = ClientConfig::new([cluster.nodes[1].quic.to_string()]);
+    let mut stays = cluster.connect(0);
+    runtime.block_on(async {
+        let client = Client::connect(config).await.expect("it is up");
+        let queues: Vec<String> = (0..16).map(|number| format!("queue{number}")).collect();
+        let pops = join_all(
+            queues.iter().map(async |queue| client.command(&[b"BLPOP", queue.as_bytes(), b"0"]).await),
+        );
+        let stop_and_push = async {
+            // Each read follows a pop on its connection, so the pops have arrived.
+            for queue in &queues {
+                client.command(&[b"LLEN", queue.as_bytes()]).await.expect("a reply");
+            }
+            let (queues, mut stopping) = (queues.clone(), cluster.nodes.remove(1));
+            tokio::task::spawn_blocking(move || {
+                stopping.stop(HEAL_DEADLINE);
+                queues.iter().for_each(|queue| drop(stays.call(&["RPUSH", queue, "job"]).expect("a reply")));
+            })
+            .await
+        };
+        let (popped, pushed) = tokio::join!(biased; pops, stop_and_push);
+        assert!(pushed.is_ok() && popped.iter().all(|pop| matches!(pop, Ok(Reply::Array(_)))), "{popped:?}");
+    });
 }

@@ -317,3 +317,20 @@ fn clients_see_no_error_while_nodes_restart_one_after_the_other() {
     }
     assert_eq!(number(cluster.connect(0).words("GET counter19").unwrap()), acknowledged);
 }
+
+#[test]
+fn a_login_waits_until_the_cluster_is_back() {
+    let mut cluster = Cluster::with_directories(2, &[], Fault::Kill);
+    assert!(cluster.connect(0).words("ACL SETUSER app on >pw ~* +@all").unwrap().error().is_none());
+    cluster.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
+    cluster.restart(0);
+    let mut early = cluster.connect(0);
+    early.send(b"SELECT 1\r\nAUTH app pw\r\nACL WHOAMI\r\n").unwrap();
+    let ok = Reply::Simple("OK".to_owned());
+    assert_eq!(early.reply().unwrap(), ok);
+    cluster.restart(1);
+    cluster.serves();
+    assert_eq!([early.reply().unwrap(), early.reply().unwrap()], [ok.clone(), Reply::Bulk(b"app".to_vec())]);
+    assert_eq!(early.words("SET dove grey").unwrap(), ok);
+    assert_eq!(cluster.connect(1).words("EXISTS dove").unwrap(), Reply::Integer(0));
+}

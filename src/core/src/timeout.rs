@@ -50,6 +50,24 @@ impl Timeout {
         };
         wait_ms.unwrap_or(0).min(WAIT_MS_MAX)
     }
+
+    /// The argument for a timeout of `ms` milliseconds.
+    pub fn text(self, ms: u64) -> String {
+        match self {
+            Timeout::Seconds(_) | Timeout::SecondsLast => format!("{}.{:03}", ms / 1_000, ms % 1_000),
+            Timeout::Millis(_) | Timeout::BlockOption => ms.to_string(),
+        }
+    }
+
+    /// Returns the arguments of a command with `text` as its timeout.
+    pub fn replace<'a>(self, args: &[&'a [u8]], text: &'a [u8]) -> Vec<&'a [u8]> {
+        let at: usize = match self {
+            Timeout::Seconds(at) | Timeout::Millis(at) => at.into(),
+            Timeout::SecondsLast => args.len().saturating_sub(1),
+            Timeout::BlockOption => return with_block_option(args, Some(text)),
+        };
+        args.iter().enumerate().map(|(index, &arg)| if index == at { text } else { arg }).collect()
+    }
 }
 
 /// The indexes of the BLOCK options of a stream read. A value follows each option, and the last option applies.

@@ -4,9 +4,11 @@
 //! primary is this node runs on the caller's thread. The handles send all other calls to the node over a channel.
 
 use crate::config::{NodeConfig, ThreadCount};
+use crate::node::closing::Closing;
 use crate::node::direct::{Direct, EmbeddedSink, Ran};
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
+use futures_util::future::OptionFuture;
 use ringdove_client::client::WriteSequence;
 use ringdove_client::error::Error;
 use ringdove_client::map::{
@@ -313,7 +315,7 @@ impl Node {
 
     /// Stops the node gracefully. A node without a data directory first hands over all its partitions and leaves the
     /// cluster. A node with a data directory only hands over its primary roles, and stays a member so that it can
-    /// return with its data.
+    /// return with its data. Calls that are still blocked then fail with [`Error::ShutDown`], and consume nothing.
     ///
     /// If the last node of a cluster has keys but no data directory, and had peers within the last minute, it waits 10 s
     /// for a new node to take over those keys. Drop the node to stop it at once.
@@ -470,7 +472,10 @@ impl LocalCaller {
         let (reply, answer) = oneshot::channel();
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
         self.send(Call::Command { map, args, exactly_once, reply }).await?;
-        reply_of(&answer.await.map_err(|_| Error::InDoubt)?)
+        match reply_of(&answer.await.map_err(|_| Error::InDoubt)?) {
+            Err(Error::TryAgain) if self.direct.is_closed() => Err(Error::ShutDown),
+            result => result,
+        }
     }
 
     async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
@@ -609,10 +614,15 @@ async fn take_calls(
     let mut batch = Vec::new();
     let mut paused = PausedCalls::default();
     let mut replies: Vec<(oneshot::Sender<ReplyBytes>, ReplyBytes)> = Vec::new();
+    let mut closing: Option<Closing> = Some(Closing::new(&core));
     loop {
+        closing.take_if(|_| calls.is_closing() && waiting.is_empty() && requests.is_empty());
         tokio::select! {
             count = requests.recv_many(&mut batch, 256) => if count == 0 { break },
             () = sink.wake() => {}
+            Some(()) = OptionFuture::from(closing.as_mut().map(Closing::begun)), if !calls.is_closing() => {
+                calls.close(&mut core.access(&mut summary, number));
+            }
         }
         let has_changed = {
             let mut backend = core.access(&mut summary, number);

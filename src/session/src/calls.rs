@@ -86,11 +86,7 @@ pub(crate) fn begin(
     out: &mut Vec<u8>,
 ) -> Result<Dispatch, CommandError> {
     let Command { spec, map, args, .. } = *command;
-    // A node learns the level when it joins.
-    spec.check_level(backend.level()).map_err(|error| match backend.partition_table().incarnation {
-        Incarnation(0) => CommandError::Text(NO_CLUSTER.to_owned()),
-        _ => error,
-    })?;
+    spec.check_level(backend.level()).map_err(|error| for_level(error, backend))?;
     let spread = Spread { map, partitions: backend.partition_count() };
     if let Route::PerKey(gathering) = spec.route
         && has_many_slots(spec, args, spread)?
@@ -116,6 +112,20 @@ pub(crate) fn begin(
     begin_planned(command, first, backend, out)
 }
 
+/// The reply to a command that the cluster's level refuses with `error`. A node learns the level only when it joins.
+#[cold]
+fn for_level(error: CommandError, backend: &impl Backend) -> CommandError {
+    match backend.partition_table().incarnation {
+        Incarnation(0) => CommandError::Text(NO_CLUSTER.to_owned()),
+        _ => error,
+    }
+}
+
+/// Whether the reply to a blocking command says that the command has found nothing.
+pub(crate) fn is_cancellation(reply: &[u8]) -> bool {
+    reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
 /// The part of [`begin`] that follows the command's plan.
 fn begin_planned(
     command: &Command<'_>,
@@ -128,10 +138,11 @@ fn begin_planned(
     // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
     let plan: Plan = match plan(spec, args, proto, spread, entropy) {
-        Err(CommandError::CrossSlot | CommandError::ScriptCrossSlot)
-            if backend.level() >= Level::TRANSACTIONS =>
-        {
-            return Ok(Dispatch::Distributed);
+        Err(error @ (CommandError::CrossSlot | CommandError::ScriptCrossSlot)) => {
+            return match backend.level() >= Level::TRANSACTIONS {
+                true => Ok(Dispatch::Distributed),
+                false => Err(for_level(error, backend)),
+            };
         }
         plan => plan?,
     };
@@ -142,7 +153,7 @@ fn begin_planned(
         Plan::Script(slot) => Dispatch::Script(slot),
         // Nodes of the first release don't support copying a value from one partition to another.
         Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level::COLLECTIONS => {
-            return Err(CommandError::CrossSlot);
+            return Err(for_level(CommandError::CrossSlot, backend));
         }
         Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),
     })

@@ -546,7 +546,7 @@ struct Pipeline {
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
     translates_excess: bool,
     closing: bool,
-    /// Whether the next command waits for the end of CLIENT PAUSE.
+    /// Whether the next command waits for the end of CLIENT PAUSE, or until the node knows its users.
     is_held: bool,
     /// Whether the node may have invalidations or lines of MONITOR for the connection.
     has_pushes: bool,

@@ -9,6 +9,38 @@ use ringdove_commands::command::CommandError;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::Proto;
 
+/// The options of HELLO.
+#[derive(Default)]
+pub(crate) struct Options<'a> {
+    /// The user and the password.
+    pub credentials: Option<[&'a [u8]; 2]>,
+    name: Option<&'a [u8]>,
+}
+
+impl<'a> Options<'a> {
+    /// Parses the arguments that follow the version.
+    pub(crate) fn parse(mut rest: &[&'a [u8]]) -> Result<Options<'a>, CommandError> {
+        let mut options = Options::default();
+        loop {
+            rest = match rest {
+                [] => return Ok(options),
+                [option, user, password, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
+                    options.credentials = Some([*user, *password]);
+                    rest
+                }
+                [option, given, rest @ ..] if option.eq_ignore_ascii_case(b"SETNAME") => {
+                    options.name = Some(*given);
+                    rest
+                }
+                [option, ..] => {
+                    let option = String::from_utf8_lossy(option);
+                    return Err(CommandError::err(format_args!("Syntax error in HELLO option '{option}'")));
+                }
+            };
+        }
+    }
+}
+
 /// HELLO: `[version [AUTH user password] [SETNAME name]]`.
 pub(crate) fn hello(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
     let proto = match args.get(1).map(|version| parse_integer(version)) {
@@ -18,26 +50,8 @@ pub(crate) fn hello(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(
         Some(Some(_)) => return Err(CommandError::Text("NOPROTO unsupported protocol version".to_owned())),
         Some(None) => return Err(CommandError::err("Protocol version is not an integer or out of range")),
     };
-    let (mut credentials, mut name) = (None, None);
-    let mut rest = args.get(2..).unwrap_or_default();
-    loop {
-        rest = match rest {
-            [] => break,
-            [option, user, password, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
-                credentials = Some((*user, *password));
-                rest
-            }
-            [option, given, rest @ ..] if option.eq_ignore_ascii_case(b"SETNAME") => {
-                name = Some(*given);
-                rest
-            }
-            [option, ..] => {
-                let option = String::from_utf8_lossy(option);
-                return Err(CommandError::err(format_args!("Syntax error in HELLO option '{option}'")));
-            }
-        };
-    }
-    if let Some((user, password)) = credentials {
+    let Options { credentials, name } = Options::parse(args.get(2..).unwrap_or_default())?;
+    if let Some([user, password]) = credentials {
         cx.session.authenticate(user, password, cx.telemetry, cx.host)?;
     }
     if !cx.session.is_authenticated() && !super::sentinel::is_admitted(cx.session, cx.host) {

@@ -213,13 +213,22 @@ pub(crate) fn is_admitted(session: &Session, node_info: &impl NodeInfo) -> bool 
 /// Whether a client that has not authenticated may run this command, because it only uses the node as a sentinel. Its
 /// subscriptions receive nothing but the events of Sentinel.
 pub(crate) fn admits(session: &Session, spec: &CommandSpec, node_info: &impl NodeInfo) -> bool {
+    // The current command has been counted, but not noted yet.
+    matches!(spec.route, Route::Session(op) if admits_after(session.info.commands - 1, session, op, node_info))
+}
+
+/// Like [`admits`], for a command that has not begun.
+pub(crate) fn may_admit(session: &Session, op: SessionOp, node_info: &impl NodeInfo) -> bool {
+    admits_after(session.info.commands, session, op, node_info)
+}
+
+fn admits_after(commands: u64, session: &Session, op: SessionOp, node_info: &impl NodeInfo) -> bool {
     use SessionOp as Op;
-    let is_of_sentinel = match spec.route {
-        // The current command has not been noted yet.
-        Route::Session(Op::Info | Op::Role) => session.sentinel_use.covers(session.info.commands - 1),
-        Route::Session(Op::Subscribe(kind)) => kind != Kind::Shard,
-        Route::Session(Op::Sentinel(_) | Op::Unsubscribe(_) | Op::Ping) => true,
-        Route::Session(Op::ClientSetName | Op::ClientSetInfo | Op::ClientId) => true,
+    let is_of_sentinel = match op {
+        Op::Info | Op::Role => session.sentinel_use.covers(commands),
+        Op::Subscribe(kind) => kind != Kind::Shard,
+        Op::Sentinel(_) | Op::Unsubscribe(_) | Op::Ping => true,
+        Op::ClientSetName | Op::ClientSetInfo | Op::ClientId => true,
         _ => false,
     };
     is_of_sentinel && !session.is_authenticated() && is_admitted(session, node_info)

@@ -273,21 +273,10 @@ impl Session {
         })
     }
 
-    /// SELECT: switches the client to this database.
-    pub(crate) fn select(&mut self, number: u16, table: &Table) -> Result<(), CommandError> {
-        if number == self.info.database {
-            return Ok(());
-        }
-        if table.level < Level::DATABASES {
-            return Err(CommandError::err("database 0 is the only one until all nodes have been upgraded"));
-        }
-        if table.level < Level::TRANSACTIONS && self.watched_count() > 0 {
-            return Err(CommandError::err(
-                "keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT",
-            ));
-        }
-        (self.info.database, self.info.map) = (number, MapId::of_database(number));
-        Ok(())
+    /// Whether the client is in a transaction that EXEC may still run.
+    pub(crate) fn has_open_transaction(&self) -> bool {
+        self.is_in_transaction()
+            && self.transaction.as_ref().is_none_or(|transaction| !transaction.is_aborted)
     }
 
     /// Refuses to watch more keys than a client may. An EXEC that is already on its way then fails too, because it would

@@ -278,7 +278,10 @@ fn other_slots_and_databases_are_refused_below_level_4() {
         GET b => +QUEUED
         EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
         WATCH a => +OK
-        SELECT 2 => -ERR keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT
+        SELECT 2 => +OK
+        MULTI => +OK
+        SET a 1 => +QUEUED
+        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
         MULTI => +OK
         SELECT 1 => -ERR SELECT of another database is not allowed inside a transaction
         EXEC => -EXECABORT Transaction discarded because of previous errors.

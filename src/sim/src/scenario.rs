@@ -578,6 +578,7 @@ impl Run {
                     self.workload.caches.step(&mut self.cluster)?;
                     self.workload.subscribers.step(&mut self.cluster)?;
                     self.workload.users.step(&mut self.cluster)?;
+                    self.workload.visits.step(&mut self.cluster)?;
                     self.workload.pipelines.step(&mut self.cluster)?;
                     self.workload.swaps.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;

@@ -19,7 +19,7 @@ use ringdove_core::ids::{ClientId, MapId, PartitionId, Slot};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::MapDefaults;
-use ringdove_core::timeout::with_block_option;
+use ringdove_core::timeout::Timeout;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -132,8 +132,8 @@ struct Attempts<'a> {
     repeatable: bool,
     number: Option<WriteNumber<'a>>,
     first_sent: Option<(Instant, SystemTime)>,
-    /// When a blocking stream read times out. A retry blocks only for the remaining time.
-    blocks_until: Option<Instant>,
+    /// When a blocking command times out, and its argument for that. A retry blocks only for the remaining time.
+    blocks_until: Option<(Instant, Timeout)>,
     /// Whether the call may have run: it was sent, and no answer has ruled that out.
     in_doubt: bool,
     /// How many times a node has answered that the outcome of the call is unknown.
@@ -456,8 +456,7 @@ impl Client {
             repeatable: !routing.write || number.is_some(),
             number,
             first_sent: None,
-            // Stream reads are the only blocking commands that don't write.
-            blocks_until: (!routing.write && !routing.wait.is_zero()).then(|| deadline_after(routing.wait)),
+            blocks_until: routing.timeout.map(|timeout| (deadline_after(routing.wait), timeout)),
             in_doubt: false,
             in_doubt_answers: 0,
             in_doubt_answers_max: if sequenced.is_some() { u32::MAX } else { IN_DOUBT_ANSWERS_MAX },
@@ -572,11 +571,11 @@ impl Attempts<'_> {
                 });
                 let partition = self.partition.filter(|_| self.is_single_partition);
                 let head = RequestHead { id: 0, map: *map, partition, exactly_once };
-                let Some(until) = self.blocks_until.filter(|_| self.last.is_some()) else {
+                let Some((until, timeout)) = self.blocks_until.filter(|_| self.last.is_some()) else {
                     return link.send(head, args);
                 };
-                let left_ms = (until.saturating_duration_since(Instant::now()).as_millis() + 1).to_string();
-                link.send(head, &with_block_option(args, Some(left_ms.as_bytes())))
+                let left_ms: u64 = until.saturating_duration_since(Instant::now()).as_millis() as u64 + 1;
+                link.send(head, &timeout.replace(args, timeout.text(left_ms).as_bytes()))
             }
         }
     }
@@ -604,9 +603,13 @@ impl Attempts<'_> {
             Outcome::Refused(Refusal::UnknownMap) => Error::UnknownMap,
             Outcome::Refused(Refusal::MapRefused) => Error::MapRefused(explanation),
             Outcome::Refused(Refusal::TooLarge) => Error::TooLarge(explanation),
-            Outcome::Refused(Refusal::ShuttingDown) | Outcome::TryAgain { .. } | Outcome::Moved { .. } => {
-                Error::TryAgain
+            // No part of the call has run, so even a call that is not repeatable can go to another node.
+            Outcome::Refused(Refusal::ShuttingDown) => {
+                (self.in_doubt, self.last) = (in_doubt_before, Some(Error::TryAgain));
+                self.avoided.push(from);
+                return Next::Again(self.next_backoff());
             }
+            Outcome::TryAgain { .. } | Outcome::Moved { .. } => Error::TryAgain,
             Outcome::Refused(Refusal::Forgotten) => return Next::Done(Err(Error::InDoubt)),
             Outcome::Ok => Error::UnexpectedReply("no reply".to_owned()),
         };

@@ -3,6 +3,7 @@
 use super::commands::Command;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::number::parse_integer;
+use ringdove_core::timeout::Timeout;
 use std::time::Duration;
 
 /// The routing of one command.
@@ -19,6 +20,8 @@ pub(super) struct Routing {
     pub(super) write: bool,
     /// How long a blocking command may wait; zero for other commands.
     pub(super) wait: Duration,
+    /// The timeout argument, if `wait` is not zero.
+    pub(super) timeout: Option<Timeout>,
 }
 
 impl Routing {
@@ -29,6 +32,7 @@ impl Routing {
         is_one_operation: false,
         write: false,
         wait: Duration::ZERO,
+        timeout: None,
     };
 
     /// The routing of a command. A command that this build doesn't know might do anything, so it is
@@ -46,7 +50,8 @@ impl Routing {
         let wait = Duration::from_millis(command.timeout.map_or(0, |timeout| timeout.wait_ms(args)));
         let is_one_operation: bool =
             is_single_partition || (slot.is_some() && !command.is_split && command.timeout.is_none());
-        Routing { slot, is_single_partition, is_one_operation, write: command.has_effects, wait }
+        let timeout: Option<Timeout> = command.timeout.filter(|_| !wait.is_zero());
+        Routing { slot, is_single_partition, is_one_operation, write: command.has_effects, wait, timeout }
     }
 
     /// The routing of `RD.TX RUN`, which is coordinated by the partition of its first command's first key. A transaction

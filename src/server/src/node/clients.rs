@@ -3,6 +3,7 @@
 
 use super::NodeCore;
 use super::access::Access;
+use super::closing::Closing;
 use super::leave_waiter::LeaveWaiter;
 use super::reply_queue::ReplyQueue;
 use super::status_requests::StatusRequests;
@@ -21,6 +22,7 @@ use ringdove_session::{Backend, Call, Calls};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Serves the clients that the node's QUIC endpoint accepts, until the node ends. The endpoint stays on the links
@@ -58,6 +60,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
     let mut maps = AwaitedMaps::default();
     let mut leave_waiter = LeaveWaiter::new(core.clone());
     let mut status_requests = StatusRequests::new(admin);
+    let mut closing = Closing::new(&core);
     let mut out = Vec::new();
     let (mut summary, mut has_changed) = (core.summary(), false);
     let result = loop {
@@ -84,6 +87,13 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 break Ok(());
             }
         }
+        if calls.is_closing() && session.in_flight() == 0 && !leave_waiter.has_answered() {
+            // Closing the connection would discard the replies that the client has not received yet.
+            if send.finish().is_ok() {
+                let _gone = tokio::time::timeout(RECEIPT_TIMEOUT, send.stopped()).await;
+            }
+            break Ok(());
+        }
         let has_messages_due = sink.messages().bytes() > 0 && session.takes_messages();
         let chunk;
         let input: &[u8];
@@ -98,6 +108,10 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
             () = sink.wake() => input = &[],
             () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
             () = std::future::ready(()), if status_requests.is_awaited() => continue,
+            () = closing.begun(), if !calls.is_closing() => {
+                calls.close(&mut core.access(&mut summary, number));
+                input = &[];
+            }
             () = leave_waiter.due(), if leave_waiter.is_awaited() => {
                 leave_waiter.answer(&mut session);
                 continue;
@@ -132,7 +146,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
             while let Some((operation, reply)) = sink.next() {
                 has_changed = true;
                 if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.access) {
-                    let outcome = outcome_of(reply.outcome());
+                    let outcome = outcome_of(reply.outcome(), host.calls);
                     session.complete(CallId(request_id), outcome, host.payload(outcome, &reply));
                 }
             }
@@ -165,6 +179,8 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
 }
 
 const ZONE_BYTES_MAX: usize = 1_024;
+/// How long a stopping node waits for a client to acknowledge its last replies. The client may be dead.
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The names of the maps that a client is waiting for, with the ids of its requests.
 #[derive(Default)]
@@ -194,9 +210,12 @@ impl AwaitedMaps {
 }
 
 /// Converts the engine's `OpOutcome` of a request to the `Outcome` of the client protocol.
-fn outcome_of(op_outcome: OpOutcome) -> Outcome {
+fn outcome_of(op_outcome: OpOutcome, calls: &Calls) -> Outcome {
     match op_outcome {
         OpOutcome::Answered => Outcome::Ok,
+        OpOutcome::NotRun(Unavailable::TryAgain) if calls.is_closing() => {
+            Outcome::Refused(Refusal::ShuttingDown)
+        }
         OpOutcome::NotRun(Unavailable::TryAgain) => Outcome::TryAgain { retry_ms: 100 },
         OpOutcome::NotRun(Unavailable::NoReplicas) => Outcome::Refused(Refusal::NoReplicas),
         OpOutcome::NotRun(Unavailable::NoPrimary) => Outcome::Refused(Refusal::ClusterDown),
@@ -258,12 +277,14 @@ impl ClientHost for Host<'_> {
             None => table.map_definition(map).is_some(),
         };
         if !is_known {
-            return Some(Outcome::Refused(Refusal::UnknownMap));
+            // A node learns the maps and the level when it joins.
+            let refusal = if table.incarnation.0 == 0 { Refusal::ClusterDown } else { Refusal::UnknownMap };
+            return Some(Outcome::Refused(refusal));
         }
         let reply_at = reply.len();
         let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
         let op_outcome = self.calls.submit(&call, &mut self.access, reply).outcome()?;
-        let outcome = outcome_of(op_outcome);
+        let outcome = outcome_of(op_outcome, self.calls);
         if outcome != Outcome::Ok {
             let text = self.payload(outcome, &reply[reply_at..]).to_vec();
             reply.truncate(reply_at);

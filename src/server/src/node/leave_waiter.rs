@@ -6,25 +6,20 @@ use super::NodeCore;
 use ringdove_core::client_wire::{CallId, ClientSession, Outcome};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
-use std::time::Duration;
-use tokio::sync::watch;
 
 /// The command with which a QUIC client waits until the node has left. It doesn't make the node leave.
 pub const LEFT: &[u8] = b"RD.LEFT";
-/// How long a node that has left waits for clients to receive the reply to `RD.LEFT`.
-const DELIVERY_TIME: Duration = Duration::from_secs(2);
 
 /// The pending `RD.LEFT` requests of one connection.
 pub(super) struct LeaveWaiter {
     core: NodeCore,
     requests: Vec<CallId>,
-    /// Keeps the node from stopping until the connection has ended.
-    hold: Option<watch::Receiver<()>>,
+    has_answered: bool,
 }
 
 impl LeaveWaiter {
     pub fn new(core: NodeCore) -> LeaveWaiter {
-        LeaveWaiter { core, requests: Vec::new(), hold: None }
+        LeaveWaiter { core, requests: Vec::new(), has_answered: false }
     }
 
     /// Queues the request and returns true if it is `RD.LEFT`.
@@ -32,7 +27,6 @@ impl LeaveWaiter {
         let is_asked = matches!(args, [name] if *name == LEFT);
         if is_asked {
             self.requests.push(request_id);
-            self.hold = Some(self.core.0.leave_waiters.subscribe());
         }
         is_asked
     }
@@ -40,6 +34,11 @@ impl LeaveWaiter {
     /// Whether any request is pending.
     pub fn is_awaited(&self) -> bool {
         !self.requests.is_empty()
+    }
+
+    /// Whether the client has been told that the node has left. Such a client ends its connection itself.
+    pub fn has_answered(&self) -> bool {
+        self.has_answered
     }
 
     /// Waits until the node has left.
@@ -50,17 +49,11 @@ impl LeaveWaiter {
 
     /// Answers the requests. The node must have left.
     pub fn answer(&mut self, session: &mut ClientSession) {
+        self.has_answered = true;
         let reply = self.core.inspect(|engine, _| verdict(engine.table(), engine.me()));
         for request_id in self.requests.drain(..) {
             session.complete(request_id, Outcome::Ok, reply.as_bytes());
         }
-    }
-}
-
-/// If the node has left, waits up to `DELIVERY_TIME` for the clients that sent `RD.LEFT` to disconnect.
-pub(super) async fn deliver(core: &NodeCore) {
-    if *core.left().borrow() {
-        let _too_slow = tokio::time::timeout(DELIVERY_TIME, core.0.leave_waiters.closed()).await;
     }
 }
 

@@ -8,7 +8,8 @@
 //! - `workers`: the tasks that replicate in the lanes, on all of those threads.
 //! - `lock`: the node lock, which protects the engine and the journal.
 //! - [`access`]: how the commands of a client reach a lane or the engine.
-//! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join.
+//! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join, and `closing` waits for the
+//!   last replies to calls.
 //! - [`links`]: passes events from the QUIC mesh to the engine.
 //! - [`resp`]: connections of Redis clients. It uses `handshakes` for TLS, `requests` to read ahead for slow clients,
 //!   and `messages` to queue messages for subscribers.
@@ -32,6 +33,7 @@ pub mod admin;
 mod advertise;
 pub mod certificates;
 pub mod clients;
+pub(crate) mod closing;
 mod computations;
 mod cpu;
 mod data_directory;
@@ -139,8 +141,8 @@ struct Shared {
     inquiries: surveys::Inquiries,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
-    /// Has one receiver for each connection that waits for the reply to `RD.LEFT`.
-    leave_waiters: watch::Sender<()>,
+    /// True once the node closes its connections. Has one receiver for each task that may still owe replies to calls.
+    closing: watch::Sender<bool>,
     end: watch::Sender<Option<String>>,
     offline: Mutex<offline::Offline>,
     /// Peak memory used by entries, in bytes.
@@ -209,7 +211,7 @@ impl NodeCore {
             inquiries: surveys::Inquiries::default(),
             tables: watch::Sender::new(engine.table().clone()),
             left: watch::Sender::default(),
-            leave_waiters: watch::Sender::default(),
+            closing: watch::Sender::default(),
             end: watch::Sender::default(),
             offline: Mutex::default(),
             memory_peak_bytes: AtomicU64::new(0),

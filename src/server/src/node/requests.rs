@@ -148,7 +148,7 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
     ///
     /// Closing a socket that has unread input resets the connection, and the client then loses the replies that it has
     /// not received yet.
-    pub async fn drain(mut self, idle_max: Duration, total_max: Duration) {
+    pub async fn drain(&mut self, idle_max: Duration, total_max: Duration) {
         self.ahead.clear();
         self.ahead_bytes.set(0);
         let mut buffer: Vec<u8> = vec![0; CHUNK_BYTES.1];

@@ -19,6 +19,7 @@ mod users;
 pub use unix_socket::UnixSocket;
 
 use super::NodeCore;
+use super::closing::CLOSE_TIMEOUT;
 use super::handshakes::Handshakes;
 use super::requests::ReadAhead;
 use super::threads::ThreadId;
@@ -43,7 +44,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::time::Duration;
 use telemetry::{Counter, NodeStats, StatsOfThread, ThreadStats};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -53,9 +53,6 @@ use tokio_rustls::TlsAcceptor;
 /// even if it sent only one byte.
 const SPARE_INPUT_BYTES_MAX: usize = 64 << 10;
 const SPARE_OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// Maximum time to deliver the remaining replies after a client has ended its input, or when the node stops. A
-/// half-closed connection looks the same as a closed one, so the client may already be gone.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Work that needs the state of one thread.
 type Order = Box<dyn FnOnce(&Rc<RespThread>) + Send>;
@@ -234,14 +231,14 @@ impl RespServer {
         futures_util::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Stops reading commands. Returns once the commands already read have been answered and their connections closed,
-    /// or after `CLOSE_TIMEOUT`.
+    /// Stops reading commands, and cancels those that are blocked. Returns once the other commands have been answered and
+    /// their connections closed, or after `CLOSE_TIMEOUT`.
     pub async fn close(&self) {
         let ends_at = Instant::now() + CLOSE_TIMEOUT;
         let closed = async {
             self.ask_threads(move |thread| {
                 thread.ends_at.set(Some(ends_at));
-                thread.clients.borrow().values().for_each(|client| client.end_by(ends_at));
+                thread.clients.borrow().values().for_each(|client| thread.end_by(client, ends_at));
             })
             .await;
             while !self.sinks.lock().is_empty() {

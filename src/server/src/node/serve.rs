@@ -6,7 +6,7 @@ use super::persistence::LoadOptions;
 use super::resp::{RespServer, UnixSocket};
 use super::threads::ThreadId;
 use super::threads::{RunningThreads, Threads};
-use super::{NodeCore, admin, advertise, clients, leave_waiter, raft_tasks, seeds};
+use super::{NodeCore, admin, advertise, clients, closing, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
 use crate::config::{CredentialsError, NodeConfig, UnixSocketConfig};
@@ -428,12 +428,11 @@ impl RunningNode {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        self.core.with(|engine, now| engine.admin(now).announce_stop());
     }
 
-    /// Stops the node once Redis clients have received the replies to their commands, or after a timeout. Without a
-    /// data directory, data that only this node holds is lost. Returns false if the last writes may be missing from the
-    /// data directory.
+    /// Stops the node once its clients have received the replies to their commands, or after a timeout. Blocked commands
+    /// are cancelled. Without a data directory, data that only this node holds is lost. Returns false if the last writes
+    /// may be missing from the data directory.
     pub async fn stop(self) -> bool {
         self.front.begin_stopping();
         self.core.stop_watching_jobs();
@@ -445,14 +444,15 @@ impl RunningNode {
             // Wait until the listener is dropped, which removes the file of a Unix socket.
             let _cancelled = task.await;
         }
-        leave_waiter::deliver(&self.core).await;
-        match self.core.has_failed() {
-            // The journal has failed, so no reply can be sent. Let the other nodes take over immediately.
-            true => {
-                self.core.with(|engine, now| engine.admin(now).announce_stop());
-                tokio::time::sleep(GOODBYE_TIME).await;
-            }
-            false => self.front.close().await,
+        // If the journal has failed, no reply can be sent.
+        if !self.core.has_failed() {
+            tokio::join!(self.front.close(), closing::close_calls(&self.core));
+        }
+        // The announcement comes last, because the Rust client soon drops its connection to a node that is down.
+        let has_handed_over: bool = self.core.keeps_data() && self.stops_by.get().is_some();
+        if has_handed_over || self.core.has_failed() {
+            self.core.with(|engine, now| engine.admin(now).announce_stop());
+            tokio::time::sleep(GOODBYE_TIME).await;
         }
         let is_saved = self.core.close_journal().await.is_ok();
         self.mesh.close("node stopped").await;

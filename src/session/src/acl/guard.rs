@@ -1,12 +1,10 @@
-//! Checks the commands of a client whose user is restricted, or whose node does not know its users yet.
+//! Checks the commands of a client whose user is restricted.
 
 use super::log::Reason;
-use super::login::{USERS_UNKNOWN, UsersState};
 use crate::state::Session;
 use crate::{Backend, Host, Telemetry, transaction};
 use ringdove_commands::command::permissions::{Denial, check_outer, check_permission};
-use ringdove_commands::command::{AclOp, CommandError, CommandSpec, Flags, Route, SessionOp, resolve};
-use ringdove_commands::op::{LOADING, NO_CLUSTER};
+use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
 use ringdove_core::acl::User;
 use ringdove_core::mutants::Mutant;
 
@@ -20,8 +18,8 @@ impl Session {
         telemetry: &Telemetry,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
-        if let UsersState::Unknown { is_loading, are_expected } = self.login.users {
-            return self.check_without_users(spec, is_loading, are_expected, host.password().is_some());
+        if !self.knows_users() {
+            return self.check_without_users(spec, host);
         }
         // A client that is not authenticated is refused by `check_access`.
         let Some(run_as) = self.login.restricted.as_ref().filter(|_| self.is_authenticated()) else {
@@ -52,42 +50,5 @@ impl Session {
         // Only valid commands are queued.
         self.queued_commands()
             .try_for_each(|args| resolve(&args).map_or(Ok(()), |spec| check_permission(user, spec, &args)))
-    }
-
-    /// Decides what a client may do while its node does not know the cluster's users.
-    ///
-    /// If users are expected, the client must wait. Otherwise the cluster probably has none, and the client may run the
-    /// commands that would do no harm if it had: those that reach no data, and change nothing but the connection.
-    fn check_without_users(
-        &self,
-        spec: &CommandSpec,
-        is_loading: bool,
-        are_expected: bool,
-        node_has_password: bool,
-    ) -> Result<(), CommandError> {
-        use SessionOp as Op;
-        let is_allowed = match spec.route {
-            Route::Session(Op::Auth | Op::Hello) => !are_expected,
-            _ if spec.flags.has(Flags::NO_AUTH) => true,
-            _ if are_expected => false,
-            // The reply is NOAUTH.
-            _ if !self.is_authenticated() => true,
-            Route::Session(Op::Acl(op)) => matches!(op, AclOp::Cat | AclOp::GenPass | AclOp::WhoAmI),
-            Route::Session(Op::Scripting(_) | Op::Publish(_) | Op::DMap(_) | Op::SwapDb) => false,
-            Route::Session(Op::ConfigGet | Op::Role | Op::LastSave) => true,
-            // A cluster that has lost members for good may depend on this command to start again.
-            Route::Session(Op::AcceptLoss) if is_loading => true,
-            Route::Session(_) if spec.flags.has(Flags::ADMIN) => {
-                node_has_password && self.login.password.is_some()
-            }
-            Route::Session(_) => !spec.is_write(),
-            _ => false,
-        };
-        match (is_allowed, is_loading, are_expected) {
-            (true, ..) => Ok(()),
-            (_, true, _) => Err(CommandError::Text(LOADING.error.to_owned())),
-            (_, _, true) => Err(CommandError::Text(USERS_UNKNOWN.to_owned())),
-            _ => Err(CommandError::Text(NO_CLUSTER.to_owned())),
-        }
     }
 }

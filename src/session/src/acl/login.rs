@@ -19,9 +19,6 @@ use ringdove_core::pubsub::{Kind, Registry};
 use ringdove_core::table::Table;
 use std::sync::Arc;
 
-/// The error for a client that cannot be authenticated yet.
-pub(super) const USERS_UNKNOWN: &str = "LOADING This node does not know the users of its cluster yet";
-
 /// Whether a node knows the users of its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UsersState {
@@ -84,6 +81,7 @@ impl Session {
             let may_receive = incarnation.0 != 0 && self.is_listening();
             return if is_default && !may_receive { Ok(()) } else { Err(Revoked) };
         }
+        self.follow_level(host.table().level);
         let (id, user) = catalog.user(&self.info.user).unzip();
         match (verified, user) {
             (Some((_, verified)), _) if is_default || verified == id => {}
@@ -100,6 +98,10 @@ impl Session {
             },
         }
         let user = user.filter(|user| !user.is_unrestricted());
+        // A SELECT that was not checked against these users must not give access to another database.
+        if verified.is_none() && self.info.database != 0 && !(self.is_authenticated() && may_select(user)) {
+            return Err(Revoked);
+        }
         // A client that is not authenticated receives only the events of Sentinel, whatever it has subscribed to.
         if self.is_authenticated() && !self.info.subscriptions.is_none() {
             if user.is_some_and(|user| !may_keep_subscriptions(user, self.info.id.0, host.registry())) {
@@ -113,6 +115,11 @@ impl Session {
         self.login.seen = Some((incarnation, catalog.users_version()));
         self.hooks.set(Hooks::RESTRICTED, user.is_some());
         Ok(())
+    }
+
+    /// Whether the node knew its users when the login was last compared with them.
+    pub(crate) fn knows_users(&self) -> bool {
+        self.login.users == UsersState::Known
     }
 
     /// Whether the client receives messages that it has not asked for one by one.
@@ -144,9 +151,6 @@ impl Session {
                 self.has_sentinel_password = true;
                 return Ok(());
             }
-            if !is_known && name != DEFAULT_USER.as_bytes() {
-                return Err(CommandError::Text(USERS_UNKNOWN.to_owned()));
-            }
             let command = self.info.command.to_ascii_uppercase();
             self.log_denial(Reason::Auth, "toplevel", command.as_bytes(), name, telemetry, host.now());
             return Err(CommandError::Text(
@@ -175,6 +179,12 @@ impl Session {
             && self.login.users == UsersState::Known
             && self.login.restricted.as_ref().is_none_or(|run_as| may_read(&run_as.user))
     }
+}
+
+/// `user` is `None` if the user is unrestricted.
+fn may_select(user: Option<&Arc<User>>) -> bool {
+    user.zip(lookup(b"select"))
+        .is_none_or(|(user, spec)| check_permission(user, spec, &[b"select", b"1"]).is_ok())
 }
 
 fn may_keep_subscriptions(user: &User, sink: u64, registry: &Registry) -> bool {

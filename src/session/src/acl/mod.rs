@@ -2,12 +2,14 @@
 //!
 //! - This file answers the subcommands of ACL. Those that change users are changes of the catalog.
 //! - `login.rs` authenticates a client, and keeps the connection's copy of its user up to date.
-//! - `guard.rs` checks each command of a client whose user is restricted or not yet known.
+//! - `guard.rs` checks each command of a client whose user is restricted.
+//! - `starting.rs` decides which commands run, wait or fail while the node does not know its users.
 //! - `log.rs` keeps the denials that ACL LOG shows.
 
 mod guard;
 mod log;
 mod login;
+mod starting;
 #[cfg(test)]
 mod tests;
 

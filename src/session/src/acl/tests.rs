@@ -337,8 +337,7 @@ fn early_clients_are_verified_once_the_users_are_known() {
              GET a => {no_cluster}
              CONFIG SET maxmemory 1 => {no_cluster}
              ACL SETUSER u => {no_cluster}
-             SCRIPT FLUSH => {no_cluster}
-             AUTH u pw => -LOADING This node does not know the users of its cluster yet"
+             SCRIPT FLUSH => {no_cluster}"
         ),
     );
     script_on(&mut node, &mut subscriber, "SUBSCRIBE a => *3 $9 subscribe $1 a :1");
@@ -366,12 +365,32 @@ fn early_clients_are_verified_once_the_users_are_known() {
 fn a_node_that_expects_users_runs_nothing_without_them() {
     let mut pair = Pair::new("");
     pair.node.users_state = UsersState::Unknown { is_loading: true, are_expected: true };
-    pair.user = pair.node.connect();
-    for (spec, words) in every_command() {
-        if !spec.flags.has(Flags::NO_AUTH) || ["auth", "hello"].contains(&spec.name) {
-            assert!(pair.ask(&words).starts_with("-LOADING"), "{words:?}");
-        }
+    for (spec, words) in every_command().filter(|(spec, _)| !["quit", "reset", "select"].contains(&spec.name))
+    {
+        pair.user = pair.node.connect();
+        let reply = pair.ask(&words);
+        assert!(
+            if pair.user.is_held() { reply.is_empty() } else { reply.starts_with("-LOADING") },
+            "{words:?}"
+        );
+        assert!(pair.user.is_held() || !spec.flags.has(Flags::NO_AUTH), "{words:?}");
     }
+}
+
+#[test]
+fn a_login_that_the_node_cannot_confirm_waits_for_the_users() {
+    let mut node = TestNode::new(1);
+    node.password = Some(b"own".to_vec());
+    node.users_state = UsersState::Unknown { is_loading: false, are_expected: false };
+    let [mut own, mut other, mut named] = [(); 3].map(|()| node.connect());
+    script_on(&mut node, &mut own, "AUTH own => +OK");
+    script_on(&mut node, &mut other, "AUTH other =>\nPING =>");
+    script_on(&mut node, &mut named, "AUTH u own =>");
+    node.users_state = UsersState::Known;
+    seed(&mut node, "user default on >other +@all");
+    script_on(&mut node, &mut other, "ECHO a => +OK +PONG $1 a");
+    named.process(&mut node);
+    assert_eq!(sent(&mut named), WRONG);
 }
 
 #[test]

@@ -2,12 +2,12 @@
 //! soon as it completes, regardless of the order of arrival. A call that spans several partitions is split into
 //! *parts*.
 
-use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender};
+use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation};
 use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
 use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, monitor_line, resolve};
-use ringdove_commands::op::{Op, ReplyBytes, Submitted};
+use ringdove_commands::op::{Failure, Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::hashed_map::HashedMap;
@@ -24,6 +24,11 @@ const PART: u64 = 1 << 63;
 /// The number of low bits in a part's operation ID that hold the index of the part. The bits above them identify the
 /// call.
 const INDEX_BITS: u32 = 32;
+
+const STOPPING: Failure = Failure {
+    outcome: OpOutcome::NotRun(Unavailable::TryAgain),
+    error: "TRYAGAIN This node is stopping; the command was not run",
+};
 
 /// A command of a client.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +56,7 @@ pub struct Calls {
     avoids_followers: bool,
     /// See [`Op::connected_us`].
     connected_us: u64,
+    is_closing: bool,
 }
 
 impl Calls {
@@ -64,9 +70,26 @@ impl Calls {
         (self.avoids_followers, self.connected_us) = (false, now_us);
     }
 
+    /// Prepares for the node to stop: cancels the blocked calls, and refuses all later ones. Both end as
+    /// [`Unavailable::TryAgain`], except for a blocked call that has been served already.
+    pub fn close(&mut self, backend: &mut impl Backend) {
+        self.is_closing = true;
+        self.fan_outs.values_mut().for_each(|(_, fan_out)| fan_out.give_up());
+        backend.stop_waiting();
+    }
+
+    /// Whether [`Calls::close`] has been called.
+    pub fn is_closing(&self) -> bool {
+        self.is_closing
+    }
+
     /// Runs a command. Unless it is pending, its RESP3 reply has been appended to `out`. The reply of a pending
     /// command comes from [`Calls::reply`].
     pub fn submit(&mut self, call: &Call<'_>, backend: &mut impl Backend, out: &mut Vec<u8>) -> Submitted {
+        if self.is_closing {
+            append_error(out, STOPPING.error);
+            return Submitted::Failed(STOPPING.outcome);
+        }
         self.try_submit(call, backend, out).unwrap_or_else(|error| {
             ReplyWriter::new(out, PROTO).error(&error.to_string());
             Submitted::Done
@@ -173,8 +196,10 @@ impl Calls {
         let (call, fan_out) = self.fan_outs.get_mut(&of)?;
         let (call, mut whole) = (*call, Vec::new());
         let outcome = fan_out.take(OpId(operation), reply.outcome(), &reply, backend, &mut whole)?;
+        // The caller must not take the cancellation for a timeout.
+        let is_cancelled: bool = self.is_closing && fan_out.blocks() && is_cancellation(&whole);
         self.fan_outs.remove(&of);
-        Some((call, ReplyBytes::of(outcome, whole)))
+        Some((call, if is_cancelled { STOPPING.into() } else { ReplyBytes::of(outcome, whole) }))
     }
 }
 

@@ -16,6 +16,7 @@ use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::key_spec::Movable;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::timeout::Timeout;
 use std::collections::HashSet;
 
 /// The maximum number of keys of a pop that spans several slots.
@@ -210,7 +211,7 @@ impl Pop {
     fn submit_wait(&mut self, index: usize, backend: &mut impl Backend) {
         // A timeout of 0 would mean forever.
         let left_ms: u64 = self.until_us.saturating_sub(backend.mono_us()).div_ceil(1_000).max(1);
-        let timeout: String = format!("{}.{:03}", left_ms / 1_000, left_ms % 1_000);
+        let timeout: String = Timeout::SecondsLast.text(left_ms);
         let (key, spread, mut reply) = (&self.sources[index].key, self.spread, Vec::new());
         let (op_id, args) =
             (OpId(self.first.0 + 1 + index as u64), [self.wait_command, key, timeout.as_bytes()]);

@@ -6,6 +6,7 @@ use crate::answer::{Answer, Context};
 use crate::backend::ClusterRequest;
 use crate::host::{ClientInfo, Host};
 use ringdove_commands::command::CommandError;
+use ringdove_commands::op::NO_CLUSTER;
 use ringdove_core::clients::{KillFilter, Question};
 use ringdove_core::number::parse_integer;
 use ringdove_core::time::Now;
@@ -56,6 +57,9 @@ fn parse(args: &[&[u8]], host: &impl Host) -> Result<(KillFilter, bool), Command
             b"LADDR" => filter.local = address(value),
             b"USER" => {
                 let user = String::from_utf8_lossy(value).into_owned();
+                if host.table().incarnation.0 == 0 {
+                    return Err(CommandError::Text(NO_CLUSTER.to_owned()));
+                }
                 if find_user(&host.table().catalog, value).is_none() {
                     return Err(CommandError::err(format_args!("No such user '{user}'")));
                 }

@@ -1,10 +1,15 @@
-//! Ends commands that wait for a key, such as BLPOP, before their time: because the client has disconnected, because of
-//! CLIENT UNBLOCK, or because the client's user may no longer run them.
+//! Ends commands that wait for a key, such as BLPOP, before their time: because the client has disconnected, because the
+//! node closes the connection, because of CLIENT UNBLOCK, or because the client's user may no longer run them.
+//!
+//! A cancellation may reach the primary after an element has been popped. The connection therefore waits for the outcome,
+//! and delivers the element.
 
 use super::task::{Running, Task};
 use super::{Connection, Pending, Pipeline, State};
+use crate::calls::is_cancellation;
+use crate::hooks::Hooks;
 use crate::{Backend, ClientRequest, Host};
-use ringdove_commands::command::{CommandList, CommandSpec};
+use ringdove_commands::command::{CommandList, CommandSpec, wait_ms};
 use ringdove_core::clients::{Query, Question};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
@@ -22,12 +27,8 @@ pub(super) struct Blocked {
     denial: Option<String>,
     /// The CLIENT UNBLOCK that waits to learn whether the command had already been served.
     unblocking: Option<Arc<Query>>,
-    is_client_gone: bool,
-}
-
-/// Whether the reply to a blocking command says that the command has found nothing.
-fn is_cancellation(reply: &[u8]) -> bool {
-    reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+    /// Whether the client or the node is closing the connection.
+    is_closing: bool,
 }
 
 impl Connection {
@@ -52,7 +53,7 @@ impl Connection {
     pub fn give_up(&mut self, host: &mut impl Host) {
         self.end_input(host);
         let runs_long: bool = self.runs_long();
-        self.pipeline.cancel_blocked(|blocked| blocked.is_client_gone = true);
+        self.pipeline.cancel_blocked(|blocked| blocked.is_closing = true);
         if runs_long {
             host.backend().stop_waiting();
         }
@@ -63,6 +64,25 @@ impl Connection {
                 translation.give_up(host.backend());
             }
         }
+    }
+
+    /// Prepares for the node to close the connection. The commands that have been read still run, up to the first one that
+    /// is blocked or may block. The connection [closes](Connection::is_closed) in place of that command's reply, because
+    /// workers reconnect after a lost connection, but exit after an error.
+    pub fn wind_down(&mut self, backend: &mut impl Backend) {
+        self.pipeline.session.hooks.set(Hooks::WINDING_DOWN, true);
+        if self.pipeline.blocked().is_some_and(|blocked| !blocked.is_closing) {
+            self.pipeline.cancel_blocked(|blocked| blocked.is_closing = true);
+            backend.stop_waiting();
+        }
+    }
+
+    /// Like [`Connection::wind_down`], for a killed connection, on which no further command begins. Returns whether a reply
+    /// may follow that carries a popped element. A client whose user has lost its access is owed nothing.
+    pub fn abort(&mut self, backend: &mut impl Backend) -> bool {
+        let was_open: bool = !std::mem::replace(&mut self.pipeline.closing, true);
+        self.wind_down(backend);
+        was_open && self.pipeline.blocked().is_some_and(|blocked| blocked.spec.is_write())
     }
 
     /// Cancels the blocking command for the CLIENT UNBLOCK of `query`. Returns false if the client is not blocked.
@@ -84,6 +104,15 @@ impl Pipeline {
         self.last_task()?.blocked.as_ref()
     }
 
+    /// Closes a connection that is winding down, if its next command may block. Returns whether it did.
+    pub(super) fn close_if_blocking(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        // A command does not block inside a transaction.
+        self.closing |= self.session.hooks.has(Hooks::WINDING_DOWN)
+            && !self.session.is_in_transaction()
+            && wait_ms(spec, args) > 0;
+        self.closing
+    }
+
     /// Notes that the command that has just begun may wait for a key, unless it has replied already.
     #[cold]
     pub(super) fn note_blocked(&mut self, spec: &'static CommandSpec, args: &[&[u8]]) {
@@ -94,7 +123,7 @@ impl Pipeline {
             let mut command = CommandList::default();
             command.push(args);
             running.blocked =
-                Some(Blocked { spec, command, denial: None, unblocking: None, is_client_gone: false });
+                Some(Blocked { spec, command, denial: None, unblocking: None, is_closing: false });
         }
     }
 
@@ -146,7 +175,8 @@ impl Pipeline {
         // If the primary has died, it is unknown whether the command popped an element. Clients written for a single
         // server are prepared for a lost connection, but not for an error. And clients such as ioredis still read after
         // closing their side, and would report a cancellation.
-        if outcome == OpOutcome::InDoubt || (is_cancelled && blocked.is_client_gone) {
+        let has_not_run: bool = is_cancelled || matches!(outcome, OpOutcome::NotRun(_));
+        if outcome == OpOutcome::InDoubt || (has_not_run && blocked.is_closing) {
             self.next -= (self.pending.len() - at) as u64;
             self.pending.truncate(at);
             self.closing = true;

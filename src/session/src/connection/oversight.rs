@@ -24,7 +24,7 @@ impl Connection {
         self.pipeline.has_pushes
     }
 
-    /// Whether the next command waits for the end of CLIENT PAUSE.
+    /// Whether the next command waits for the end of CLIENT PAUSE, or until the node knows its users.
     pub fn is_held(&self) -> bool {
         self.pipeline.is_held
     }
@@ -51,18 +51,32 @@ impl Pipeline {
         self.is_held = false;
     }
 
-    /// Whether a command has to stay in the input until the pause ends, or until earlier messages are published.
+    /// Whether a command has to stay in the input: until the node knows its users, until a pause ends, until earlier
+    /// messages are published, or for good because it would block on a connection that is being closed.
     #[inline(always)]
     pub(super) fn holds_back(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
-        (self.session.hooks.has(Hooks::PAUSED) && self.hold_if_paused(args, host))
+        (self.session.hooks.has(Hooks::GATES) && self.hold_at_gates(args, host))
             || self.awaits_publications(args)
     }
 
     #[cold]
-    fn hold_if_paused(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
-        use SessionOp as Op;
-        let (Some(mode), false) = (host.backend().oversight().pause, args.is_empty()) else { return false };
+    fn hold_at_gates(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
+        let hooks: Hooks = self.session.hooks;
+        let is_open: bool =
+            self.session.knows_users() && !hooks.has(Hooks::PAUSED) && !hooks.has(Hooks::WINDING_DOWN);
+        if is_open || args.is_empty() {
+            return false;
+        }
         let Ok(spec) = resolve(args) else { return false };
+        self.is_held = self.session.awaits_users(spec, args, host);
+        self.is_held
+            || self.close_if_blocking(spec, args)
+            || (hooks.has(Hooks::PAUSED) && self.hold_if_paused(spec, host))
+    }
+
+    fn hold_if_paused(&mut self, spec: &CommandSpec, host: &mut impl Host) -> bool {
+        use SessionOp as Op;
+        let Some(mode) = host.backend().oversight().pause else { return false };
         self.is_held = match (spec.route, mode) {
             // A pause survives restarts, so an operator must always be able to log in and end it.
             (Route::Session(Op::ClientSetInfo | Op::ClientSetName | Op::ClientUnpause), _) => false,

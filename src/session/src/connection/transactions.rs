@@ -122,6 +122,7 @@ impl Pipeline {
         }
         self.check_user(spec, args, host)?;
         self.session.check_access(spec)?;
+        self.session.check_database(spec, host.table().level)?;
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
             self.observe(spec, args, host);
             return Ok(false);

@@ -53,8 +53,11 @@ impl Pipeline {
         if !self.session.hooks.has(Hooks::RESTRICTED) {
             return Ok(());
         }
-        // An earlier command from the same input may have been AUTH or RESET.
-        self.follow_users(host);
+        // An earlier command from the same input may have been AUTH or RESET. Users that have become known meanwhile are
+        // left to the next `process`, because the keys of this input were hashed for the table without them.
+        if self.session.knows_users() {
+            self.follow_users(host);
+        }
         if self.closing {
             return Err(CommandError::Text(
                 "NOPERM The user of this connection has lost its access".to_owned(),

@@ -57,7 +57,7 @@ impl Connections {
     }
 
     /// Whether the node has closed a connection.
-    pub(super) fn is_closed(&self, id: ConnectionId) -> bool {
+    pub fn is_closed(&self, id: ConnectionId) -> bool {
         self.clients.get(&id).is_none_or(|client| client.connection.is_closed())
     }
 
@@ -84,6 +84,11 @@ impl Connections {
         if let Some(Client { node, .. }) = self.clients.remove(&id) {
             cluster.input(node, |engine, _| engine.close_connection(id));
         }
+    }
+
+    /// Begins to close a connection from the node's side, as a stopping node does.
+    pub fn wind_down(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+        self.run(cluster, id, |connection, host| connection.wind_down(host.backend()));
     }
 
     /// Sends a command whose arguments are separated by spaces.

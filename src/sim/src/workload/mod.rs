@@ -13,6 +13,7 @@
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
 //! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
 //! - Users who lose their permissions while they are blocked (`users.rs`).
+//! - Workers that connect to a node in any state, and whose connections the node closes (`visits.rs`).
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
 //! - Pipelines in a database that is swapped with another one (`swaps.rs`).
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
@@ -46,6 +47,7 @@ mod transfers;
 mod uniques;
 mod users;
 mod verdicts;
+mod visits;
 
 pub use connections::Connections;
 
@@ -225,6 +227,7 @@ pub struct Workload {
     pub(crate) transactions: transactions::Transactions,
     pub(crate) subscribers: subscribers::Subscribers,
     pub(crate) users: users::Users,
+    pub(crate) visits: visits::Visits,
     pub(crate) pipelines: pipelines::Pipelines,
     pub(crate) swaps: swaps::Swaps,
     pub(crate) monotonic_reads: monotonic::MonotonicReads,
@@ -279,6 +282,7 @@ impl Workload {
             transactions: transactions::Transactions::new(cluster, seed, config.splits || config.evicts_all),
             subscribers: subscribers::Subscribers::new(seed),
             users: users::Users::new(seed, config.splits),
+            visits: visits::Visits::new(seed),
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
             swaps: swaps::Swaps::new(seed, config.swaps),
             monotonic_reads: monotonic::MonotonicReads::new(
@@ -307,6 +311,7 @@ impl Workload {
         self.catalog.stop();
         self.caches.stop();
         self.users.stop();
+        self.visits.stop();
         self.pipelines.stop();
         self.swaps.stop();
         self.monotonic_reads.stop();
@@ -417,6 +422,7 @@ impl Workload {
             self.catalog.take_replies(cluster)?;
             self.transactions.take_replies(cluster)?;
             self.users.take_replies(cluster);
+            self.visits.take_replies(cluster);
             self.pipelines.take_replies(cluster);
             self.swaps.take_replies(cluster);
             self.monotonic_reads.take_replies(cluster);
@@ -427,6 +433,7 @@ impl Workload {
                     && !Import::owns(request_id.sink)
                     && !self.transactions.owns(request_id.sink)
                     && !self.users.owns(request_id.sink)
+                    && !self.visits.owns(request_id.sink)
                     && !self.pipelines.owns(request_id.sink)
                     && !self.swaps.owns(request_id.sink)
                     && !self.monotonic_reads.owns(request_id.sink)

@@ -139,6 +139,10 @@ impl Backend for TrackedEngine<'_> {
         self.sink.leave()
     }
 
+    fn users_state(&self) -> ringdove_session::UsersState {
+        self.sink.users_state()
+    }
+
     fn mutation(&self) -> Mutation {
         self.sink.mutation()
     }

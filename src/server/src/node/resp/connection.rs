@@ -44,6 +44,9 @@ const RUNNABLE_HELD_MAX: Duration = Duration::from_millis(100);
 const DRAIN_IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum total time for which the node discards that input.
 const DRAIN_TOTAL_MAX: Duration = Duration::from_secs(30);
+/// Like [`DRAIN_IDLE_MAX`], after the last replies of a connection that the node closes. The client may send its next
+/// command before it has read them.
+const LINGER_IDLE_MAX: Duration = Duration::from_millis(50);
 
 impl RespThread {
     /// Serves a client until its connection ends.
@@ -240,7 +243,46 @@ impl RespThread {
                 client.connection.borrow_mut().begin_turn();
             }
         }
-        write.shutdown().await
+        let has_popped: bool =
+            client.sink.is_killed() && self.deliver_popped(read, &mut write, client).await?;
+        write.shutdown().await?;
+        if has_popped || client.ends_at.get().is_some() {
+            read.drain(LINGER_IDLE_MAX, CLOSE_TIMEOUT).await;
+        }
+        Ok(())
+    }
+
+    /// Cancels the blocked pop of a killed client, and sends the element if the pop had been served already. Returns whether
+    /// anything was sent.
+    async fn deliver_popped(
+        &self,
+        read: &mut Requests<'_, impl AsyncRead + Unpin>,
+        write: &mut (impl AsyncWrite + Unpin),
+        client: &Client,
+    ) -> std::io::Result<bool> {
+        if !self.with_host(client.number, |host| client.connection.borrow_mut().abort(host.backend())) {
+            return Ok(false);
+        }
+        let outcome = async {
+            while client.connection.borrow().is_waiting() {
+                client.sink.wake.notified().await;
+                self.advance(client);
+            }
+        };
+        let _too_slow = tokio::time::timeout(CLOSE_TIMEOUT, outcome).await;
+        let has_output: bool = client.connection.borrow().output_len() > 0;
+        if has_output {
+            self.deliver(read, write, client).await?;
+        }
+        Ok(has_output)
+    }
+
+    /// Stops reading a client's commands, and cancels the one that is blocked. The connection ends when the other commands
+    /// that have been read have their replies, or at `deadline`.
+    pub(super) fn end_by(&self, client: &Client, deadline: Instant) {
+        client.ends_at.set(Some(client.ends_at.get().map_or(deadline, |earlier| earlier.min(deadline))));
+        self.with_host(client.number, |host| client.connection.borrow_mut().wind_down(host.backend()));
+        client.sink.wake.notify();
     }
 
     /// Lets other clients run, then continues with the commands that have been read.

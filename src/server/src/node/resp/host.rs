@@ -136,7 +136,8 @@ impl NodeInfo for RespHost<'_> {
             unshared_scripts: cache.unshared(catalog).count() as u64,
             unshared_script_bytes: cache.unshared(catalog).sum::<usize>() as u64,
             scripts_evicted: cache.evicted() - at_reset.scripts_evicted,
-            is_loading: engine.view().is_loading(),
+            // Libraries such as ioredis hold their commands back for as long as INFO reports this.
+            is_loading: engine.view().is_loading() || engine.table().incarnation.0 == 0,
             journal,
             process_id: std::process::id(),
             tcp_port: self.front.local.port(),

@@ -101,12 +101,6 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Stops reading commands. The connection ends when those already read have their replies, or at `deadline`.
-    pub(super) fn end_by(&self, deadline: Instant) {
-        self.ends_at.set(Some(self.ends_at.get().map_or(deadline, |earlier| earlier.min(deadline))));
-        self.sink.wake.notify();
-    }
-
     /// Whether replies or messages have arrived that the connection hasn't processed yet.
     pub(super) fn has_pending(&self) -> bool {
         !self.sink.replies.is_empty()

@@ -165,12 +165,12 @@ impl RespThread {
             return;
         }
         watch.dismisses_at = Some(now + DISMISS_AFTER);
-        // Commands that have begun still get their replies.
+        // Commands that have begun still get their replies, unless they are blocked.
         let ends_at = now + Duration::from_millis(self.server.config.lock().limits.op_timeout_ms.into());
         let dismiss = move |thread: &RespThread| {
             let is_settled = |client: &&Rc<Client>| client.opened_at.elapsed() >= DISMISS_AFTER / 2;
             let clients = thread.clients.borrow();
-            clients.values().filter(is_settled).for_each(|client| client.end_by(ends_at));
+            clients.values().filter(is_settled).for_each(|client| thread.end_by(client, ends_at));
             clients.values().any(|client| is_settled(&client))
         };
         if self.server.ask_threads(dismiss).await.contains(&true)
@@ -187,13 +187,13 @@ impl RespThread {
     fn close_idle(&self, timeout: Duration) {
         let now_us = self.server.core.mono_us();
         for client in self.clients.borrow().values() {
-            let connection = client.connection.borrow();
-            match connection.idle_since_us() {
+            let idle_since_us: Option<u64> = client.connection.borrow().idle_since_us();
+            match idle_since_us {
                 None => client.busy_at_us.set(now_us + IDLE_PERIOD.as_micros() as u64),
                 Some(since_us) => {
                     let idle_us = now_us.saturating_sub(since_us.max(client.busy_at_us.get()));
                     if Duration::from_micros(idle_us) > timeout {
-                        client.end_by(Instant::now());
+                        self.end_by(client, Instant::now());
                     }
                 }
             }
